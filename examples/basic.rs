@@ -20,13 +20,14 @@ async fn example() -> Result<(), Error> {
     // One client for the whole program. It is cheap to clone, and has one connection to each node.
     let redlock = common::builder().build().await?;
 
-    // Waits for the lock, for 30 s by default. Renews it during the work, and releases it, also after an error.
+    // Waits for the lock, for 30 s by default. Renews it during the work, and releases it, also
+    // after an error.
     redlock
         .run("report", async |guard| -> Result<(), Error> {
             println!("held for another {:?}", guard.remaining());
 
-            // Meanwhile every other request is refused. This one skips its work instead of waiting. A skip does not
-            // mean that the work gets done: the holder may fail, or be dead.
+            // Meanwhile every other request is refused. This one skips its work instead of waiting.
+            // A skip does not mean that the work gets done: the holder may fail, or be dead.
             if redlock.try_run("report", async |_guard| Ok::<_, Error>(())).await?.is_none() {
                 println!("skipped: the lock is held");
             }

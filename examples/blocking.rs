@@ -34,8 +34,9 @@ fn example() -> Result<(), Error> {
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                let page =
-                    redlock.run("report", |_guard| Ok::<_, Error>(pages.fetch_add(1, Ordering::Relaxed) + 1));
+                let page = redlock.run("report", |_guard| {
+                    Ok::<_, Error>(pages.fetch_add(1, Ordering::Relaxed) + 1)
+                });
                 match page {
                     Ok(page) => println!("page {page} is written, and no other meanwhile"),
                     Err(error) => println!("one page is missing: {error}"),
@@ -44,7 +45,8 @@ fn example() -> Result<(), Error> {
         }
     });
 
-    // A function is not stopped if its lock is lost, so it has to check. Here the lock is revoked, as by an operator.
+    // A function is not stopped if its lock is lost, so it has to check. Here the lock is revoked,
+    // as by an operator.
     let slow = redlock.run("report", |guard| {
         redlock.revoke("report", &guard.value().unwrap_or_default())?;
         let mut steps = 0;

@@ -14,9 +14,11 @@ use rusqlite::{Connection, OptionalExtension, params};
 
 const TTL: Duration = Duration::from_millis(500);
 
-/// The resource: a table whose rows store the greatest token that wrote them, and refuse a write with a smaller one.
+/// The resource: a table whose rows store the greatest token that wrote them, and refuse a write
+/// with a smaller one.
 ///
-/// Any database with a conditional write can do this. So can a file server, or a service with a store of its own.
+/// Any database with a conditional write can do this. So can a file server, or a service with a
+/// store of its own.
 struct Storage(Connection);
 
 /// The outcome of a write.
@@ -35,8 +37,8 @@ impl Storage {
         Ok(Self(database))
     }
 
-    /// Compares and writes in one statement, because another write could come between two. An equal token is accepted:
-    /// one holder may write more than once.
+    /// Compares and writes in one statement, because another write could come between two. An equal
+    /// token is accepted: one holder may write more than once.
     fn write(&self, name: &str, body: &str, token: FencingToken) -> rusqlite::Result<Written> {
         // Tokens are below 2^53, so they fit SQL's signed integers.
         let token = token.as_u64() as i64;
@@ -50,12 +52,15 @@ impl Storage {
             return Ok(Written::Yes);
         }
         let greatest =
-            self.0.query_row("SELECT token FROM reports WHERE name = ?1", [name], |row| row.get(0))?;
+            self.0
+                .query_row("SELECT token FROM reports WHERE name = ?1", [name], |row| row.get(0))?;
         Ok(Written::TooLate(greatest))
     }
 
     fn read(&self, name: &str) -> rusqlite::Result<Option<String>> {
-        self.0.query_row("SELECT body FROM reports WHERE name = ?1", [name], |row| row.get(0)).optional()
+        self.0
+            .query_row("SELECT body FROM reports WHERE name = ?1", [name], |row| row.get(0))
+            .optional()
     }
 }
 
@@ -69,7 +74,8 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = common::builder().ttl(TTL).build().await?;
     let storage = Storage::open()?;
 
-    // A guard without renewal stands in for a paused process. `run` would keep the lock for as long as this program runs.
+    // A guard without renewal stands in for a paused process. `run` would keep the lock for as long
+    // as this program runs.
     let slow = redlock.lock("report").fenced().await?;
     let first = slow.fencing_token().ok_or("a fenced lock has a token")?;
     println!(
@@ -77,8 +83,8 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
         slow.remaining()
     );
 
-    // The machine swaps, or a virtual machine is moved. The process cannot notice that. Its lock ends, and another client
-    // gets it.
+    // The machine swaps, or a virtual machine is moved. The process cannot notice that. Its lock
+    // ends, and another client gets it.
     let quick = redlock.lock("report").fenced().await?;
     let second = quick.fencing_token().ok_or("a fenced lock has a token")?;
     match storage.write("report", "four pages", second)? {
@@ -89,7 +95,9 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
 
     // The first holder wakes, and writes what it was about to write.
     match storage.write("report", "two pages, out of date", first)? {
-        Written::TooLate(greatest) => println!("the first holder's write is refused: {first} < {greatest}"),
+        Written::TooLate(greatest) => {
+            println!("the first holder's write is refused: {first} < {greatest}")
+        }
         Written::Yes => return Err("a late write went through".into()),
     }
     println!("the report still says \"{}\"", storage.read("report")?.unwrap_or_default());

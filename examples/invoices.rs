@@ -1,13 +1,14 @@
-//! A pool of workers books each invoice exactly once. One worker dies during its work. Another one is paused until
-//! another client has its lock.
+//! A pool of workers books each invoice exactly once. One worker dies during its work. Another one
+//! is paused until another client has its lock.
 //!
 //! ```text
 //! cargo run --features testing --example invoices
 //! ```
 //!
-//! The lock keeps two workers from doing the same work. The database keeps an invoice from being booked twice: it
-//! compares the fencing token in the statement that writes. An effect outside of the database, such as a payment at a
-//! bank, needs the same: the other side compares the token, or the invoice's number as an idempotency key.
+//! The lock keeps two workers from doing the same work. The database keeps an invoice from being
+//! booked twice: it compares the fencing token in the statement that writes. An effect outside of
+//! the database, such as a payment at a bank, needs the same: the other side compares the token, or
+//! the invoice's number as an idempotency key.
 
 mod common;
 
@@ -28,7 +29,8 @@ const WORKERS: [(&str, Fate); 4] = [
     ("worker-d", Fate::Lives),
 ];
 
-/// Long compared with the work, which takes milliseconds. If a worker dies, its invoice waits for this time.
+/// Long compared with the work, which takes milliseconds. If a worker dies, its invoice waits for
+/// this time.
 const TTL: Duration = Duration::from_millis(500);
 
 /// What happens to a worker during its second invoice.
@@ -57,7 +59,10 @@ async fn example() -> Result<(), Box<dyn Error + Send + Sync>> {
     }
     for (name, worker) in workers {
         if let Some(number) = worker.await?? {
-            println!("invoice {number}, left by {name}, was booked by {}", books.booked_by(number)?);
+            println!(
+                "invoice {number}, left by {name}, was booked by {}",
+                books.booked_by(number)?
+            );
         }
     }
 
@@ -66,7 +71,8 @@ async fn example() -> Result<(), Box<dyn Error + Send + Sync>> {
     if once == INVOICES { Ok(()) } else { Err("an invoice was left out or booked twice".into()) }
 }
 
-/// Books invoices until none is open. Returns the number of the invoice that it did not finish, if there is one.
+/// Books invoices until none is open. Returns the number of the invoice that it did not finish, if
+/// there is one.
 async fn work(
     name: &'static str,
     redlock: Redlock,
@@ -81,23 +87,28 @@ async fn work(
             return Ok(left);
         }
         for number in open {
-            // A real worker uses `try_run_to_completion`. Here a guard without renewal acts out a crash and a pause.
-            // If it is refused, it takes the next invoice, and tries this one again in the next round.
-            let guard = match redlock.lock(format!("invoice:{number}")).fenced().without_waiting().await {
-                Ok(guard) => guard,
-                Err(error) if error.is_contention() => continue,
-                // Waiting does not help.
-                Err(error @ (AcquireError::Invalid(_) | AcquireError::Closed)) => return Err(error.into()),
-                // Mostly too few nodes: the invoice stays open, and is booked later.
-                Err(error) => {
-                    println!("{name} cannot work at present: {error}");
-                    sleep(TTL).await;
-                    continue;
-                }
-            };
+            // A real worker uses `try_run_to_completion`. Here a guard without renewal acts out a
+            // crash and a pause. If it is refused, it takes the next invoice, and tries this one
+            // again in the next round.
+            let guard =
+                match redlock.lock(format!("invoice:{number}")).fenced().without_waiting().await {
+                    Ok(guard) => guard,
+                    Err(error) if error.is_contention() => continue,
+                    // Waiting does not help.
+                    Err(error @ (AcquireError::Invalid(_) | AcquireError::Closed)) => {
+                        return Err(error.into());
+                    }
+                    // Mostly too few nodes: the invoice stays open, and is booked later.
+                    Err(error) => {
+                        println!("{name} cannot work at present: {error}");
+                        sleep(TTL).await;
+                        continue;
+                    }
+                };
             let token = guard.fencing_token().ok_or("a fenced lock has a token")?;
 
-            // The list is older than the lock. Only a read under the lock says whether there is work.
+            // The list is older than the lock. Only a read under the lock says whether there is
+            // work.
             if books.begin(number, token)? {
                 begun += 1;
                 sleep(Duration::from_millis(5)).await;
@@ -125,7 +136,8 @@ async fn work(
     }
 }
 
-/// The database, which decides. The table `bookings` could have one invoice twice; `book` prevents that.
+/// The database, which decides. The table `bookings` could have one invoice twice; `book` prevents
+/// that.
 #[derive(Clone)]
 struct Books(Arc<Mutex<Connection>>);
 
@@ -144,12 +156,13 @@ impl Books {
 
     fn open_invoices(&self) -> rusqlite::Result<Vec<i64>> {
         let database = self.0.lock().expect("no worker panics");
-        let mut query = database.prepare("SELECT number FROM invoices WHERE NOT booked ORDER BY number")?;
+        let mut query =
+            database.prepare("SELECT number FROM invoices WHERE NOT booked ORDER BY number")?;
         query.query_map([], |row| row.get(0))?.collect()
     }
 
-    /// Stores the holder's token at the invoice. From then on earlier holders cannot book it. Returns whether the
-    /// invoice is open.
+    /// Stores the holder's token at the invoice. From then on earlier holders cannot book it.
+    /// Returns whether the invoice is open.
     fn begin(&self, number: i64, token: FencingToken) -> rusqlite::Result<bool> {
         let rows = self.0.lock().expect("no worker panics").execute(
             "UPDATE invoices SET token = ?2 WHERE number = ?1 AND token <= ?2 AND NOT booked",
@@ -158,7 +171,8 @@ impl Books {
         Ok(rows == 1)
     }
 
-    /// Books the invoice in one transaction, if no other holder has begun it since. Returns whether it did.
+    /// Books the invoice in one transaction, if no other holder has begun it since. Returns whether
+    /// it did.
     fn book(&self, number: i64, token: FencingToken, worker: &str) -> rusqlite::Result<bool> {
         let mut database = self.0.lock().expect("no worker panics");
         let transaction = database.transaction()?;
@@ -175,7 +189,8 @@ impl Books {
 
     fn booked_by(&self, number: i64) -> rusqlite::Result<String> {
         let database = self.0.lock().expect("no worker panics");
-        database.query_row("SELECT worker FROM bookings WHERE invoice = ?1", [number], |row| row.get(0))
+        database
+            .query_row("SELECT worker FROM bookings WHERE invoice = ?1", [number], |row| row.get(0))
     }
 
     fn booked_once(&self) -> rusqlite::Result<i64> {

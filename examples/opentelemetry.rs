@@ -4,8 +4,9 @@
 //! cargo run --features testing --example opentelemetry
 //! ```
 //!
-//! The library uses `tracing`, and knows nothing of OpenTelemetry. At the level `debug` it has the spans `acquire`, `extend` and
-//! `release` with the key, and in them each node's answer. The service adds a span for its work under the lock.
+//! The library uses `tracing`, and knows nothing of OpenTelemetry. At the level `debug` it has the
+//! spans `acquire`, `extend` and `release` with the key, and in them each node's answer. The
+//! service adds a span for its work under the lock.
 
 mod common;
 
@@ -29,7 +30,8 @@ async fn main() -> ExitCode {
 }
 
 async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    // A service would export in batches to a collector, with `opentelemetry-otlp` instead of this list.
+    // A service would export in batches to a collector, with `opentelemetry-otlp` instead of this
+    // list.
     let spans = Spans::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(spans.clone()).build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("invoices"));
@@ -42,7 +44,8 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     // The work's task stays in the request's span.
     let first = redlock.lock("invoice:4711").run_to_completion(async move |_guard| {
         // Another request arrives while the lock is held.
-        let second = client.lock("invoice:4711").try_run_to_completion(async |_guard| Ok::<_, Error>(()));
+        let second =
+            client.lock("invoice:4711").try_run_to_completion(async |_guard| Ok::<_, Error>(()));
         let second = second.instrument(info_span!(parent: None, "second request"));
         second.instrument(info_span!("work under the lock")).await
     });

@@ -7,7 +7,8 @@
 //!
 //! With `ONCE=1` it prints them once and ends.
 //!
-//! This uses `metrics-exporter-prometheus` 0.18. For 0.19, enable the feature `metrics-0-25` instead of `metrics`.
+//! This uses `metrics-exporter-prometheus` 0.18. For 0.19, enable the feature `metrics-0-25`
+//! instead of `metrics`.
 
 mod common;
 
@@ -19,7 +20,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// From a round trip within a data centre to the longest TTL.
-const BUCKETS: [f64; 12] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0, 60.0];
+const BUCKETS: [f64; 12] =
+    [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0, 60.0];
 
 #[tokio::main]
 async fn main() -> ExitCode {

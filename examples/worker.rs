@@ -1,5 +1,5 @@
-//! Work under a lock that lasts as long as the work. It is kept alive in the background. If it is lost, `run` drops
-//! the work, and `run_to_completion` lets it choose where to stop.
+//! Work under a lock that lasts as long as the work. It is kept alive in the background. If it is
+//! lost, `run` drops the work, and `run_to_completion` lets it choose where to stop.
 //!
 //! ```text
 //! cargo run --features testing --example worker
@@ -25,7 +25,8 @@ async fn main() -> ExitCode {
 async fn example() -> Result<(), Error> {
     let redlock = common::builder().ttl(TTL).build().await?;
 
-    // The work takes twice the TTL. The lock is acquired before it and released after it, even if it panics.
+    // The work takes twice the TTL. The lock is acquired before it and released after it, even if
+    // it panics.
     let report = redlock
         .run("nightly-report", async |guard| -> Result<_, Error> {
             for step in 1..=4 {
@@ -37,15 +38,18 @@ async fn example() -> Result<(), Error> {
         .await?;
     println!("done: {report}");
 
-    // A limit ends the lock of work that hangs. It would not stop a statement or a thread: stop such work where it runs,
-    // or let the receiver refuse its late writes.
+    // A limit ends the lock of work that hangs. It would not stop a statement or a thread: stop
+    // such work where it runs, or let the receiver refuse its late writes.
     let request = redlock.lock("nightly-report").max_hold(2 * TTL);
     match request.run(async |_guard| std::future::pending::<Result<(), Error>>().await).await {
-        Err(Error::Lost { reason: Lost::MaxHoldReached, .. }) => println!("dropped the work that hung"),
+        Err(Error::Lost { reason: Lost::MaxHoldReached, .. }) => {
+            println!("dropped the work that hung")
+        }
         other => other?,
     }
 
-    // Work that must not be dropped half-way runs in a task of its own, and checks its guard between its steps.
+    // Work that must not be dropped half-way runs in a task of its own, and checks its guard
+    // between its steps.
     redlock
         .lock("nightly-report")
         .run_to_completion(async move |guard| -> Result<(), Error> {

@@ -7,11 +7,12 @@
 //! | Reference | [cli], [addresses], [defaults], [errors], [hazards], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [benchmarks], [changelog], [further details](crate::docs::reference) |
 //! | Contributing | [design], [testing] |
 //!
-//! These modules exist only in the documentation. Diagrams appear as their source text, and plots only as their captions;
-//! a Git host renders both.
+//! These modules exist only in the documentation. Diagrams appear as their source text, and plots
+//! only as their captions; a Git host renders both.
 
-// Pages link to each other by reference labels that resolve to file names. The first definition of a label wins in
-// Markdown, so these definitions redirect the links to modules without a build script.
+// Pages link to each other by reference labels that resolve to file names. The first definition of
+// a label wins in Markdown, so these definitions redirect the links to modules without a build
+// script.
 macro_rules! document {
     ($(#[doc = $summary:literal] $name:ident $file:literal $({ $($below:tt)* })? $([$alias:item])?)*) => {$(
         #[doc = $summary]

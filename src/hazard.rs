@@ -22,7 +22,8 @@ macro_rules! hazards {
         impl Hazard {
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The stable name in logs and metrics. It is that of `doctor`'s check, if there is one.
+            /// The stable name in logs and metrics. It is that of `doctor`'s check, if there is
+            /// one.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*

@@ -1,6 +1,7 @@
 //! Exported macros. They expand in the user's crate, and so belong to no layer.
 
-/// Lets `?` convert every error of this crate into your error type, given its `From<redquorum::Error>`.
+/// Lets `?` convert every error of this crate into your error type, given its
+/// `From<redquorum::Error>`.
 ///
 /// `?` converts only once, so with `#[from]` alone it accepts [`Error`](crate::Error), but not the
 /// [`AcquireError`](crate::AcquireError) inside.

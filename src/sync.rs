@@ -1,9 +1,10 @@
 //! The types by which threads share data: locks, atomics, channels and wakers.
 //!
-//! The files that pass data between threads take these types from here. So `tests/loom` can build the same files with
-//! the types of a model checker, and try every order of their steps.
+//! The files that pass data between threads take these types from here. So `tests/loom` can build
+//! the same files with the types of a model checker, and try every order of their steps.
 //!
-//! The locks ignore poisoning. A panic leaves no shared state half-updated, and must not keep other leases from being released.
+//! The locks ignore poisoning. A panic leaves no shared state half-updated, and must not keep other
+//! leases from being released.
 
 pub(crate) use std::sync::MutexGuard;
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -62,7 +63,9 @@ impl Condvar {
         timeout: Option<Duration>,
     ) -> MutexGuard<'a, T> {
         match timeout {
-            Some(timeout) => self.0.wait_timeout(guard, timeout).unwrap_or_else(PoisonError::into_inner).0,
+            Some(timeout) => {
+                self.0.wait_timeout(guard, timeout).unwrap_or_else(PoisonError::into_inner).0
+            }
             None => self.0.wait(guard).unwrap_or_else(PoisonError::into_inner),
         }
     }

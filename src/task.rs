@@ -4,7 +4,8 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-/// Takes a boxed future, because Tokio compiles its task machinery twice for each type of future that is spawned.
+/// Takes a boxed future, because Tokio compiles its task machinery twice for each type of future
+/// that is spawned.
 pub(crate) fn spawn(runtime: &Handle, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
     runtime.spawn(task)
 }

@@ -1,6 +1,7 @@
 //! Runs the examples as a user does. Each ends without an error, and prints what it should show.
 //!
-//! Plain `cargo test` builds the examples. With `--test examples`, run `cargo build --examples` first.
+//! Plain `cargo test` builds the examples. With `--test examples`, run `cargo build --examples`
+//! first.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,14 +10,16 @@ use std::process::Command;
 fn program(name: &str) -> PathBuf {
     // target/debug/deps/examples-0123456789abcdef
     let this = std::env::current_exe().expect("this program");
-    let program = this.ancestors().nth(2).expect("a folder for this profile").join("examples").join(name);
+    let program =
+        this.ancestors().nth(2).expect("a folder for this profile").join("examples").join(name);
     assert!(program.exists(), "the example {name} is not built: run `cargo build --examples`");
     program
 }
 
 /// Runs an example; returns what it printed.
 fn shown(name: &str) -> String {
-    let output = Command::new(program(name)).env("ONCE", "1").env_remove("NODES").output().expect("it runs");
+    let output =
+        Command::new(program(name)).env("ONCE", "1").env_remove("NODES").output().expect("it runs");
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{shown}\n{}", String::from_utf8_lossy(&output.stderr));
     shown
@@ -32,17 +35,26 @@ fn shows(name: &str, lines: &[&str]) {
 
 #[test]
 fn basic_example_acquires_and_releases_a_lock() {
-    shows("basic", &["held for another", "skipped: the lock is held", "held again, by the votes of: "]);
+    shows(
+        "basic",
+        &["held for another", "skipped: the lock is held", "held again, by the votes of: "],
+    );
 }
 
 #[test]
 fn worker_example_holds_its_lock_beyond_the_ttl() {
-    shows("worker", &["step 4, held for", "done: four pages", "dropped the work that hung", "done in time"]);
+    shows(
+        "worker",
+        &["step 4, held for", "done: four pages", "dropped the work that hung", "done in time"],
+    );
 }
 
 #[test]
 fn fencing_example_refuses_the_late_write() {
-    shows("fencing", &["the first holder's write is refused", "the report still says \"four pages\""]);
+    shows(
+        "fencing",
+        &["the first holder's write is refused", "the report still says \"four pages\""],
+    );
 }
 
 /// Each invoice is booked once. If a worker dies or is paused, others book its invoices.
@@ -92,7 +104,8 @@ fn opentelemetry_example_nests_acquire_spans_in_requests() {
 /// Threads take turns without async, and the work checks its lock.
 #[test]
 fn blocking_example_needs_no_runtime() {
-    let lines = ["skipped: the lock is held", "page 4 is written", "not done: the lock was revoked"];
+    let lines =
+        ["skipped: the lock is held", "page 4 is written", "not done: the lock was revoked"];
     shows("blocking", &lines);
 }
 

@@ -1,4 +1,5 @@
-//! The main job on five real servers, with the default options: clients take turns on one lock while nodes fail.
+//! The main job on five real servers, with the default options: clients take turns on one lock
+//! while nodes fail.
 //!
 //! This is the quick suite's sample of `servers/`, which takes minutes to build and run.
 
@@ -18,8 +19,8 @@ async fn client(urls: &[String]) -> Redlock {
     connected(Redlock::builder().nodes(urls.to_vec())).await
 }
 
-/// Lets clients increment a counter under the lock, and injects `fault` in the middle of the tenth update. Two holders
-/// would lose an update.
+/// Lets clients increment a counter under the lock, and injects `fault` in the middle of the tenth
+/// update. Two holders would lose an update.
 async fn assert_no_update_is_lost(urls: &[String], fault: impl Fn()) {
     let clients = join_all((0..CLIENTS).map(|_| client(urls))).await;
     let counter = Cell::new(0);

@@ -45,7 +45,8 @@ pub fn heading<'a>(
     for (who, style) in legend {
         stroke(root, &[(x, 81), (x + 34, 81)], style)?;
         text(root, who, (x + 42, 73), 14, INK)?;
-        // Only the program that shows the plot knows how wide letters are, so there is some room to spare.
+        // Only the program that shows the plot knows how wide letters are, so there is some room to
+        // spare.
         x += 42 + 8 * who.len() as i32 + 26;
     }
     Ok(root.split_vertically(100).1)
@@ -55,13 +56,17 @@ fn stroke(area: &Area<'_>, points: &[(i32, i32)], style: &Style) -> Drawn {
     let colour = style.colour.stroke_width(2);
     match style.dashes {
         None => area.draw(&PathElement::new(points.to_vec(), colour))?,
-        Some((dash, gap)) => area.draw(&DashedPathElement::new(points.iter().copied(), dash, gap, colour))?,
+        Some((dash, gap)) => {
+            area.draw(&DashedPathElement::new(points.iter().copied(), dash, gap, colour))?
+        }
     }
     Ok(())
 }
 
 pub fn text(area: &Area<'_>, text: &str, at: (i32, i32), size: u32, colour: RGBColor) -> Drawn {
-    let style = TextStyle::from((FONT, size).into_font()).color(&colour).pos(Pos::new(HPos::Left, VPos::Top));
+    let style = TextStyle::from((FONT, size).into_font())
+        .color(&colour)
+        .pos(Pos::new(HPos::Left, VPos::Top));
     Ok(area.draw_text(text, &style, at)?)
 }
 
@@ -85,18 +90,24 @@ impl Scale {
         Self { from, to, log: false, ticks: ticks.map(|tick| (tick, label(round(tick)))).collect() }
     }
 
-    /// Around all of these values that are above zero. Ticks are at 1, 2 and 5 times each power of ten, or only at the
-    /// powers if there are many.
+    /// Around all of these values that are above zero. Ticks are at 1, 2 and 5 times each power of
+    /// ten, or only at the powers if there are many.
     pub fn log(values: impl Iterator<Item = f64>, label: impl Fn(f64) -> String) -> Self {
         let (least, most) = values
             .filter(|value| value.is_finite() && *value > 0.0)
-            .fold((f64::INFINITY, 0.0_f64), |(least, most), value| (least.min(value), most.max(value)));
+            .fold((f64::INFINITY, 0.0_f64), |(least, most), value| {
+                (least.min(value), most.max(value))
+            });
         let (least, most) = if least <= most { (least, most) } else { (1.0, 10.0) };
         let (from, to) = (least / 1.25, most * 1.25);
-        let powers = (from.log10().floor() as i32..=to.log10().ceil() as i32).map(|power| 10_f64.powi(power));
+        let powers = (from.log10().floor() as i32..=to.log10().ceil() as i32)
+            .map(|power| 10_f64.powi(power));
         let steps: &[f64] = if to / from > 2_000.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
         let ticks = powers.flat_map(|power| steps.iter().map(move |step| step * power));
-        let ticks = ticks.filter(|tick| (from..=to).contains(tick)).map(|tick| (tick, label(tick))).collect();
+        let ticks = ticks
+            .filter(|tick| (from..=to).contains(tick))
+            .map(|tick| (tick, label(tick)))
+            .collect();
         Self { from, to, log: true, ticks }
     }
 
@@ -123,11 +134,19 @@ pub struct Frame<'a, 'b> {
 }
 
 impl<'a, 'b> Frame<'a, 'b> {
-    pub fn draw(area: &'a Area<'b>, x: &'a Scale, y: &'a Scale, x_name: &str, y_name: &str) -> Drawn<Self> {
+    pub fn draw(
+        area: &'a Area<'b>,
+        x: &'a Scale,
+        y: &'a Scale,
+        x_name: &str,
+        y_name: &str,
+    ) -> Drawn<Self> {
         let (width, height) = area.dim_in_pixel();
         let (left, top, right, bottom) = (74, 8, 24, 48);
-        let (width, height) =
-            (f64::from(width) - f64::from(left + right), f64::from(height) - f64::from(top + bottom));
+        let (width, height) = (
+            f64::from(width) - f64::from(left + right),
+            f64::from(height) - f64::from(top + bottom),
+        );
         let frame = Self { area, x, y, left, top, width, height };
         let (right, bottom) = (left + width as i32, top + height as i32);
         let label = |horizontal, vertical| {

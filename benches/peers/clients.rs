@@ -1,4 +1,5 @@
-//! The other clients for the same pattern, as published, each with the settings that its own documents recommend.
+//! The other clients for the same pattern, as published, each with the settings that its own
+//! documents recommend.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ pub const DISTRIBUTED_LOCK: &str = "distributed-lock, 20 ms";
 
 /// `redlock`: blocking, with a new connection for each command, one node after the other.
 ///
-/// A tokio application has to call it on a thread for blocking work. Its `acquire_async` makes the same blocking calls on
-/// the runtime's own threads.
+/// A tokio application has to call it on a thread for blocking work. Its `acquire_async` makes the
+/// same blocking calls on the runtime's own threads.
 #[derive(Clone, Copy)]
 pub struct OldRedlock(&'static redlock::RedLock);
 
@@ -27,8 +28,8 @@ pub struct OldRedlock(&'static redlock::RedLock);
 pub struct OldHeld(redlock::Lock<'static>);
 
 impl OldRedlock {
-    /// Its pauses between attempts, and with them as many attempts as it takes; or what it does by itself: three attempts,
-    /// with pauses up to 200 ms.
+    /// Its pauses between attempts, and with them as many attempts as it takes; or what it does by
+    /// itself: three attempts, with pauses up to 200 ms.
     pub fn connect(urls: &[String], pauses_ms: Option<u32>) -> Self {
         let mut redlock = redlock::RedLock::new(urls.iter().map(String::as_str).collect());
         if let Some(pause) = pauses_ms {
@@ -56,8 +57,9 @@ impl Locker for OldRedlock {
     }
 }
 
-/// `distributed-lock`, its Redis part: one connection per node by the `fred` crate, each command in a task of its own. A
-/// held lock is always extended by a task. An attempt does not wait for a lock that is held.
+/// `distributed-lock`, its Redis part: one connection per node by the `fred` crate, each command in
+/// a task of its own. A held lock is always extended by a task. An attempt does not wait for a lock
+/// that is held.
 #[derive(Clone)]
 pub struct DistributedLock(Arc<RedisLockProvider>);
 

@@ -1,4 +1,5 @@
-//! A three-member etcd beside three Redis nodes, with and without fsync. All locks carry a fencing token: etcd's revision is one.
+//! A three-member etcd beside three Redis nodes, with and without fsync. All locks carry a fencing
+//! token: etcd's revision is one.
 
 use std::error::Error;
 use std::process::{Child, Command, Stdio};
@@ -59,8 +60,18 @@ impl Cluster {
         for (i, (client, peer)) in cluster.ports.iter().enumerate() {
             let member = Command::new("etcd")
                 .args(["--name", &format!("m{i}"), "--initial-cluster", &peers.join(",")])
-                .args(["--listen-client-urls", &url(client), "--advertise-client-urls", &url(client)])
-                .args(["--listen-peer-urls", &url(peer), "--initial-advertise-peer-urls", &url(peer)])
+                .args([
+                    "--listen-client-urls",
+                    &url(client),
+                    "--advertise-client-urls",
+                    &url(client),
+                ])
+                .args([
+                    "--listen-peer-urls",
+                    &url(peer),
+                    "--initial-advertise-peer-urls",
+                    &url(peer),
+                ])
                 .current_dir(&cluster.data)
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
@@ -70,16 +81,21 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// etcd's best case: a connection to the leader, and one lease for all locks. Also returns the server's version.
+    /// etcd's best case: a connection to the leader, and one lease for all locks. Also returns the
+    /// server's version.
     async fn connect(&self) -> Result<(Etcd, String), Box<dyn Error>> {
         let deadline = Instant::now() + Duration::from_secs(30);
         for (port, _) in self.ports.iter().cycle().take_while(|_| Instant::now() < deadline) {
             let mut client = Client::connect([url(port)], None).await?;
-            if let Ok(Ok(status)) = tokio::time::timeout(Duration::from_secs(1), client.status()).await
+            if let Ok(Ok(status)) =
+                tokio::time::timeout(Duration::from_secs(1), client.status()).await
                 && status.header().is_some_and(|header| header.member_id() == status.leader())
             {
                 let lease = client.lease_grant(86_400, None).await?.id();
-                return Ok((Etcd { client: client.lock_client(), lease }, status.version().to_owned()));
+                return Ok((
+                    Etcd { client: client.lock_client(), lease },
+                    status.version().to_owned(),
+                ));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -105,7 +121,8 @@ impl Locker for Etcd {
     type Held = Vec<u8>;
 
     async fn acquire(&self, key: &str) -> Option<Vec<u8>> {
-        let held = self.client.clone().lock(key, Some(LockOptions::new().with_lease(self.lease))).await;
+        let held =
+            self.client.clone().lock(key, Some(LockOptions::new().with_lease(self.lease))).await;
         Some(held.ok()?.key().to_vec())
     }
 

@@ -1,4 +1,5 @@
-//! Keys that stay on the nodes after a release, a refusal, a dropped attempt, or a node that hung for a while.
+//! Keys that stay on the nodes after a release, a refusal, a dropped attempt, or a node that hung
+//! for a while.
 //!
 //! Such a key makes the next holder wait for the rest of the TTL, or costs it the vote of a node.
 
@@ -14,7 +15,8 @@ use tokio::task::JoinSet;
 
 use crate::run::Leftover;
 
-/// How long to wait after all nodes are healthy again: far longer than an undo takes, far shorter than a TTL.
+/// How long to wait after all nodes are healthy again: far longer than an undo takes, far shorter
+/// than a TTL.
 fn grace(settings: &Settings) -> Duration {
     Duration::from_millis(if settings.quick { 700 } else { 2_000 })
 }
@@ -22,7 +24,8 @@ fn grace(settings: &Settings) -> Duration {
 /// For how long a node hangs: longer than a timeout of any client.
 const HANGING: Duration = Duration::from_millis(1_200);
 
-/// Tries everything with one client, that is connected to four healthy nodes and the one that will hang.
+/// Tries everything with one client, that is connected to four healthy nodes and the one that will
+/// hang.
 pub async fn measure<L: Locker>(
     nodes: &Nodes,
     who: &str,
@@ -62,17 +65,26 @@ pub async fn measure<L: Locker>(
         asking.spawn(async move { once.acquire(&key).await.is_some() });
     }
     asking.join_all().await;
-    all.push(leftover("a refusal by three of five", attempts, left(nodes, "left:refused", settings).await));
+    all.push(leftover(
+        "a refusal by three of five",
+        attempts,
+        left(nodes, "left:refused", settings).await,
+    ));
 
     if L::DROPPABLE {
         for number in 0..attempts {
             let key = name("dropped", number);
-            // Dropped after one to four polls: the requests are sent, and none or a few are answered.
+            // Dropped after one to four polls: the requests are sent, and none or a few are
+            // answered.
             if let Some(Some(held)) = polled(locker.acquire(&key), 1 + number % 4).await {
                 locker.release(held).await;
             }
         }
-        all.push(leftover("a dropped attempt", attempts, left(nodes, "left:dropped", settings).await));
+        all.push(leftover(
+            "a dropped attempt",
+            attempts,
+            left(nodes, "left:dropped", settings).await,
+        ));
     } else {
         all.push(leftover("a dropped attempt", 0, 0));
     }
@@ -100,7 +112,8 @@ pub async fn measure<L: Locker>(
 
 const STRANGER: &str = "stranger";
 
-/// The keys with this text in their name, except the stranger's, after there was time for all undos.
+/// The keys with this text in their name, except the stranger's, after there was time for all
+/// undos.
 async fn left(nodes: &Nodes, name: &str, settings: &Settings) -> usize {
     tokio::time::sleep(grace(settings)).await;
     let asked = nodes.healthy()[..N - 1].iter().chain([nodes.frozen()]);
@@ -108,7 +121,10 @@ async fn left(nodes: &Nodes, name: &str, settings: &Settings) -> usize {
     let stranger = redis::Value::BulkString(STRANGER.into());
     let ours = |server: &harness::Server| {
         let keys = server.keys().into_iter().filter(|key| key.contains(name));
-        keys.filter(|key| ![&stranger, &redis::Value::Nil].contains(&&server.command(&["GET", key]))).count()
+        keys.filter(|key| {
+            ![&stranger, &redis::Value::Nil].contains(&&server.command(&["GET", key]))
+        })
+        .count()
     };
     asked.map(ours).sum()
 }

@@ -29,9 +29,14 @@ impl Machine {
         let of = |file: &str, name: &str| {
             let text = fs::read_to_string(file).unwrap_or_default();
             let line = text.lines().find_map(|line| line.strip_prefix(name));
-            line.map_or("unknown".into(), |line| line.trim_start_matches([':', ' ', '\t']).to_owned())
+            line.map_or("unknown".into(), |line| {
+                line.trim_start_matches([':', ' ', '\t']).to_owned()
+            })
         };
-        let kib = of("/proc/meminfo", "MemTotal").trim_end_matches(" kB").parse::<f64>().unwrap_or(f64::NAN);
+        let kib = of("/proc/meminfo", "MemTotal")
+            .trim_end_matches(" kB")
+            .parse::<f64>()
+            .unwrap_or(f64::NAN);
         Self {
             date: said("date", &["-u", "+%Y-%m-%d"]),
             processor: of("/proc/cpuinfo", "model name"),
@@ -45,17 +50,20 @@ impl Machine {
     }
 }
 
-/// The version of a package that this program was built with. If there are several, it is the newest: another client may
-/// need an old one.
+/// The version of a package that this program was built with. If there are several, it is the
+/// newest: another client may need an old one.
 fn locked(package: &str) -> String {
     let name = format!("name = \"{package}\"");
     let lines = include_str!("Cargo.lock").lines();
-    let versions = lines.clone().zip(lines.skip(1)).filter(|(line, _)| *line == name).map(|(_, next)| next);
+    let versions =
+        lines.clone().zip(lines.skip(1)).filter(|(line, _)| *line == name).map(|(_, next)| next);
     let newest = versions.last().and_then(|line| line.strip_prefix("version = "));
     newest.map_or("unknown".into(), |version| version.trim_matches('"').to_owned())
 }
 
 fn said(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
-    output.map_or("unknown".into(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    output.map_or("unknown".into(), |output| {
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    })
 }

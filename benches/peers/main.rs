@@ -31,9 +31,12 @@ use run::{Leftover, Run};
 const DURABLE: &str = "fsync on every write";
 
 fn main() -> ExitCode {
-    let arguments: Vec<_> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
+    let arguments: Vec<_> =
+        std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let result = match &arguments[..] {
-        [first, rest @ ..] if first == WORKER => contention::worker(rest, contend).map_err(Into::into),
+        [first, rest @ ..] if first == WORKER => {
+            contention::worker(rest, contend).map_err(Into::into)
+        }
         _ => compare(arguments),
     };
     redquorum_bench::ended("peers", result.map_err(|error| error.to_string()))
@@ -67,8 +70,8 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
     let leftovers = tokio.block_on(left_behind(&nodes, settings))?;
     drop(tokio);
     step("contention");
-    let clients =
-        [QUEUED, RSLOCK, RSLOCK_DEFAULT, REDLOCK, DISTRIBUTED_LOCK].map(|who| (who, PROCESSES, TASKS));
+    let clients = [QUEUED, RSLOCK, RSLOCK_DEFAULT, REDLOCK, DISTRIBUTED_LOCK]
+        .map(|who| (who, PROCESSES, TASKS));
     let run = Run {
         machine,
         rounds: settings.rounds,
@@ -89,17 +92,18 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
 
 /// Free locks on five healthy nodes of each kind.
 async fn latency(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
-    let valkey =
-        std::env::var_os("REDQUORUM_VALKEY").ok_or("REDQUORUM_VALKEY is not set; use `make bench-peers`")?;
+    let valkey = std::env::var_os("REDQUORUM_VALKEY")
+        .ok_or("REDQUORUM_VALKEY is not set; use `make bench-peers`")?;
     let valkey = Nodes::start_with(|| Server::builder().binary(&valkey));
     let version = valkey.healthy()[0].version();
     let (plain, durable) = (Nodes::start()?, Nodes::start_durable());
 
     let everybody = Everybody::connect(&plain.urls(N), None).await?;
     let mut entrants = everybody.entrants(HEALTHY);
-    for (situation, urls) in
-        [(DURABLE, durable.urls(N)), (&format!("Valkey {}.{}", version.major, version.minor), valkey.urls(N))]
-    {
+    for (situation, urls) in [
+        (DURABLE, durable.urls(N)),
+        (&format!("Valkey {}.{}", version.major, version.minor), valkey.urls(N)),
+    ] {
         entrants.push(Entrant::new(OURS, situation, N, Ours::connect(&urls, How::Plain).await?));
     }
     entrants.push(Entrant::new(OURS, FENCED, N, everybody.ours.used(How::Fenced)));
@@ -110,7 +114,8 @@ async fn faults(settings: &Settings) -> Result<Vec<Row>, String> {
     let nodes = Nodes::start()?;
     let hung = Everybody::connect(&nodes.urls_with_hung(N), Some(RESPONSE_TIMEOUT)).await?;
     let dead = Everybody::connect(&nodes.urls_with_dead(N), Some(RESPONSE_TIMEOUT)).await?;
-    let entrants: Vec<Entrant> = hung.entrants(HUNG).into_iter().chain(dead.entrants(DEAD)).collect();
+    let entrants: Vec<Entrant> =
+        hung.entrants(HUNG).into_iter().chain(dead.entrants(DEAD)).collect();
     // Some clients connect on first use.
     interleave(&nodes, RUNTIMES[0], &entrants, 1, &settings.brief()).await;
     nodes.strike();
@@ -129,7 +134,9 @@ struct Everybody {
 impl Everybody {
     async fn connect(urls: &[String], response_timeout: Option<Duration>) -> Result<Self, String> {
         Ok(Self {
-            baseline: Baseline::connect(urls, response_timeout).await.map_err(|error| error.to_string())?,
+            baseline: Baseline::connect(urls, response_timeout)
+                .await
+                .map_err(|error| error.to_string())?,
             ours: Ours::connect(urls, How::Plain).await.map_err(|error| error.to_string())?,
             rslock: Rslock::connect(urls, None),
             redlock: OldRedlock::connect(urls, None),
@@ -156,6 +163,8 @@ async fn left_behind(nodes: &Nodes, settings: &Settings) -> Result<Vec<Leftover>
     all.extend(leftovers::measure(nodes, "rslock", rslock, rslock, settings).await);
     all.extend(leftovers::measure(nodes, "redlock", redlock, redlock, settings).await);
     let once = distributed_lock;
-    all.extend(leftovers::measure(nodes, "distributed-lock", distributed_lock, once, settings).await);
+    all.extend(
+        leftovers::measure(nodes, "distributed-lock", distributed_lock, once, settings).await,
+    );
     Ok(all)
 }

@@ -7,20 +7,21 @@ use redquorum_bench::locker::Locker;
 
 use crate::TTL;
 
-/// `rslock`: one multiplexed connection per node. An attempt ends when every node has answered or failed.
+/// `rslock`: one multiplexed connection per node. An attempt ends when every node has answered or
+/// failed.
 #[derive(Clone)]
 pub struct Rslock(rslock::LockManager);
 
 impl Rslock {
-    /// Its pauses between attempts, and with them as many attempts as it takes; or what it does by itself: three attempts,
-    /// with pauses up to 200 ms.
+    /// Its pauses between attempts, and with them as many attempts as it takes; or what it does by
+    /// itself: three attempts, with pauses up to 200 ms.
     pub fn connect(urls: &[String], pauses_ms: Option<u64>) -> Self {
         let client = Self(rslock::LockManager::new(urls.iter().map(String::as_str).collect()));
         if let Some(pause) = pauses_ms { client.with_endless_retries(pause) } else { client }
     }
 
-    /// With its default retries, and with `TCP_NODELAY` as redquorum sets it. Without that option, a request may wait for the
-    /// acknowledgement of an earlier one.
+    /// With its default retries, and with `TCP_NODELAY` as redquorum sets it. Without that option,
+    /// a request may wait for the acknowledgement of an earlier one.
     pub fn connect_with_nodelay(urls: &[String]) -> RedisResult<Self> {
         let mut clients = Vec::new();
         for url in urls {

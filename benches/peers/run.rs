@@ -39,8 +39,8 @@ pub struct Leftover {
 impl Run {
     /// The row of a client in a situation.
     pub fn row(&self, who: &str, situation: &str, nodes: usize, tasks: usize) -> Option<&Row> {
-        self.rows
-            .iter()
-            .find(|row| (&*row.who, &*row.situation, row.nodes, row.tasks) == (who, situation, nodes, tasks))
+        self.rows.iter().find(|row| {
+            (&*row.who, &*row.situation, row.nodes, row.tasks) == (who, situation, nodes, tasks)
+        })
     }
 }

@@ -1,7 +1,8 @@
-//! The wait for contended keys while one node is dead or half works, or one client is cut off, beside rslock
-//! (`make bench-sick-node`).
+//! The wait for contended keys while one node is dead or half works, or one client is cut off,
+//! beside rslock (`make bench-sick-node`).
 //!
-//! Free keys would hide such a fault, since they need only a quorum. Contended ones also need the node that keeps their queue.
+//! Free keys would hide such a fault, since they need only a quorum. Contended ones also need the
+//! node that keeps their queue.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -30,7 +31,8 @@ const WORK: Duration = Duration::from_millis(20);
 const RSLOCK_PAUSE_MS: u64 = 20;
 const LOSS_PERCENT: u32 = 30;
 
-/// This client connects to a second address of the servers, so that a firewall rule can single it out.
+/// This client connects to a second address of the servers, so that a firewall rule can single it
+/// out.
 const CUT_OFF_CLIENT: usize = 0;
 const SECOND_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
@@ -62,8 +64,8 @@ struct Case {
     nodes: usize,
 }
 
-/// The table's rows, in groups that are measured at the same time for rslock. Its callers pile up beside a node that half
-/// works, and their retries would take CPU time from the other groups.
+/// The table's rows, in groups that are measured at the same time for rslock. Its callers pile up
+/// beside a node that half works, and their retries would take CPU time from the other groups.
 const GROUPS: [&[Case]; 3] = [
     &[
         Case { fault: Fault::Dead, nodes: 3 },
@@ -94,14 +96,16 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Fallible<()> {
-    let settings = Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
+    let settings =
+        Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
     let network = Network::enter_as_program()?;
     println!("sick-node, on {}", redquorum_bench::nodes::version()?);
     let unit = if settings.quick { Duration::from_millis(300) } else { Duration::from_secs(10) };
     let bench = Bench { network, settling: unit, measured: 2 * unit, limit: unit };
     let cases = GROUPS.concat();
     step("redquorum");
-    let ours = bench.measure_together(&cases, async |urls| Ok(Ours::connect(urls, How::Plain).await?))?;
+    let ours =
+        bench.measure_together(&cases, async |urls| Ok(Ours::connect(urls, How::Plain).await?))?;
     let mut rslock = Vec::new();
     for group in GROUPS {
         step(&format!("rslock: {}", group[0].fault.name()));
@@ -110,13 +114,20 @@ fn run() -> Fallible<()> {
         })?);
     }
 
-    let mut table = Table::new(["wait p99, if", "nodes", "redquorum", "rslock", "goal: redquorum ÷ dead"]);
+    let mut table =
+        Table::new(["wait p99, if", "nodes", "redquorum", "rslock", "goal: redquorum ÷ dead"]);
     let mut beside_dead = BTreeMap::new();
     for ((case, ours), rslock) in cases.iter().zip(&ours).zip(&rslock) {
         // The first case of each size has the dead node.
         let ratio = ours.p99 / *beside_dead.entry(case.nodes).or_insert(ours.p99);
         let goal = format!("{ratio:.2} {}", Goal::AtMost(2.0).judge(&[ratio]));
-        table.push([case.fault.name(), case.nodes.to_string(), bench.cell(ours), bench.cell(rslock), goal]);
+        table.push([
+            case.fault.name(),
+            case.nodes.to_string(),
+            bench.cell(ours),
+            bench.cell(rslock),
+            goal,
+        ]);
     }
     Ok(publish("sick-node", &table)?)
 }
@@ -140,8 +151,12 @@ impl Bench {
     ) -> Result<Vec<Waits>, String> {
         let measure = |case| self.measure(case, &connect).map_err(|error| error.to_string());
         thread::scope(|scope| {
-            let threads: Vec<_> = cases.iter().map(|&case| scope.spawn(move || measure(case))).collect();
-            threads.into_iter().map(|thread| thread.join().map_err(|_| "a measurement panicked")?).collect()
+            let threads: Vec<_> =
+                cases.iter().map(|&case| scope.spawn(move || measure(case))).collect();
+            threads
+                .into_iter()
+                .map(|thread| thread.join().map_err(|_| "a measurement panicked")?)
+                .collect()
         })
     }
 
@@ -156,11 +171,16 @@ impl Bench {
         let keys = runtime.block_on(keys_that_cover(&servers))?;
         let mut clients = Vec::new();
         for number in 0..CLIENTS {
-            let address = if number == CUT_OFF_CLIENT { SECOND_ADDRESS } else { Ipv4Addr::LOCALHOST };
-            let urls: Vec<_> =
-                servers.iter().map(|server| format!("redis://{address}:{}", server.port())).collect();
+            let address =
+                if number == CUT_OFF_CLIENT { SECOND_ADDRESS } else { Ipv4Addr::LOCALHOST };
+            let urls: Vec<_> = servers
+                .iter()
+                .map(|server| format!("redis://{address}:{}", server.port()))
+                .collect();
             let client = runtime.block_on(connect(&urls))?;
-            let held = runtime.block_on(client.acquire("bench:first")).ok_or("no lock on healthy nodes")?;
+            let held = runtime
+                .block_on(client.acquire("bench:first"))
+                .ok_or("no lock on healthy nodes")?;
             runtime.block_on(client.release(held));
             clients.push(client);
         }
@@ -184,8 +204,14 @@ impl Bench {
         }
     }
 
-    /// A call that fails or gives up has an infinite wait. Once those decide the result, the run ends.
-    async fn waits<L: Locker>(&self, clients: &[L], keys: &[String], fault: Fault) -> Fallible<Waits> {
+    /// A call that fails or gives up has an infinite wait. Once those decide the result, the run
+    /// ends.
+    async fn waits<L: Locker>(
+        &self,
+        clients: &[L],
+        keys: &[String],
+        fault: Fault,
+    ) -> Fallible<Waits> {
         let count = (CALLS_PER_SECOND * self.measured.as_secs_f64()) as usize;
         let mut due = Instant::now();
         let counts_from = due + self.settling;
@@ -196,8 +222,11 @@ impl Bench {
             due += Duration::from_secs_f64(-(1.0 - rand::random::<f64>()).ln() / CALLS_PER_SECOND);
             sleep_until(due).await;
             let client = rand::random_range(0..clients.len());
-            let call =
-                call(clients[client].clone(), keys[rand::random_range(0..keys.len())].clone(), self.limit);
+            let call = call(
+                clients[client].clone(),
+                keys[rand::random_range(0..keys.len())].clone(),
+                self.limit,
+            );
             if due < counts_from || (fault == Fault::CutOffClient && client == CUT_OFF_CLIENT) {
                 tokio::spawn(call);
             } else {
@@ -228,7 +257,8 @@ async fn call(client: impl Locker, key: String, limit: Duration) -> f64 {
     waited.as_secs_f64() * 1e6
 }
 
-/// Keys whose queues are on each server in turn. Otherwise the servers' random markers would decide how much the fault matters.
+/// Keys whose queues are on each server in turn. Otherwise the servers' random markers would decide
+/// how much the fault matters.
 async fn keys_that_cover(servers: &ServerSet) -> Fallible<Vec<String>> {
     let redlock = redquorum::Redlock::builder().nodes(servers.urls()).build().await?;
     let mut keys = Vec::new();

@@ -1,7 +1,9 @@
-//! Requests for free keys while other programs slow the one server down, beside rslock (part of `make bench`).
+//! Requests for free keys while other programs slow the one server down, beside rslock (part of
+//! `make bench`).
 //!
-//! Other connections keep the server busy with `DEBUG SLEEP`, which delays every reply. The client's own load is light, so no
-//! request needs to fail. rslock gives a node only 500 ms, so its requests fail once replies take longer.
+//! Other connections keep the server busy with `DEBUG SLEEP`, which delays every reply. The
+//! client's own load is light, so no request needs to fail. rslock gives a node only 500 ms, so its
+//! requests fail once replies take longer.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -53,14 +55,17 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Fallible<()> {
-    let settings = Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
+    let settings =
+        Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
     println!("slow-spell, on {}", redquorum_bench::nodes::version()?);
     let length = 3 * settings.contention;
-    let mut table = Table::new(["requests", "a reply takes", "failed: redquorum", "failed: rslock", "goal"]);
+    let mut table =
+        Table::new(["requests", "a reply takes", "failed: redquorum", "failed: rslock", "goal"]);
     for spell in &SPELLS {
         step(&format!("{}, {OURS}", spell.name));
         let how = if spell.retries { How::Plain } else { How::Once };
-        let (ours, reply) = measure(spell, length, async |urls| Ok(Ours::connect(urls, how).await?))?;
+        let (ours, reply) =
+            measure(spell, length, async |urls| Ok(Ours::connect(urls, how).await?))?;
         step(&format!("{}, rslock", spell.name));
         let (rslock, _) = measure(spell, length, async |urls| {
             let client = Rslock::connect(urls, None);
@@ -73,7 +78,8 @@ fn run() -> Fallible<()> {
     Ok(())
 }
 
-/// The share of failed requests of a client that connected before the spell, and the median reply time in microseconds.
+/// The share of failed requests of a client that connected before the spell, and the median reply
+/// time in microseconds.
 fn measure<L: Locker>(
     spell: &Spell,
     length: Duration,

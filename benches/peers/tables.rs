@@ -24,7 +24,9 @@ pub fn all(run: &Run) -> [(&'static str, Table); 6] {
 /// Every client on five healthy nodes, and then this library in its other set-ups.
 fn latency(run: &Run) -> Table {
     let mut table = Table::new(["five nodes", "acquire p50", "acquire p99", "cycle p50", "CPU"]);
-    for row in run.rows.iter().filter(|row| row.nodes == N && !matches!(&*row.situation, HUNG | DEAD)) {
+    for row in
+        run.rows.iter().filter(|row| row.nodes == N && !matches!(&*row.situation, HUNG | DEAD))
+    {
         let times = [row.acquire.p50, row.acquire.p99, row.cycle.p50, row.cpu].map(time);
         table.push([table::client(row)].into_iter().chain(times));
     }
@@ -44,7 +46,8 @@ fn cell(row: Option<&Row>, figure: fn(&Row) -> String) -> String {
 
 fn failed_node(run: &Run) -> Table {
     let mut table = Table::new(["cycle p50", HUNG, DEAD]);
-    for Row { who, .. } in run.rows.iter().filter(|row| row.situation == HEALTHY && row.tasks == 1) {
+    for Row { who, .. } in run.rows.iter().filter(|row| row.situation == HEALTHY && row.tasks == 1)
+    {
         let p50 = |situation| cell(run.row(who, situation, N, 1), |row| time(row.cycle.p50));
         table.push([who.clone(), p50(HUNG), p50(DEAD)]);
     }
@@ -52,10 +55,15 @@ fn failed_node(run: &Run) -> Table {
 }
 
 fn durability(run: &Run) -> Table {
-    let mut table =
-        Table::new(["three servers", "cycle p50, 1 task", "cycle p99, 1 task", "cycles/s, 64 tasks"]);
+    let mut table = Table::new([
+        "three servers",
+        "cycle p50, 1 task",
+        "cycle p99, 1 task",
+        "cycles/s, 64 tasks",
+    ]);
     for row in run.rows.iter().filter(|row| row.nodes == etcd::MEMBERS && row.tasks == 1) {
-        let rate = cell(run.row(&row.who, &row.situation, etcd::MEMBERS, 64), |row| count(row.rate));
+        let rate =
+            cell(run.row(&row.who, &row.situation, etcd::MEMBERS, 64), |row| count(row.rate));
         table.push([table::client(row), time(row.cycle.p50), time(row.cycle.p99), rate]);
     }
     table
@@ -77,7 +85,8 @@ fn leftovers(run: &Run) -> Table {
 
 fn machine(run: &Run) -> Table {
     let Machine { date, processor, cores, memory, system, rustc, server, versions } = &run.machine;
-    let versions: Vec<_> = versions.iter().map(|(name, version)| format!("`{name}` {version}")).collect();
+    let versions: Vec<_> =
+        versions.iter().map(|(name, version)| format!("`{name}` {version}")).collect();
     let mut table = Table::new(["set-up", "value"]);
     let mut line = |name: &str, value| table.push([name.to_owned(), value]);
     line("date", date.clone());

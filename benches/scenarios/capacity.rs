@@ -1,4 +1,5 @@
-//! The client's memory for each lock and waiter, and whether a long queue or a simultaneous start slows a hand-over.
+//! The client's memory for each lock and waiter, and whether a long queue or a simultaneous start
+//! slows a hand-over.
 
 use std::time::{Duration, Instant};
 
@@ -20,22 +21,36 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let redlock = Redlock::builder().nodes(cluster.urls()).wait_forever().build().await?;
     let mut table = Table::new(["measure", "result", "goal"]);
     let mut row = |measure: &str, result: f64, decimals: usize, most: f64| {
-        table.push([measure.to_owned(), format!("{result:.decimals$}"), Goal::AtMost(most).judge(&[result])]);
+        table.push([
+            measure.to_owned(),
+            format!("{result:.decimals$}"),
+            Goal::AtMost(most).judge(&[result]),
+        ]);
     };
 
     // The locks stay held, or the waiters would reuse their memory.
-    let stored =
-        || cluster[0].info("memory", "used_memory").and_then(|it| it.parse().ok()).unwrap_or(f64::NAN);
+    let stored = || {
+        cluster[0].info("memory", "used_memory").and_then(|it| it.parse().ok()).unwrap_or(f64::NAN)
+    };
     let (before, stored_before) = (resident(), stored());
-    let renewed =
-        stream::iter(0..2 * many).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
+    let renewed = stream::iter(0..2 * many)
+        .map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
     let guards: Vec<_> = renewed.buffer_unordered(64).try_collect().await?;
     tokio::time::sleep(Duration::from_secs(if settings.quick { 1 } else { 10 })).await;
-    row("client bytes per auto-renewed lock", (resident() - before) / guards.len() as f64, 0, 1024.0);
+    row(
+        "client bytes per auto-renewed lock",
+        (resident() - before) / guards.len() as f64,
+        0,
+        1024.0,
+    );
     row("node bytes per lock", (stored() - stored_before) / guards.len() as f64, 0, 256.0);
     let (each, turns) = queue(&redlock, "long", many).await?;
     row("client bytes per waiter", each, 0, 4096.0);
-    stream::iter(guards).map(|guard| guard.release()).buffer_unordered(64).try_collect::<()>().await?;
+    stream::iter(guards)
+        .map(|guard| guard.release())
+        .buffer_unordered(64)
+        .try_collect::<()>()
+        .await?;
 
     let long = hand_over(turns).await?;
     let short = hand_over(queue(&redlock, "short", 100).await?.1).await?;
@@ -46,15 +61,24 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         2.0,
     );
     let first = first_grant(&cluster, many / 50).await?;
-    row("ms until one of 32 simultaneous requests has the lock, p99", first.as_secs_f64() * 1e3, 1, 50.0);
+    row(
+        "ms until one of 32 simultaneous requests has the lock, p99",
+        first.as_secs_f64() * 1e3,
+        1,
+        50.0,
+    );
     publish("capacity", &table)?;
     Ok(())
 }
 
 /// A held lock, and the tasks that wait for it. Each returns when it got its turn.
-type Turns = (redquorum::LockGuard, Vec<tokio::task::JoinHandle<Result<Instant, redquorum::Error>>>);
+type Turns =
+    (redquorum::LockGuard, Vec<tokio::task::JoinHandle<Result<Instant, redquorum::Error>>>);
 
-fn take_turn(redlock: &Redlock, key: &str) -> tokio::task::JoinHandle<Result<Instant, redquorum::Error>> {
+fn take_turn(
+    redlock: &Redlock,
+    key: &str,
+) -> tokio::task::JoinHandle<Result<Instant, redquorum::Error>> {
     let request = redlock.lock(key).into_future();
     tokio::spawn(async move {
         let (guard, granted) = (request.await?, Instant::now());
@@ -84,9 +108,11 @@ async fn hand_over((holder, tasks): Turns) -> Fallible<Duration> {
     Ok(gaps[gaps.len() / 2])
 }
 
-/// The 99th percentile of the time until one of 32 tasks in four clients has a new key that all ask for at once.
+/// The 99th percentile of the time until one of 32 tasks in four clients has a new key that all ask
+/// for at once.
 async fn first_grant(cluster: &ServerSet, rounds: usize) -> Fallible<Duration> {
-    let clients = try_join_all((0..4).map(|_| Redlock::builder().nodes(cluster.urls()).build())).await?;
+    let clients =
+        try_join_all((0..4).map(|_| Redlock::builder().nodes(cluster.urls()).build())).await?;
     let mut times = Vec::new();
     for round in 0..rounds {
         let (key, began) = (format!("start:{round}"), Instant::now());

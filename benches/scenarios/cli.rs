@@ -9,18 +9,23 @@ pub fn program() -> io::Result<PathBuf> {
     std::env::var_os("REDQUORUM_CLI").map_or_else(build, |cli| Ok(cli.into()))
 }
 
-/// The CLI in this program's profile. Cargo gives a benchmark no path to the programs of another package.
+/// The CLI in this program's profile. Cargo gives a benchmark no path to the programs of another
+/// package.
 fn build() -> io::Result<PathBuf> {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--quiet", "--package", "redquorum-cli"]).current_dir(harness::top());
     cargo.args((!cfg!(debug_assertions)).then_some("--release"));
     // Build scripts would take the variables of this package for a change.
     for (name, _) in std::env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"]
+            .iter()
+            .any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
             cargo.env_remove(name);
         }
     }
-    let built = std::env::current_exe()?.ancestors().nth(2).map(|profile| profile.join("redquorum"));
+    let built =
+        std::env::current_exe()?.ancestors().nth(2).map(|profile| profile.join("redquorum"));
     let succeeded = cargo.status()?.success();
     built.filter(|_| succeeded).ok_or_else(|| io::Error::other("the CLI could not be built"))
 }

@@ -1,7 +1,8 @@
 //! The first lock of `redquorum run`, on five nodes 40 ms away.
 //!
-//! A delaying proxy would hide TCP's handshake and slow start. So the scenario runs in a network namespace of its own, where
-//! `delay.py` delays IP packets. `REDQUORUM_CLI` names another build to measure.
+//! A delaying proxy would hide TCP's handshake and slow start. So the scenario runs in a network
+//! namespace of its own, where `delay.py` delays IP packets. `REDQUORUM_CLI` names another build to
+//! measure.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::TcpStream;
@@ -18,7 +19,8 @@ use redquorum_bench::table::Table;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
-/// The servers listen on the first address, and clients reach them at the second. Both exist only in the namespace.
+/// The servers listen on the first address, and clients reach them at the second. Both exist only
+/// in the namespace.
 const LOCAL: &str = "192.0.2.1";
 const REMOTE: &str = "192.0.2.2";
 
@@ -51,8 +53,15 @@ pub fn run(settings: &Settings) -> crate::Outcome {
     }
     let cli = crate::cli::program()?;
     let mut inside = unshare();
-    inside.arg(std::env::current_exe()?).arg("cold-start").args(settings.quick.then_some("--quick"));
-    if inside.env(INSIDE, cli).status()?.success() { Ok(()) } else { Err("the measurement failed".into()) }
+    inside
+        .arg(std::env::current_exe()?)
+        .arg("cold-start")
+        .args(settings.quick.then_some("--quick"));
+    if inside.env(INSIDE, cli).status()?.success() {
+        Ok(())
+    } else {
+        Err("the measurement failed".into())
+    }
 }
 
 fn delay_arguments() -> [String; 5] {
@@ -70,15 +79,21 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
     let cluster = ServerSet::start_with(N, |_| {
         Server::builder().args(["--bind", "127.0.0.1", LOCAL, "--protected-mode", "no"])
     });
-    let urls: Vec<_> = cluster.iter().map(|server| format!("redis://{REMOTE}:{}", server.port())).collect();
+    let urls: Vec<_> =
+        cluster.iter().map(|server| format!("redis://{REMOTE}:{}", server.port())).collect();
     let received = || -> io::Result<u64> {
-        let bytes = cluster[0].info("stats", "total_net_input_bytes").and_then(|bytes| bytes.parse().ok());
+        let bytes =
+            cluster[0].info("stats", "total_net_input_bytes").and_then(|bytes| bytes.parse().ok());
         bytes.ok_or_else(|| io::Error::other("a node does not report its traffic"))
     };
     let lock = || -> io::Result<Cost> {
         let mut command = Command::new(cli);
         command.args(["run", "--json", "--nodes", &urls.join(","), "job", "--", "true"]);
-        command.env_clear().env("PATH", "/usr/bin:/bin").stdin(Stdio::null()).stderr(Stdio::piped());
+        command
+            .env_clear()
+            .env("PATH", "/usr/bin:/bin")
+            .stdin(Stdio::null())
+            .stderr(Stdio::piped());
         let before = received()?;
         let began = Instant::now();
         let mut child = command.spawn()?;
@@ -94,7 +109,11 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
         let mut stream = TcpStream::connect((REMOTE, cluster[0].port()))?;
         stream.write_all(set)?;
         read_until(Some(&mut stream), "")?;
-        Ok(Cost { time: began.elapsed(), bytes: set.len() as u64, bytes_until_exit: set.len() as u64 })
+        Ok(Cost {
+            time: began.elapsed(),
+            bytes: set.len() as u64,
+            bytes_until_exit: set.len() as u64,
+        })
     };
     let mut table = Table::new([
         "client",
@@ -103,12 +122,17 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
         "KB sent by the exit",
         "goals",
     ]);
-    let mut row = |name: &str, goals: &[Goal], client: &dyn Fn() -> io::Result<Cost>| -> io::Result<()> {
+    let mut row = |name: &str,
+                   goals: &[Goal],
+                   client: &dyn Fn() -> io::Result<Cost>|
+     -> io::Result<()> {
         let mut costs = (0..runs).map(|_| client()).collect::<io::Result<Vec<_>>>()?;
         costs.sort_by_key(|cost| cost.time);
         let Cost { time, bytes, bytes_until_exit } = costs[runs / 2];
-        let figures = [time.div_duration_f64(ROUND_TRIP), bytes as f64 / 1e3, bytes_until_exit as f64 / 1e3];
-        let goals: Vec<_> = goals.iter().zip(figures).map(|(goal, figure)| goal.judge(&[figure])).collect();
+        let figures =
+            [time.div_duration_f64(ROUND_TRIP), bytes as f64 / 1e3, bytes_until_exit as f64 / 1e3];
+        let goals: Vec<_> =
+            goals.iter().zip(figures).map(|(goal, figure)| goal.judge(&[figure])).collect();
         let [round_trips, bytes, bytes_until_exit] = figures.map(|figure| format!("{figure:.1}"));
         table.push([name.to_owned(), round_trips, bytes, bytes_until_exit, goals.join("; ")]);
         Ok(())

@@ -32,7 +32,8 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let mut entrants = Vec::new();
     for query in ["confirm=0", "confirm=1"] {
         let client = Redlock::connect(format!("{}?{query}", primary.url())).await?;
-        eventually(SETUP_TIMEOUT, "the group's first term is old enough", || client.has_quorum()).await;
+        eventually(SETUP_TIMEOUT, "the group's first term is old enough", || client.has_quorum())
+            .await;
         entrants.push(Entrant::new(OURS, query, 1, Ours::from(client)));
     }
     let mut table = Table::new(["address", "tasks", "cycle p50", "cycle p99", "cycles/s"]);

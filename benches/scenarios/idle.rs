@@ -19,7 +19,8 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let title = format!("{count} idle clients");
-    let mut table = Table::new([&title, "KB/s in and out", "% of a core", "KB of memory per client"]);
+    let mut table =
+        Table::new([&title, "KB/s in and out", "% of a core", "KB of memory per client"]);
     for (name, server) in
         [("no persistence", Server::builder()), ("fsync on every write", Server::builder().aof())]
     {
@@ -35,11 +36,12 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         let after = totals(&server);
 
         let [bytes, cpu, probes] = std::array::from_fn(|index| after[index] - before[index]);
-        // After a rewrite of the marker, all clients probe at once, and the window can just miss such a burst.
+        // After a rewrite of the marker, all clients probe at once, and the window can just miss
+        // such a burst.
         let seconds = probes / clients.len() as f64 * PROBE_INTERVAL.as_secs_f64();
         let memory = (number(&server, "memory", "used_memory") - empty) / clients.len() as f64;
-        let figures =
-            [bytes / seconds / 1e3, cpu / seconds * 100.0, memory / 1e3].map(|figure| format!("{figure:.1}"));
+        let figures = [bytes / seconds / 1e3, cpu / seconds * 100.0, memory / 1e3]
+            .map(|figure| format!("{figure:.1}"));
         table.push([name.to_owned()].into_iter().chain(figures));
     }
     publish("idle", &table)?;
@@ -49,7 +51,8 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
 /// The server's network bytes, CPU seconds and probes so far. Each probe has one `TIME`.
 fn totals(server: &Server) -> [f64; 3] {
     [
-        number(server, "stats", "total_net_input_bytes") + number(server, "stats", "total_net_output_bytes"),
+        number(server, "stats", "total_net_input_bytes")
+            + number(server, "stats", "total_net_output_bytes"),
         number(server, "cpu", "used_cpu_sys") + number(server, "cpu", "used_cpu_user"),
         server.commandstats("time") as f64,
     ]

@@ -1,4 +1,5 @@
-//! `cargo bench -- [NAME…|all] [--quick] [SECONDS]` runs scenarios on local servers that it starts. The default is `latency`.
+//! `cargo bench -- [NAME…|all] [--quick] [SECONDS]` runs scenarios on local servers that it starts.
+//! The default is `latency`.
 //!
 //! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
 
@@ -39,20 +40,24 @@ fn main() -> ExitCode {
 fn run(arguments: Vec<String>) -> Result<(), String> {
     // Cargo adds --bench.
     let arguments = arguments.into_iter().filter(|argument| argument != "--bench");
-    let (names, options): (Vec<_>, Vec<_>) = arguments.partition(|it| it.starts_with(char::is_alphabetic));
+    let (names, options): (Vec<_>, Vec<_>) =
+        arguments.partition(|it| it.starts_with(char::is_alphabetic));
     let settings = Settings::read(options.iter().cloned())?;
     let known: Vec<_> = SCENARIOS.iter().map(|(name, _)| *name).chain(["all"]).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("unknown scenario {name:?}; choose from {}", known.join(", ")));
     }
-    let is_chosen =
-        |name| names.iter().any(|it| it == name || it == "all") || names.is_empty() && name == "latency";
+    let is_chosen = |name| {
+        names.iter().any(|it| it == name || it == "all") || names.is_empty() && name == "latency"
+    };
     let chosen: Vec<_> = SCENARIOS.iter().filter(|(name, _)| is_chosen(*name)).collect();
     for (name, scenario) in &chosen {
         // Memory that one scenario freed would hide what the next one takes.
         if chosen.len() > 1 {
-            let mut alone = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
-            let status = alone.arg(name).args(&options).status().map_err(|error| error.to_string())?;
+            let mut alone =
+                Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
+            let status =
+                alone.arg(name).args(&options).status().map_err(|error| error.to_string())?;
             status.success().then_some(()).ok_or(format!("{name} failed"))?;
             continue;
         }

@@ -33,7 +33,8 @@ pub fn run(settings: &Settings) -> crate::Outcome {
     }
     let result: Value = serde_json::from_slice(&output.stdout)?;
     let number = |value: &Value| value.as_f64().unwrap_or(f64::NAN);
-    let mut table = Table::new(["acquires a second", "granted a second", "p50", "p99", "p99.9", "longest"]);
+    let mut table =
+        Table::new(["acquires a second", "granted a second", "p50", "p99", "p99.9", "longest"]);
     for rate in result["rates"].as_array().ok_or("redquorum bench reported no rates")? {
         let rates = ["per_second", "achieved_per_second"].map(|field| count(number(&rate[field])));
         let times = ["p50_ms", "p99_ms", "p99_9_ms", "max_ms"]

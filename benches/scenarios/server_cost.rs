@@ -51,15 +51,20 @@ impl Cost {
     }
 
     fn per_day(self, window: Duration) -> Self {
-        let [commands, misses, changes] =
-            [self.commands, self.misses, self.changes].map(|count| count * 86_400 / window.as_secs());
+        let [commands, misses, changes] = [self.commands, self.misses, self.changes]
+            .map(|count| count * 86_400 / window.as_secs());
         Self { commands, misses, changes }
     }
 }
 
 /// The costs of a start with one lock, of an idle day, and of a day with a renewed lock.
-async fn measure(server: &Server, url: String, settings: &Settings) -> Result<[Cost; 3], redquorum::Error> {
-    let (settle, window) = if settings.quick { (Duration::ZERO, WINDOW / 6) } else { (SETTLE, WINDOW) };
+async fn measure(
+    server: &Server,
+    url: String,
+    settings: &Settings,
+) -> Result<[Cost; 3], redquorum::Error> {
+    let (settle, window) =
+        if settings.quick { (Duration::ZERO, WINDOW / 6) } else { (SETTLE, WINDOW) };
     let start = async || {
         let redlock = Redlock::builder().node(url.clone()).build().await?;
         redlock.acquire("k").await?.release().await?;
@@ -88,10 +93,12 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let (server, group) = (Server::start(), Group::start(3, 0));
     let confirmed = format!("{}?confirm=1", group[0].url());
     let (plain, confirmed) =
-        try_join(measure(&server, server.url(), settings), measure(&group[0], confirmed, settings)).await?;
+        try_join(measure(&server, server.url(), settings), measure(&group[0], confirmed, settings))
+            .await?;
     let mut table = Table::new(["one client", "commands", "cache misses", "changes"]);
     let names = ["starts, and takes one lock", "idles for a day", "renews one lock for a day"];
-    let cells = |cost: Cost| [cost.commands, cost.misses, cost.changes].map(|number| count(number as f64));
+    let cells =
+        |cost: Cost| [cost.commands, cost.misses, cost.changes].map(|number| count(number as f64));
     for ((name, plain), confirmed) in names.into_iter().zip(plain).zip(confirmed) {
         table.push([name.to_owned()].into_iter().chain(cells(plain)));
         table.push(["the same with `confirm=1`".to_owned()].into_iter().chain(cells(confirmed)));

@@ -21,7 +21,8 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     for trip in [1, 10, 30, 70, 150, 300].map(ms) {
         let ttl = (10 * trip).max(ms(100));
         let (redlock, _proxies) = connect(&cluster, [Mode::Jitter(trip); 5], ttl).await?;
-        let renewed = (0..20).map(|key| redlock.lock(format!("{trip:?}:{key}")).keep_alive().into_future());
+        let renewed =
+            (0..20).map(|key| redlock.lock(format!("{trip:?}:{key}")).keep_alive().into_future());
         let renewed = futures::future::try_join_all(renewed).await?;
         let refused = attempts - acquire_times(&redlock, 50, rounds).await.len();
         tokio::time::sleep(2 * ttl).await;
@@ -30,9 +31,13 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
             failures.push(format!("{refused} were refused and {lost} lost at {trip:?}"));
         }
     }
-    let result =
-        if failures.is_empty() { "none was refused or lost".to_owned() } else { failures.join("; ") };
-    let sentence = format!("Of {attempts} free locks and 20 renewed ones at each distance, {result}.");
+    let result = if failures.is_empty() {
+        "none was refused or lost".to_owned()
+    } else {
+        failures.join("; ")
+    };
+    let sentence =
+        format!("Of {attempts} free locks and 20 renewed ones at each distance, {result}.");
     publish_sentence("wide-area-timeouts", &sentence)?;
 
     let mut table = Table::new([
@@ -41,7 +46,8 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         "p99, as a multiple of the first row's",
     ]);
     let mut healthy = None;
-    for (name, hung) in [("none hung", None), ("farthest hung", Some(4)), ("nearest hung", Some(0))] {
+    for (name, hung) in [("none hung", None), ("farthest hung", Some(4)), ("nearest hung", Some(0))]
+    {
         let (redlock, proxies) =
             connect(&cluster, [2, 30, 70, 110, 150].map(ms).map(Mode::Delay), ms(10_000)).await?;
         hung.into_iter().for_each(|node| proxies[node].black_hole());
@@ -50,7 +56,8 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
             return Err(format!("{name}: a free lock was refused").into());
         }
         let (p50, p99) = (times[times.len() / 2], times[times.len() * 99 / 100]);
-        let ratios = [p50.div_duration_f64(ms(70)), p99.div_duration_f64(*healthy.get_or_insert(p99))];
+        let ratios =
+            [p50.div_duration_f64(ms(70)), p99.div_duration_f64(*healthy.get_or_insert(p99))];
         table.push([name.to_owned()].into_iter().chain(ratios.map(|ratio| format!("{ratio:.2}"))));
     }
     publish("wide-area", &table)?;

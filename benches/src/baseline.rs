@@ -1,10 +1,11 @@
 //! The baseline: the least that an acquire and a release on the `redis` crate cost.
 //!
-//! It uses no code of this project. It sends `SET key value NX PX ttl` to all nodes, then `EVALSHA` of a compare-and-delete
-//! to all nodes. Each of the two ends when a majority has answered. Each command is built once for all nodes. A spawned task
-//! reads the answers that are still missing, since a request that is dropped may never be sent. The baseline has no validity,
-//! timer, report or record of open requests, and it sends a failed acquire's release only once.
-//! So it is only a measure, not a lock to use.
+//! It uses no code of this project. It sends `SET key value NX PX ttl` to all nodes, then `EVALSHA`
+//! of a compare-and-delete to all nodes. Each of the two ends when a majority has answered. Each
+//! command is built once for all nodes. A spawned task reads the answers that are still missing,
+//! since a request that is dropped may never be sent. The baseline has no validity, timer, report
+//! or record of open requests, and it sends a failed acquire's release only once. So it is only a
+//! measure, not a lock to use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,11 @@ use crate::locker::Locker;
 
 const TTL_MILLIS: u64 = 10_000;
 
-/// How long the baseline waits for a node that hangs: the `redis` crate's own default. Without it, a call to such a node never
-/// ends.
+/// How long the baseline waits for a node that hangs: the `redis` crate's own default. Without it,
+/// a call to such a node never ends.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-const COMPARE_AND_DELETE: &str =
-    "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) else return 0 end";
+const COMPARE_AND_DELETE: &str = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) else return 0 end";
 
 /// The bare fan-out, connected to some nodes.
 #[derive(Clone)]
@@ -39,7 +39,8 @@ pub struct Held {
 }
 
 impl Baseline {
-    /// Connects to all nodes. Without a `response_timeout` a call costs no timer, and a call to a hung node never ends.
+    /// Connects to all nodes. Without a `response_timeout` a call costs no timer, and a call to a
+    /// hung node never ends.
     pub async fn connect(urls: &[String], response_timeout: Option<Duration>) -> RedisResult<Self> {
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(response_timeout)
@@ -49,10 +50,12 @@ impl Baseline {
         let mut script = String::new();
         for url in urls {
             let info = url.as_str().into_connection_info()?;
-            // Without it a second request on the connection may wait for the acknowledgement of the first.
+            // Without it a second request on the connection may wait for the acknowledgement of the
+            // first.
             let tcp = info.tcp_settings().clone().set_nodelay(true);
             let client = Client::open(info.set_tcp_settings(tcp))?;
-            let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
+            let mut connection =
+                client.get_multiplexed_async_connection_with_config(&config).await?;
             let mut load = redis::cmd("SCRIPT");
             script = load.arg("LOAD").arg(COMPARE_AND_DELETE).query_async(&mut connection).await?;
             connections.push(connection);

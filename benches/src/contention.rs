@@ -1,8 +1,9 @@
 //! Processes that contend for one lock on five real servers.
 //!
-//! Every task notes when it asked, when it was granted and when it called release, on the machine's own clock. From these
-//! times the parent process computes the figures, and finds out whether two holds overlap. It does not ask the libraries. A
-//! task that still waits at the end counts with the time that it has waited so far.
+//! Every task notes when it asked, when it was granted and when it called release, on the machine's
+//! own clock. From these times the parent process computes the figures, and finds out whether two
+//! holds overlap. It does not ask the libraries. A task that still waits at the end counts with the
+//! time that it has waited so far.
 
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -72,14 +73,19 @@ struct Hold {
     released: u64,
 }
 
-fn run(nodes: &Nodes, contention: &mut Contention, round: usize, time: Duration) -> Result<(), String> {
+fn run(
+    nodes: &Nodes,
+    contention: &mut Contention,
+    round: usize,
+    time: Duration,
+) -> Result<(), String> {
     let before = commands(nodes);
     let start = now() + nanos(SETTING_OUT);
     let end = start + nanos(time);
     // A key that a client leaves behind lives for a TTL. It must not block the next client.
     let key = format!("bench:{}:{}:{round}", contention.who, contention.processes);
-    let program =
-        std::env::current_exe().map_err(|error| format!("the path of this program is unknown: {error}"))?;
+    let program = std::env::current_exe()
+        .map_err(|error| format!("the path of this program is unknown: {error}"))?;
     let children: Vec<Child> = (0..contention.processes)
         .map(|process| {
             Command::new(&program)
@@ -93,12 +99,15 @@ fn run(nodes: &Nodes, contention: &mut Contention, round: usize, time: Duration)
         .map_err(|error| format!("starting a contender: {error}"))?;
     let (mut holds, mut waiting) = (Vec::new(), Vec::new());
     for child in children {
-        let output = child.wait_with_output().map_err(|error| format!("waiting for a contender: {error}"))?;
+        let output = child
+            .wait_with_output()
+            .map_err(|error| format!("waiting for a contender: {error}"))?;
         if !output.status.success() {
             return Err(format!("a contender of {} failed", contention.who));
         }
         for line in String::from_utf8_lossy(&output.stdout).lines() {
-            let numbers: Vec<u64> = line.split(' ').map_while(|number| number.parse().ok()).collect();
+            let numbers: Vec<u64> =
+                line.split(' ').map_while(|number| number.parse().ok()).collect();
             match numbers[..] {
                 [task, asked, granted, released] => {
                     holds.push(Hold { task: task as usize, asked, granted, released })
@@ -136,11 +145,15 @@ impl Holds {
             .copied()
             .filter(|hold| hold.granted >= self.from && hold.granted < self.to)
             .collect();
-        let gaps = sorted(steady.windows(2).map(|pair| pair[1].granted.saturating_sub(pair[0].released)));
+        let gaps =
+            sorted(steady.windows(2).map(|pair| pair[1].granted.saturating_sub(pair[0].released)));
         let waits = sorted(steady.iter().map(|hold| hold.granted - hold.asked));
         // A task that was granted too late to count, or never, has starved as well.
-        let late =
-            self.holds.iter().filter(|hold| hold.asked < self.to).map(|hold| hold.granted - hold.asked);
+        let late = self
+            .holds
+            .iter()
+            .filter(|hold| hold.asked < self.to)
+            .map(|hold| hold.granted - hold.asked);
         let never = self.waiting.iter().map(|asked| self.end.saturating_sub(*asked));
         Turns {
             rate: steady.len() as f64 / (self.to - self.from) as f64 * 1e9,
@@ -152,7 +165,11 @@ impl Holds {
             gap_p50: at(&gaps, 0.5) / 1e3,
             gap_p99: at(&gaps, 0.99) / 1e3,
             commands: self.commands as f64 / self.holds.len().max(1) as f64,
-            overlaps: self.holds.windows(2).filter(|pair| pair[0].released > pair[1].granted).count() as u64,
+            overlaps: self
+                .holds
+                .windows(2)
+                .filter(|pair| pair[0].released > pair[1].granted)
+                .count() as u64,
             waiting: self.waiting.len() as u64,
         }
     }
@@ -182,7 +199,8 @@ impl Holds {
 fn jain(who: impl Iterator<Item = usize>, many: usize) -> f64 {
     let mut counts = vec![0.0_f64; many];
     who.for_each(|who| counts[who] += 1.0);
-    let (sum, squares) = (counts.iter().sum::<f64>(), counts.iter().map(|count| count * count).sum::<f64>());
+    let (sum, squares) =
+        (counts.iter().sum::<f64>(), counts.iter().map(|count| count * count).sum::<f64>());
     if sum > 0.0 { sum * sum / (many as f64 * squares) } else { 0.0 }
 }
 
@@ -197,11 +215,14 @@ fn at(sorted: &[u64], share: f64) -> f64 {
     sorted.get(index).map_or(0.0, |number| *number as f64)
 }
 
-/// The number of commands sent to the nodes: scripts, native compare-and-deletes, plain sets and pings. A script that hands
-/// a key over makes a set of its own, which is not counted: each such script publishes once.
+/// The number of commands sent to the nodes: scripts, native compare-and-deletes, plain sets and
+/// pings. A script that hands a key over makes a set of its own, which is not counted: each such
+/// script publishes once.
 fn commands(nodes: &Nodes) -> u64 {
     let count = |names: &[&str]| -> u64 {
-        let of = |name: &str| nodes.healthy().iter().map(|server| server.commandstats(name)).sum::<u64>();
+        let of = |name: &str| {
+            nodes.healthy().iter().map(|server| server.commandstats(name)).sum::<u64>()
+        };
         names.iter().map(|name| of(name)).sum()
     };
     count(&["evalsha", "eval", "delifeq", "delex", "set", "msetex", "ping"])
@@ -217,23 +238,28 @@ impl Contention {
 
 /// A contender. The program runs this if its first argument is [`WORKER`].
 ///
-/// `other` runs a client that this crate does not know, given its name and the addresses of the nodes.
+/// `other` runs a client that this crate does not know, given its name and the addresses of the
+/// nodes.
 pub fn worker(
     arguments: &[String],
     other: impl AsyncFnOnce(&str, &[String], &Shift) -> Result<Vec<String>, String>,
 ) -> Result<(), String> {
-    let [who, urls, key, numbers @ ..] = arguments else { return Err("too few arguments".to_owned()) };
+    let [who, urls, key, numbers @ ..] = arguments else {
+        return Err("too few arguments".to_owned());
+    };
     let numbers: Vec<u64> = numbers.iter().map_while(|number| number.parse().ok()).collect();
     let [tasks, first, hold, start, end] = numbers[..] else {
         return Err("five numbers expected".to_owned());
     };
     let urls: Vec<String> = urls.split(',').map(str::to_owned).collect();
-    let shift = Shift { key: key.clone(), tasks, first, hold: Duration::from_micros(hold), start, end };
+    let shift =
+        Shift { key: key.clone(), tasks, first, hold: Duration::from_micros(hold), start, end };
     let runtime = crate::measure::runtime("current-thread");
     let notes = runtime.block_on(async {
         match who.as_str() {
             QUEUED => {
-                let ours = Ours::connect(&urls, How::Plain).await.map_err(|error| error.to_string())?;
+                let ours =
+                    Ours::connect(&urls, How::Plain).await.map_err(|error| error.to_string())?;
                 let notes = shift.work(ours.clone()).await;
                 ours.close().await;
                 Ok(notes)
@@ -260,7 +286,8 @@ pub struct Shift {
 }
 
 impl Shift {
-    /// The notes of all tasks, a line each: task, asked, granted, released. A task that still waits has only the first two.
+    /// The notes of all tasks, a line each: task, asked, granted, released. A task that still waits
+    /// has only the first two.
     pub async fn work<L: Locker>(&self, locker: L) -> Vec<String> {
         let (start, end, hold) = (self.start, self.end, self.hold);
         let tasks = (self.first..self.first + self.tasks).map(|task| {
@@ -292,14 +319,16 @@ impl Shift {
         });
         let mut all = Vec::new();
         for task in tasks.collect::<Vec<_>>() {
-            all.extend(task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
+            all.extend(
+                task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())),
+            );
         }
         all
     }
 }
 
-/// Waits as a client without a queue does: it asks again after a random pause, which doubles from the shortest to the
-/// longest.
+/// Waits as a client without a queue does: it asks again after a random pause, which doubles from
+/// the shortest to the longest.
 #[derive(Clone)]
 pub struct Retrying<L> {
     /// A client that makes one attempt.

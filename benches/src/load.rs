@@ -1,4 +1,5 @@
-//! The load generator: offers calls to one kind of client at a fixed rate, and counts those that get their lock in time.
+//! The load generator: offers calls to one kind of client at a fixed rate, and counts those that
+//! get their lock in time.
 //!
 //! Calls are spawned from outside the runtime, so that a busy runtime does not slow their arrival.
 
@@ -44,7 +45,8 @@ pub struct Workload {
     pub saturating_callers: usize,
 }
 
-/// The links set the capacity, and not the processors. So offering ten times as much does not starve the servers.
+/// The links set the capacity, and not the processors. So offering ten times as much does not
+/// starve the servers.
 pub const THIN_LINKS: Workload = Workload {
     name: "Free keys",
     description: "links of 300 KB/s; callers give up after 500 ms",
@@ -101,7 +103,11 @@ impl Workload {
             proxy.requests(requests);
             proxy.replies(replies);
         }
-        LinkedNodes { urls: proxies.iter().map(Proxy::url).collect(), _proxies: proxies, _servers: servers }
+        LinkedNodes {
+            urls: proxies.iter().map(Proxy::url).collect(),
+            _proxies: proxies,
+            _servers: servers,
+        }
     }
 }
 
@@ -143,8 +149,9 @@ impl<L: Locker> Callers<L> {
         for _ in 0..workload.clients {
             let client = runtime.block_on(connect())?;
             // Some clients connect on first use.
-            let held =
-                runtime.block_on(client.acquire("warm-up")).ok_or("a client cannot acquire a free key")?;
+            let held = runtime
+                .block_on(client.acquire("warm-up"))
+                .ok_or("a client cannot acquire a free key")?;
             runtime.block_on(client.release(held));
             clients.push(client);
         }
@@ -233,7 +240,8 @@ impl<L: Locker> Calls<L> {
     async fn call(self: Arc<Self>, deadline: Instant) {
         let number = self.started.fetch_add(1, Relaxed) as usize;
         let client = &self.clients[number % self.clients.len()];
-        let key = if self.workload.has_one_key { "hot".to_owned() } else { format!("free:{number}") };
+        let key =
+            if self.workload.has_one_key { "hot".to_owned() } else { format!("free:{number}") };
         if let Some(held) = self.acquire(client, &key, deadline).await {
             let is_in_time = Instant::now() <= deadline;
             if is_in_time && !self.workload.work.is_zero() {
@@ -250,7 +258,8 @@ impl<L: Locker> Calls<L> {
         if self.has_queue || !self.workload.has_one_key {
             return timeout_at(deadline, client.acquire(key)).await.ok().flatten();
         }
-        // A cancelled attempt of these clients would block the key for a TTL, so their callers give up only between attempts.
+        // A cancelled attempt of these clients would block the key for a TTL, so their callers give
+        // up only between attempts.
         while Instant::now() < deadline {
             if let Some(held) = client.acquire(key).await {
                 return Some(held);

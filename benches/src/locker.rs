@@ -2,12 +2,14 @@
 
 use std::future::Future;
 
-/// A client of some library, as a service would use it. Cloning it is cheap, and clones share connections.
+/// A client of some library, as a service would use it. Cloning it is cheap, and clones share
+/// connections.
 pub trait Locker: Clone + Send + Sync + 'static {
     /// A held lock.
     type Held: Send + 'static;
 
-    /// Whether dropping the future of [`Locker::acquire`] stops the attempt. It does not if the attempt runs on a thread.
+    /// Whether dropping the future of [`Locker::acquire`] stops the attempt. It does not if the
+    /// attempt runs on a thread.
     const DROPPABLE: bool = true;
 
     /// Acquires the lock, or finds that it cannot.

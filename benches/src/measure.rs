@@ -1,9 +1,9 @@
 //! The measuring loop: tasks acquire and release as fast as they can, each a key of its own.
 //!
-//! Samples go into vectors while a round runs, and into histograms after it, so that the histograms cost no measured time.
-//! The loop is closed: a task begins its next cycle only when the last one has ended. So a slow answer also delays the
-//! requests that would have been slow too. The figures say what a cycle costs, and not how long a service with a fixed rate
-//! of requests would wait.
+//! Samples go into vectors while a round runs, and into histograms after it, so that the histograms
+//! cost no measured time. The loop is closed: a task begins its next cycle only when the last one
+//! has ended. So a slow answer also delays the requests that would have been slow too. The figures
+//! say what a cycle costs, and not how long a service with a fixed rate of requests would wait.
 
 use std::error::Error;
 use std::fmt::Write;
@@ -23,7 +23,8 @@ use crate::nodes::Nodes;
 use crate::results::{Latency, RUNTIMES, Round, Row, median};
 use crate::settings::{Settings, step};
 
-/// How much longer than its time a client may take before it is given up: far more than any timeout of a peer.
+/// How much longer than its time a client may take before it is given up: far more than any timeout
+/// of a peer.
 const MAX_OVERRUN: Duration = Duration::from_secs(3);
 
 /// Three digits of nanoseconds, up to a minute.
@@ -35,8 +36,11 @@ static SECTIONS: AtomicU64 = AtomicU64::new(0);
 
 /// A runtime as an application would have it.
 pub fn runtime(kind: &str) -> Runtime {
-    let mut builder =
-        if kind == "current-thread" { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    let mut builder = if kind == "current-thread" {
+        Builder::new_current_thread()
+    } else {
+        Builder::new_multi_thread()
+    };
     builder.enable_all().build().expect("a runtime: threads and descriptors are left")
 }
 
@@ -58,11 +62,18 @@ impl Entrant {
     pub fn new<L: Locker>(who: &str, situation: &str, nodes: usize, locker: L) -> Self {
         let run = move |tasks, time| -> Running { Box::pin(section(locker.clone(), tasks, time)) };
         let stuck = AtomicBool::new(false);
-        Self { who: who.to_owned(), situation: situation.to_owned(), nodes, run: Box::new(run), stuck }
+        Self {
+            who: who.to_owned(),
+            situation: situation.to_owned(),
+            nodes,
+            run: Box::new(run),
+            stuck,
+        }
     }
 }
 
-/// Measures the entrants that `connect` returns, on each runtime with fresh nodes, for each number of tasks.
+/// Measures the entrants that `connect` returns, on each runtime with fresh nodes, for each number
+/// of tasks.
 pub fn compare(
     tasks: &[usize],
     settings: &Settings,
@@ -70,7 +81,8 @@ pub fn compare(
 ) -> Result<Vec<Row>, Box<dyn Error>> {
     let mut rows = Vec::new();
     for kind in RUNTIMES {
-        // The nodes end first: a runtime waits for blocking calls, which may wait for a frozen node.
+        // The nodes end first: a runtime waits for blocking calls, which may wait for a frozen
+        // node.
         let tokio = runtime(kind);
         let nodes = Nodes::start()?;
         let entrants = tokio.block_on(connect(&nodes))?;
@@ -109,7 +121,11 @@ pub async fn interleave(
             }
         }
     }
-    entrants.iter().zip(sections).map(|(entrant, sections)| row(runtime, entrant, tasks, sections)).collect()
+    entrants
+        .iter()
+        .zip(sections)
+        .map(|(entrant, sections)| row(runtime, entrant, tasks, sections))
+        .collect()
 }
 
 /// What one client did in one round.
@@ -144,7 +160,8 @@ async fn section<L: Locker>(locker: L, tasks: usize, time: Duration) -> Section 
     let mut samples = Vec::with_capacity(tasks);
     let all = async {
         while let Some(done) = set.join_next().await {
-            samples.push(done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
+            samples
+                .push(done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
         }
     };
     let stuck = tokio::time::timeout(time + MAX_OVERRUN, all).await.is_err();
@@ -168,7 +185,12 @@ async fn section<L: Locker>(locker: L, tasks: usize, time: Duration) -> Section 
     section
 }
 
-async fn cycles<L: Locker>(locker: L, prefix: String, end: Instant, failures: Arc<AtomicU64>) -> Vec<Sample> {
+async fn cycles<L: Locker>(
+    locker: L,
+    prefix: String,
+    end: Instant,
+    failures: Arc<AtomicU64>,
+) -> Vec<Sample> {
     let mut samples = Vec::with_capacity(4_096);
     let mut key = String::with_capacity(prefix.len() + 20);
     loop {
@@ -196,7 +218,8 @@ async fn cycles<L: Locker>(locker: L, prefix: String, end: Instant, failures: Ar
 impl Section {
     fn round(&self) -> Round {
         let cycles = self.cycle.len() as f64;
-        let for_a_cycle = |time: Duration| if cycles > 0.0 { time.as_secs_f64() * 1e6 / cycles } else { 0.0 };
+        let for_a_cycle =
+            |time: Duration| if cycles > 0.0 { time.as_secs_f64() * 1e6 / cycles } else { 0.0 };
         Round {
             acquire: latency(&self.acquire),
             release: latency(&self.release),

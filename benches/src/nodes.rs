@@ -22,7 +22,8 @@ impl Nodes {
         Ok(Self::start_with(Server::builder))
     }
 
-    /// Starts servers that store each write as those of `docker-compose.yml` do: `appendfsync always`.
+    /// Starts servers that store each write as those of `docker-compose.yml` do:
+    /// `appendfsync always`.
     pub fn start_durable() -> Self {
         Self::start_with(|| Server::builder().aof())
     }
@@ -93,7 +94,8 @@ pub fn version() -> Result<String, String> {
     let named = std::env::var_os("REDQUORUM_REDIS_SERVER").is_some_and(|name| !name.is_empty());
     let in_path = || ["redis-server", "valkey-server"].iter().any(|name| runs(name).is_some());
     let binary = if named || in_path() { server_binary() } else { Default::default() };
-    let missing = "no server program: install Redis or Valkey, or name one in REDQUORUM_REDIS_SERVER";
+    let missing =
+        "no server program: install Redis or Valkey, or name one in REDQUORUM_REDIS_SERVER";
     let said = runs(binary).ok_or(missing)?;
     Ok(said.split_whitespace().take(3).collect::<Vec<_>>().join(" "))
 }

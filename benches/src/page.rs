@@ -1,5 +1,5 @@
-//! The tables and plots of `docs/benchmarks.md` and `docs/reference/measurements.md`. A run leaves them in `target/bench/`, where
-//! `make bench-docs` collects them.
+//! The tables and plots of `docs/benchmarks.md` and `docs/reference/measurements.md`. A run leaves
+//! them in `target/bench/`, where `make bench-docs` collects them.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -13,7 +13,8 @@ pub fn folder() -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Prints a table, and saves it for a page's section between `<!-- begin NAME -->` and `<!-- end NAME -->`.
+/// Prints a table, and saves it for a page's section between `<!-- begin NAME -->` and
+/// `<!-- end NAME -->`.
 pub fn publish(name: &str, table: &Table) -> io::Result<()> {
     println!("{table}");
     fs::write(folder()?.join(format!("{name}.md")), table.markdown())

@@ -89,7 +89,8 @@ pub struct Contention {
     pub hold: u64,
     /// The figures of each round.
     pub rounds: Vec<Turns>,
-    /// For each grant of the last round: its time in seconds, and the wait before it in milliseconds.
+    /// For each grant of the last round: its time in seconds, and the wait before it in
+    /// milliseconds.
     pub timeline: Vec<(f64, f64)>,
 }
 

@@ -1,4 +1,5 @@
-//! The settings from the command line: how long each measurement takes, and how often it is repeated.
+//! The settings from the command line: how long each measurement takes, and how often it is
+//! repeated.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -26,14 +27,19 @@ impl Settings {
                     seconds = Some(Duration::from_secs_f64(number))
                 }
                 Ok(_) => {
-                    return Err(format!("{argument} seconds for each measurement: more than 0, at most 600"));
+                    return Err(format!(
+                        "{argument} seconds for each measurement: more than 0, at most 600"
+                    ));
                 }
                 Err(_) if argument == "--quick" => quick = true,
-                Err(_) => return Err(format!("{argument:?}: neither --quick nor a number of seconds")),
+                Err(_) => {
+                    return Err(format!("{argument:?}: neither --quick nor a number of seconds"));
+                }
             }
         }
         let default = if quick { Self::quick() } else { Self::full() };
-        // A starved task waits for seconds. In the time of the other measurements there would be too few of them.
+        // A starved task waits for seconds. In the time of the other measurements there would be
+        // too few of them.
         let contention = seconds.map_or(default.contention, |seconds| seconds * 10);
         Ok(Self { section: seconds.unwrap_or(default.section), contention, ..default })
     }
@@ -44,7 +50,12 @@ impl Settings {
     }
 
     const fn full() -> Self {
-        Self { section: Duration::from_secs(2), rounds: 5, contention: Duration::from_secs(5), quick: false }
+        Self {
+            section: Duration::from_secs(2),
+            rounds: 5,
+            contention: Duration::from_secs(5),
+            quick: false,
+        }
     }
 
     const fn quick() -> Self {

@@ -27,7 +27,8 @@ impl Table {
     /// As Markdown for users, so without the columns from the first goal on.
     pub fn markdown(&self) -> String {
         let shown = self.heads.iter().take_while(|head| !head.starts_with("goal")).count();
-        let line = |cells: &[String]| format!("| {} |\n", cells[..shown.min(cells.len())].join(" | "));
+        let line =
+            |cells: &[String]| format!("| {} |\n", cells[..shown.min(cells.len())].join(" | "));
         let rows: String = self.rows.iter().map(|row| line(row)).collect();
         line(&self.heads) + &line(&vec!["---".to_owned(); shown]) + &rows
     }
@@ -45,7 +46,8 @@ impl fmt::Display for Table {
     }
 }
 
-/// What a cycle costs. Each row is compared with the baseline of the same runtime, nodes and tasks, if `rows` has one.
+/// What a cycle costs. Each row is compared with the baseline of the same runtime, nodes and tasks,
+/// if `rows` has one.
 pub fn cycles(rows: &[Row]) -> Table {
     let mut table = Table::new([
         "client",
@@ -57,11 +59,13 @@ pub fn cycles(rows: &[Row]) -> Table {
         "ratio to baseline\np50 / rate / CPU",
     ]);
     for row in rows {
-        let ratios =
-            baseline_of(rows, row).filter(|_| row.who != BASELINE && row.cycles > 0).map(|baseline| {
-                let figures: [fn(&Round) -> f64; 3] = [|it| it.cycle.p50, |it| it.rate, |it| it.cpu];
+        let ratios = baseline_of(rows, row).filter(|_| row.who != BASELINE && row.cycles > 0).map(
+            |baseline| {
+                let figures: [fn(&Round) -> f64; 3] =
+                    [|it| it.cycle.p50, |it| it.rate, |it| it.cpu];
                 figures.map(|figure| format!("{:.2}", ratio(row, baseline, figure))).join(" / ")
-            });
+            },
+        );
         table.push([
             client(row),
             format!("{}, {}, {}", row.runtime, row.nodes, row.tasks),

@@ -92,9 +92,11 @@ impl Kind {
     pub fn code(self) -> u8 {
         match self {
             Self::Usage | Self::NotRevocable => USAGE,
-            Self::NoQuorum | Self::TooYoung | Self::TooSlow | Self::TokensExhausted | Self::Unknown => {
-                NO_QUORUM
-            }
+            Self::NoQuorum
+            | Self::TooYoung
+            | Self::TooSlow
+            | Self::TokensExhausted
+            | Self::Unknown => NO_QUORUM,
             Self::Internal => INTERNAL,
             Self::System | Self::NoTerminal => SYSTEM,
             Self::Held | Self::HeldByOuterRun | Self::HolderChanged => HELD,

@@ -30,8 +30,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 fn main() -> ExitCode {
     #[cfg(unix)]
     signals::startup::block();
-    // Node addresses contain passwords, so disable core dumps. The setting does not survive `exec`, so
-    // commands are unaffected.
+    // Node addresses contain passwords, so disable core dumps. The setting does not survive `exec`,
+    // so commands are unaffected.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
     if usage::has_argument("--json") {
@@ -54,7 +54,8 @@ fn main() -> ExitCode {
 fn parse_and_run() -> u8 {
     // `run` starts this executable as its watchdog and launcher, which are not subcommands.
     #[cfg(unix)]
-    if let Some(code) = std::env::args_os().nth(1).and_then(|name| commands::run::run_helper(&name)) {
+    if let Some(code) = std::env::args_os().nth(1).and_then(|name| commands::run::run_helper(&name))
+    {
         return code;
     }
     let cli = match usage::parse_args() {
@@ -68,8 +69,15 @@ fn parse_and_run() -> u8 {
         _ => Verbosity::Verbose,
     };
     let output = Output::new(global.json, verbosity, global.color);
-    output::log::init(global.json, global.verbose, cli.command.shown_warnings(), cli.command.takes_locks());
-    if let Some(key) = cli.command.key().filter(|key| key.ends_with('\r') || key.starts_with('\u{feff}')) {
+    output::log::init(
+        global.json,
+        global.verbose,
+        cli.command.shown_warnings(),
+        cli.command.takes_locks(),
+    );
+    if let Some(key) =
+        cli.command.key().filter(|key| key.ends_with('\r') || key.starts_with('\u{feff}'))
+    {
         tracing::warn!(
             safety = true,
             ?key,

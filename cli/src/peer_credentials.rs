@@ -1,5 +1,5 @@
-//! Restricts the local proxies to the current user, because they lead to servers that other users of the
-//! machine may not be allowed to reach.
+//! Restricts the local proxies to the current user, because they lead to servers that other users
+//! of the machine may not be allowed to reach.
 //!
 //! Only Linux exposes the owner of a TCP connection. On other systems every local user is admitted.
 
@@ -7,8 +7,8 @@ use std::io;
 
 use tokio::net::TcpStream;
 
-/// Returns the connection if its peer belongs to the current user. The check reads the kernel's whole socket
-/// table, which can take seconds, so call this in the connection's own task.
+/// Returns the connection if its peer belongs to the current user. The check reads the kernel's
+/// whole socket table, which can take seconds, so call this in the connection's own task.
 pub async fn admit(accepted: TcpStream) -> io::Result<TcpStream> {
     let check = move || is_this_user(&accepted).then_some(accepted);
     tokio::task::spawn_blocking(check).await?.ok_or_else(|| io::ErrorKind::PermissionDenied.into())
@@ -27,8 +27,9 @@ fn is_this_user(_: &TcpStream) -> bool {
     true
 }
 
-/// Looks up the UID of the socket from `from` to `to` in the contents of `/proc/net/tcp`. Only established
-/// connections count: a closed one is listed as root's, although its data can still be read.
+/// Looks up the UID of the socket from `from` to `to` in the contents of `/proc/net/tcp`. Only
+/// established connections count: a closed one is listed as root's, although its data can still be
+/// read.
 #[cfg(target_os = "linux")]
 fn owner(connections: &str, from: std::net::SocketAddr, to: std::net::SocketAddr) -> Option<u32> {
     const ESTABLISHED: &str = "01";
@@ -58,15 +59,19 @@ mod tests {
     fn only_the_current_user_is_admitted() {
         const TABLE: &str = "\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 101 1 0 100 0 0 10 0
-   1: 0100007F:C001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1001        0 102 1 0 20 4 30 10 -1
+   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 101 1 0 \
+                             100 0 0 10 0
+   1: 0100007F:C001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1001        0 102 1 0 \
+                             20 4 30 10 -1
    2: 0100007F:0007 0100007F:1F90 05 00000000:00000000 03:00001770 00000000     0        0 0 3 0
 ";
-        let [here, there, closed] = [8080, 0xc001, 7].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let [here, there, closed] =
+            [8080, 0xc001, 7].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         assert_eq!(owner(TABLE, there, here), Some(1001));
         assert_eq!((owner(TABLE, here, there), owner(TABLE, closed, here)), (None, None));
 
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
             let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
             let address = listener.local_addr().expect("an address");

@@ -69,8 +69,8 @@ async fn listen(
                         tokio::spawn(async move { forward(admit(client).await?, TcpStream::connect(target).await?, mode).await });
                     }
                     Ok(()) = mode.changed() => if *mode.borrow_and_update() == Mode::Refuse {
-                        // Close the listener but keep the port bound, so that connections are refused and no other
-                        // process can take the port.
+                        // Close the listener but keep the port bound, so that connections are
+                        // refused and no other process can take the port.
                         drop(listener);
                         let socket = bind(address)?;
                         let _ = mode.wait_for(|mode| *mode != Mode::Refuse).await;

@@ -18,7 +18,10 @@ pub fn multi_threaded(command: impl Future<Output = Result<u8, Failure>>) -> Res
     block_on(Builder::new_multi_thread(), command)
 }
 
-fn block_on(runtime: Builder, command: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
+fn block_on(
+    runtime: Builder,
+    command: impl Future<Output = Result<u8, Failure>>,
+) -> Result<u8, Failure> {
     let runtime = start_runtime(runtime)?;
     #[cfg(unix)]
     let command = crate::signals::startup::until_terminated(command);
@@ -32,7 +35,8 @@ fn block_on(runtime: Builder, command: impl Future<Output = Result<u8, Failure>>
 #[cfg(unix)]
 const MIN_DESCRIPTORS: usize = 12;
 
-/// Builds a runtime. Returns an error where tokio would panic for lack of file descriptors or threads.
+/// Builds a runtime. Returns an error where tokio would panic for lack of file descriptors or
+/// threads.
 pub fn start_runtime(mut runtime: Builder) -> Result<Runtime, Failure> {
     let lacking = |what: &str, error: &str, limit: &str| {
         Failure::system(format!("the system allows too few {what}{error}"))
@@ -47,12 +51,13 @@ pub fn start_runtime(mut runtime: Builder) -> Result<Runtime, Failure> {
     }
     let start = move || -> io::Result<Runtime> {
         let runtime = runtime.enable_all().thread_keep_alive(Duration::MAX).build()?;
-        // Start the first blocking thread, used for DNS lookups, now. Once it exists, tokio tolerates
-        // failures to spawn more.
+        // Start the first blocking thread, used for DNS lookups, now. Once it exists, tokio
+        // tolerates failures to spawn more.
         runtime.spawn_blocking(|| ());
         Ok(runtime)
     };
-    // A panic here means that no thread could be spawned, so keep the hook from reporting it as a bug.
+    // A panic here means that no thread could be spawned, so keep the hook from reporting it as a
+    // bug.
     let hook = panic::take_hook();
     panic::set_hook(Box::new(|_| {}));
     let started = panic::catch_unwind(AssertUnwindSafe(start));

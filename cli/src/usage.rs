@@ -11,15 +11,17 @@ use crate::output::format::{escape_controls, may_be_secret};
 use crate::output::{Output, Verbosity, print_json_error, stderr};
 
 const NONBLOCK_HINT: &str = "-n is short for --nodes; for the -n of flock, use --nonblock";
-const REVOKE_HINT: &str =
-    "to end a lock by its name, use `redquorum revoke KEY`; `release` takes the file that `acquire` wrote";
+const REVOKE_HINT: &str = "to end a lock by its name, use `redquorum revoke KEY`; `release` takes \
+                           the file that `acquire` wrote";
 
-/// Parses the command line. If that prints help, the version or an error, returns the exit code instead.
+/// Parses the command line. If that prints help, the version or an error, returns the exit code
+/// instead.
 pub fn parse_args() -> Result<Cli, u8> {
-    let parsed =
-        Cli::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
-    let (mut cli, matches) =
-        parsed.map_err(|error| report(with_usage_of_help().try_get_matches().err().unwrap_or(error)))?;
+    let parsed = Cli::command()
+        .try_get_matches()
+        .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let (mut cli, matches) = parsed
+        .map_err(|error| report(with_usage_of_help().try_get_matches().err().unwrap_or(error)))?;
     check_key(&mut cli, &matches).map_err(|failure| {
         Output::new(cli.global.json, Verbosity::Normal, cli.global.color).failure(&failure, None);
         failure.code
@@ -31,16 +33,19 @@ fn check_key(cli: &mut Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
     if let Command::Run(run) = &mut cli.command {
         let source = matches.subcommand().and_then(|(_, matches)| matches.value_source("key"));
         let found = run.find_key(source == Some(ValueSource::CommandLine));
-        found.map_err(|failure| if has_argument("-n") { failure.next(NONBLOCK_HINT) } else { failure })?;
+        found.map_err(
+            |failure| if has_argument("-n") { failure.next(NONBLOCK_HINT) } else { failure },
+        )?;
     }
-    let is_address = |key: &str| key.contains("password=") || (key.contains('@') && key.into_node().is_ok());
+    let is_address =
+        |key: &str| key.contains("password=") || (key.contains('@') && key.into_node().is_ok());
     let has_stray_address = match &cli.command {
         Command::Watch(watch) => watch.keys.iter().any(|key| is_address(key)),
         Command::Run(run) => run.keys().any(is_address),
         command => command.key().is_some_and(is_address),
     };
-    // Refuse a lock name that looks like an address. An unquoted `--nodes $NODES` can put one there, and lock names are
-    // printed and stored, password included.
+    // Refuse a lock name that looks like an address. An unquoted `--nodes $NODES` can put one
+    // there, and lock names are printed and stored, password included.
     if has_stray_address && !cli.global.nodes.is_empty() {
         return Err(Failure::usage("the lock name looks like a node address")
             .next("separate nodes with commas, without spaces"));
@@ -50,7 +55,10 @@ fn check_key(cli: &mut Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
 
 /// The arguments before `--`.
 fn arguments() -> impl Iterator<Item = String> {
-    std::env::args_os().skip(1).take_while(|arg| arg != "--").map(|arg| arg.to_string_lossy().into_owned())
+    std::env::args_os()
+        .skip(1)
+        .take_while(|arg| arg != "--")
+        .map(|arg| arg.to_string_lossy().into_owned())
 }
 
 /// Whether `wanted` appears before `--`. Usable before clap has parsed the arguments.
@@ -58,8 +66,8 @@ pub fn has_argument(wanted: &str) -> bool {
     arguments().any(|arg| arg == wanted)
 }
 
-/// Builds the clap command so that errors show the same usage line as `--help`. By default clap adds the
-/// arguments that were given, as flags or variables, which makes them look required.
+/// Builds the clap command so that errors show the same usage line as `--help`. By default clap
+/// adds the arguments that were given, as flags or variables, which makes them look required.
 fn with_usage_of_help() -> clap::Command {
     let mut command = Cli::command();
     command.build();
@@ -106,7 +114,8 @@ fn report(mut error: clap::Error) -> u8 {
     exit::USAGE
 }
 
-/// Hides the argument that an error quotes if it may be a piece of a password, and escapes it otherwise.
+/// Hides the argument that an error quotes if it may be a piece of a password, and escapes it
+/// otherwise.
 fn mask_input(error: &mut clap::Error) {
     let kind = match error.kind() {
         ErrorKind::UnknownArgument => ContextKind::InvalidArg,
@@ -114,7 +123,8 @@ fn mask_input(error: &mut clap::Error) {
         _ => ContextKind::InvalidValue,
     };
     let Some(ContextValue::String(input)) = error.get(kind) else { return };
-    let is_secret = match kind == ContextKind::InvalidValue && is_value_of_long_option(input, error) {
+    let is_secret = match kind == ContextKind::InvalidValue && is_value_of_long_option(input, error)
+    {
         // A leading `@`, as in `@daily`, cannot be the end of a password.
         true => may_be_secret(input.trim_start_matches('@')),
         false => may_be_secret(input) || may_be_in_split_password(input),
@@ -133,8 +143,8 @@ fn is_value_of_long_option(value: &str, error: &clap::Error) -> bool {
     option.starts_with("--") && joined_arguments(option).contains(&format!("{option}={value}"))
 }
 
-/// Whether `word` may be part of an unquoted password that the shell split at spaces. Such a password ends at a later `@`, or
-/// follows `pass=` or `password=`.
+/// Whether `word` may be part of an unquoted password that the shell split at spaces. Such a
+/// password ends at a later `@`, or follows `pass=` or `password=`.
 fn may_be_in_split_password(word: &str) -> bool {
     let mut arguments = joined_arguments("--schedule");
     arguments.retain(|arg| !arg.starts_with("--schedule="));
@@ -157,8 +167,9 @@ fn joined_arguments(option: &str) -> Vec<String> {
 }
 
 fn hint(error: &clap::Error) -> Option<&'static str> {
-    let is_about_nodes =
-        error.get(ContextKind::InvalidArg).is_some_and(|arg| arg.to_string().starts_with("--nodes"));
+    let is_about_nodes = error
+        .get(ContextKind::InvalidArg)
+        .is_some_and(|arg| arg.to_string().starts_with("--nodes"));
     if is_about_nodes && has_argument("-n") {
         Some(NONBLOCK_HINT)
     } else if tries_to_unlock() {

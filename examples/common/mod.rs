@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use redquorum::testing::MemoryCluster;
 use redquorum::{Redlock, RedlockBuilder};
 
-/// A builder for a client of the nodes in `NODES`: addresses separated by blanks, or `compose` for those of
-/// docker-compose.yml. Without `NODES` it uses five nodes in memory, so the examples need no server.
+/// A builder for a client of the nodes in `NODES`: addresses separated by blanks, or `compose` for
+/// those of docker-compose.yml. Without `NODES` it uses five nodes in memory, so the examples need
+/// no server.
 pub fn builder() -> RedlockBuilder {
     let nodes = std::env::var("NODES").unwrap_or_default();
     match nodes.trim() {
@@ -19,7 +20,8 @@ pub fn builder() -> RedlockBuilder {
     }
 }
 
-/// On nodes in memory, pauses Tokio's clock. Sleeps then take no real time, and a busy machine cannot end a short lock.
+/// On nodes in memory, pauses Tokio's clock. Sleeps then take no real time, and a busy machine
+/// cannot end a short lock.
 #[allow(dead_code, reason = "only for the examples that outlast a TTL")]
 pub fn simulate_time() {
     if std::env::var("NODES").unwrap_or_default().trim().is_empty() {
@@ -27,8 +29,8 @@ pub fn simulate_time() {
     }
 }
 
-/// Prints an error with each node's reply. Return the code from `main`: `process::exit` can skip the releases of dropped
-/// guards.
+/// Prints an error with each node's reply. Return the code from `main`: `process::exit` can skip
+/// the releases of dropped guards.
 pub fn exit_code(result: Result<(), impl Display>) -> ExitCode {
     if let Err(error) = result {
         eprintln!("{error:#}");

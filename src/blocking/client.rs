@@ -17,8 +17,9 @@ use crate::runtime::executor::Executor;
 
 /// A client that takes locks on a majority of independent nodes. Its calls block.
 ///
-/// It wraps [`redquorum::Redlock`](crate::Redlock) and runs it on a background thread. Clones are cheap, and share that
-/// thread and one connection per node. Dropping the last clone or guard [waits for outstanding releases](super#ending).
+/// It wraps [`redquorum::Redlock`](crate::Redlock) and runs it on a background thread. Clones are
+/// cheap, and share that thread and one connection per node. Dropping the last clone or guard
+/// [waits for outstanding releases](super#ending).
 ///
 /// ```no_run
 /// # fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -42,8 +43,8 @@ pub struct Redlock {
 
 /// # Without async
 impl RedlockBuilder {
-    /// Builds a client for synchronous code, as [`RedlockBuilder::build`] does for async code. Blocks until a quorum is
-    /// connected.
+    /// Builds a client for synchronous code, as [`RedlockBuilder::build`] does for async code.
+    /// Blocks until a quorum is connected.
     ///
     /// # Errors
     ///
@@ -56,7 +57,8 @@ impl RedlockBuilder {
         Ok(Redlock { inner, runtime: Arc::new(runtime) })
     }
 
-    /// Builds a client for synchronous code without waiting for any node, as [`RedlockBuilder::build_lazy`] does for async code.
+    /// Builds a client for synchronous code without waiting for any node, as
+    /// [`RedlockBuilder::build_lazy`] does for async code.
     ///
     /// # Errors
     ///
@@ -86,7 +88,8 @@ impl Redlock {
 
 /// # Taking a lock
 impl Redlock {
-    /// Starts a request for the lock `key`. Set any options, and end it with one of these calls. Each renews the lock.
+    /// Starts a request for the lock `key`. Set any options, and end it with one of these calls.
+    /// Each renews the lock.
     ///
     /// | | Wait for the lock | Skip it if held |
     /// | --- | --- | --- |
@@ -110,9 +113,11 @@ impl Redlock {
 
 /// # Shortcuts for running work
 impl Redlock {
-    /// Waits for the lock `key`, and renews it while running `work`, which nothing cancels. It releases the lock even after a panic.
+    /// Waits for the lock `key`, and renews it while running `work`, which nothing cancels. It
+    /// releases the lock even after a panic.
     ///
-    /// The work **is not stopped if the lock is lost**, so it should [check its guard](crate::blocking#losing-a-lock).
+    /// The work **is not stopped if the lock is lost**, so it should
+    /// [check its guard](crate::blocking#losing-a-lock).
     ///
     /// # Errors
     ///
@@ -125,9 +130,11 @@ impl Redlock {
         self.lock(key).run(work)
     }
 
-    /// Returns `Ok(None)` if the lock `key` is held, and otherwise renews it while running `work`, which nothing cancels.
+    /// Returns `Ok(None)` if the lock `key` is held, and otherwise renews it while running `work`,
+    /// which nothing cancels.
     ///
-    /// **A skip does not mean that the work gets done:** the holder may be dead, or may fail. So do not acknowledge a skipped message.
+    /// **A skip does not mean that the work gets done:** the holder may be dead, or may fail. So do
+    /// not acknowledge a skipped message.
     ///
     /// # Errors
     ///
@@ -141,12 +148,13 @@ impl Redlock {
         self.lock(key).try_run(work)
     }
 
-    /// Waits for the lock `key`, and renews it while running `work`, which nothing cancels. Unlike [`run`](Self::run), it keeps
-    /// the work's output apart from the lock's error.
+    /// Waits for the lock `key`, and renews it while running `work`, which nothing cancels. Unlike
+    /// [`run`](Self::run), it keeps the work's output apart from the lock's error.
     ///
-    /// The work runs on the caller's thread and **is not stopped if the lock is lost**. It should check its guard
-    /// ([`LockGuard::is_valid`], [`LockGuard::lost`]) before each step that matters. If the lock was lost before the
-    /// work ended, the result is [`WithLockError::Lost`] with what the work returned.
+    /// The work runs on the caller's thread and **is not stopped if the lock is lost**. It should
+    /// check its guard ([`LockGuard::is_valid`], [`LockGuard::lost`]) before each step that
+    /// matters. If the lock was lost before the work ended, the result is [`WithLockError::Lost`]
+    /// with what the work returned.
     ///
     /// ```no_run
     /// # fn example(
@@ -169,8 +177,9 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`WithLockError::Acquire`] if the work did not start. [`WithLockError::Lost`] if the lock ended before the work
-    /// did. An unconfirmed release is not an error: the client logs a warning and retries in the background.
+    /// [`WithLockError::Acquire`] if the work did not start. [`WithLockError::Lost`] if the lock
+    /// ended before the work did. An unconfirmed release is not an error: the client logs a warning
+    /// and retries in the background.
     ///
     /// # Fairness
     ///
@@ -190,8 +199,8 @@ impl Redlock {
 
 /// # Guards without renewal
 impl Redlock {
-    /// Waits for the lock `key`, and returns a guard that by default is **not renewed**: it expires after one TTL, and
-    /// does not cancel your work. See [which call to use](crate#which-call).
+    /// Waits for the lock `key`, and returns a guard that by default is **not renewed**: it expires
+    /// after one TTL, and does not cancel your work. See [which call to use](crate#which-call).
     ///
     /// # Errors
     ///
@@ -205,8 +214,9 @@ impl Redlock {
         self.lock(key).acquire()
     }
 
-    /// Takes the lock `key` without waiting, and returns a guard that by default is **not renewed**: it expires after one TTL, and
-    /// does not cancel your work. See [which call to use](crate#which-call).
+    /// Takes the lock `key` without waiting, and returns a guard that by default is **not
+    /// renewed**: it expires after one TTL, and does not cancel your work. See
+    /// [which call to use](crate#which-call).
     ///
     /// # Errors
     ///
@@ -214,13 +224,15 @@ impl Redlock {
     ///
     /// # Fairness
     ///
-    /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim.
+    /// While clients wait in the queue, this call gets the lock only between a release and the next
+    /// waiter's claim.
     pub fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).without_waiting().acquire()
     }
 
-    /// Starts a request to resume a lock from [parts](LockGuard::into_parts) made by either API. End it with
-    /// [`ResumeRequest::acquire`]. See [`redquorum::Redlock::resume`](crate::Redlock::resume).
+    /// Starts a request to resume a lock from [parts](LockGuard::into_parts) made by either API.
+    /// End it with [`ResumeRequest::acquire`]. See
+    /// [`redquorum::Redlock::resume`](crate::Redlock::resume).
     pub fn resume(&self, parts: LockParts) -> ResumeRequest {
         ResumeRequest::new(self.inner.resume(parts), self.runtime.clone())
     }
@@ -228,11 +240,13 @@ impl Redlock {
 
 /// # Inspecting locks and nodes
 impl Redlock {
-    /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node. Changes nothing.
+    /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node.
+    /// Changes nothing.
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest`] if `key` is not a valid lock name. A node that does not reply is reported in the result.
+    /// [`InvalidRequest`] if `key` is not a valid lock name. A node that does not reply is reported
+    /// in the result.
     pub fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
         let name = key.as_ref();
         let epoch = self.inner.epoch();
@@ -240,7 +254,8 @@ impl Redlock {
         self.runtime.wait(self.inner.inspect(name)).unwrap_or_else(unasked)
     }
 
-    /// The status of each node. Does not block. See [`redquorum::Redlock::nodes`](crate::Redlock::nodes).
+    /// The status of each node. Does not block. See
+    /// [`redquorum::Redlock::nodes`](crate::Redlock::nodes).
     pub fn nodes(&self) -> Vec<NodeStatus> {
         self.inner.nodes()
     }
@@ -259,12 +274,13 @@ impl Redlock {
 
 /// # Changing the nodes
 impl Redlock {
-    /// Switches the client to new node lists, and blocks until no lock depends on the old ones. Release the calling
-    /// thread's locks first, or an auto-renewed one blocks the call forever.
+    /// Switches the client to new node lists, and blocks until no lock depends on the old ones.
+    /// Release the calling thread's locks first, or an auto-renewed one blocks the call forever.
     ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::change_nodes`](crate::Redlock::change_nodes), which also describes the steps.
+    /// As with [`redquorum::Redlock::change_nodes`](crate::Redlock::change_nodes), which also
+    /// describes the steps.
     pub fn change_nodes<N: IntoNode>(
         &self,
         nodes: impl IntoIterator<Item = N>,
@@ -276,11 +292,13 @@ impl Redlock {
 
 /// # Shutdown
 impl Redlock {
-    /// Closes the client and all its clones, as [`redquorum::Redlock::close`](crate::Redlock::close) does. Acquires
-    /// that wait on other threads fail with [`AcquireError::Closed`]. Returns `true` if every lock was released and
+    /// Closes the client and all its clones, as
+    /// [`redquorum::Redlock::close`](crate::Redlock::close) does. Acquires that wait on other
+    /// threads fail with [`AcquireError::Closed`]. Returns `true` if every lock was released and
     /// cleaned up in time.
     ///
-    /// Release the guards of the calling thread first. Otherwise the call waits for them until its deadline.
+    /// Release the guards of the calling thread first. Otherwise the call waits for them until its
+    /// deadline.
     ///
     /// ```no_run
     /// # fn example(redlock: redquorum::blocking::Redlock) {
@@ -321,7 +339,8 @@ mod tests {
         let here = cluster.builder().build_blocking().unwrap();
         let there = Redlock { inner: here.inner.clone(), runtime: Arc::new(Runtime::forked()) };
         let copy = |guard: &LockGuard| {
-            // A guard cannot be duplicated as `fork` would, so use another guard of the same client.
+            // A guard cannot be duplicated as `fork` would, so use another guard of the same
+            // client.
             let other = here.acquire([guard.key().as_bytes(), b"-copy"].concat()).unwrap();
             LockGuard::new(other.into_inner(), there.runtime.clone())
         };
@@ -330,7 +349,10 @@ mod tests {
         assert!(matches!(there.acquire("b"), Err(AcquireError::Closed)));
         assert!(matches!(there.lock("b").wait_forever().acquire(), Err(AcquireError::Closed)));
         let mut held = copy(&guard);
-        assert!(matches!(held.extend(Duration::from_secs(1)), Err(ExtendError::Unconfirmed { .. })));
+        assert!(matches!(
+            held.extend(Duration::from_secs(1)),
+            Err(ExtendError::Unconfirmed { .. })
+        ));
         assert_eq!(held.lost(Duration::MAX), None);
         assert!(matches!(held.release(), Err(ReleaseError::Unconfirmed { .. })));
         let guard = LockGuard::new(guard.into_inner(), there.runtime.clone());

@@ -15,12 +15,13 @@ use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::Key;
 use crate::runtime::epoch::watched::Lost;
 
-/// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock. The guard
-/// cannot stop your code when the lock ends: check [`LockGuard::is_valid`] before each step that matters.
+/// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the
+/// same lock. The guard cannot stop your code when the lock ends: check [`LockGuard::is_valid`]
+/// before each step that matters.
 ///
-/// Dropping the guard releases the lock in the background, from any thread and also while unwinding. If the client has
-/// been dropped, dropping its last guard [waits for the release](super#ending). [`LockGuard::release`] also reports the
-/// outcome.
+/// Dropping the guard releases the lock in the background, from any thread and also while
+/// unwinding. If the client has been dropped, dropping its last guard
+/// [waits for the release](super#ending). [`LockGuard::release`] also reports the outcome.
 ///
 /// `G` is the wrapped async guard. The other primitives have aliases, such as
 /// [`SemaphorePermit`](super::SemaphorePermit).
@@ -73,11 +74,11 @@ impl<G: Guard> LockGuard<G> {
         self.inner.is_valid()
     }
 
-    /// Waits up to `timeout` for the lock to be lost. Returns the reason, or `None` if the lock is still held.
-    /// [`Duration::ZERO`] only checks, and [`Duration::MAX`] waits without limit.
+    /// Waits up to `timeout` for the lock to be lost. Returns the reason, or `None` if the lock is
+    /// still held. [`Duration::ZERO`] only checks, and [`Duration::MAX`] waits without limit.
     ///
-    /// A loss is reported [as for an async guard](crate::LockGuard::lost), and does not depend on a reply
-    /// from any node. To supervise work, run it on another thread and wait here:
+    /// A loss is reported [as for an async guard](crate::LockGuard::lost), and does not depend on a
+    /// reply from any node. To supervise work, run it on another thread and wait here:
     ///
     /// ```no_run
     /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), redquorum::AcquireError> {
@@ -125,14 +126,17 @@ impl<G: Guard> LockGuard<G> {
         self.runtime.wait(told).flatten()
     }
 
-    /// Extends the lock to `ttl` from now. The validity never becomes shorter. If the nodes hang, the call may block
-    /// for the remaining validity. See [`redquorum::LockGuard::extend`](crate::LockGuard::extend).
+    /// Extends the lock to `ttl` from now. The validity never becomes shorter. If the nodes hang,
+    /// the call may block for the remaining validity. See
+    /// [`redquorum::LockGuard::extend`](crate::LockGuard::extend).
     ///
     /// # Errors
     ///
     /// - [`ExtendError::Unconfirmed`]: the lock keeps its old validity; try again.
-    /// - [`ExtendError::Lost`] and [`ExtendError::Expired`]: stop the work. The lock cannot be revived.
-    /// - [`ExtendError::Closed`] and [`ExtendError::Invalid`]: nothing was sent, and the lock keeps its old validity.
+    /// - [`ExtendError::Lost`] and [`ExtendError::Expired`]: stop the work. The lock cannot be
+    ///   revived.
+    /// - [`ExtendError::Closed`] and [`ExtendError::Invalid`]: nothing was sent, and the lock keeps
+    ///   its old validity.
     pub fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
         let extended = self.runtime.wait(self.inner.extend(ttl));
         extended.unwrap_or_else(|| {
@@ -145,13 +149,14 @@ impl<G: Guard> LockGuard<G> {
         })
     }
 
-    /// Releases the lock by deleting this holder's key on every node that may have it. Blocks until a quorum has
-    /// confirmed, or for one reply timeout; the other deletions finish in the background.
+    /// Releases the lock by deleting this holder's key on every node that may have it. Blocks until
+    /// a quorum has confirmed, or for one reply timeout; the other deletions finish in the
+    /// background.
     ///
     /// # Errors
     ///
-    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
-    /// needs a retry.
+    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely
+    /// unconfirmed. Neither needs a retry.
     pub fn release(self) -> Result<(), ReleaseError> {
         self.release_by(Guard::release)
     }
@@ -200,8 +205,9 @@ impl LockGuard {
         self.inner.extension_failure()
     }
 
-    /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Blocks
-    /// for up to one reply timeout. See [`redquorum::LockGuard::into_parts`](crate::LockGuard::into_parts).
+    /// Converts the guard into [`LockParts`] without releasing the lock, so that another process
+    /// can resume it. Blocks for up to one reply timeout. See
+    /// [`redquorum::LockGuard::into_parts`](crate::LockGuard::into_parts).
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! The lock API for synchronous code.
 //!
-//! Guarantees and errors are those of the async API. Each call blocks its thread, and a request ends with `.acquire()`
-//! instead of `.await`. These are the only other differences:
+//! Guarantees and errors are those of the async API. Each call blocks its thread, and a request
+//! ends with `.acquire()` instead of `.await`. These are the only other differences:
 //!
 //! | Async | Blocking |
 //! | --- | --- |
@@ -28,38 +28,41 @@
 //!
 //! # Threads
 //!
-//! Each client has one background thread, named `redquorum`, for connections, timers, renewal and the releases of
-//! dropped guards. Clients, guards and requests are [`Send`] and [`Sync`], so all threads can share one client, by
-//! reference or as a clone. Any thread may drop, release or extend a guard.
+//! Each client has one background thread, named `redquorum`, for connections, timers, renewal and
+//! the releases of dropped guards. Clients, guards and requests are [`Send`] and [`Sync`], so all
+//! threads can share one client, by reference or as a clone. Any thread may drop, release or extend
+//! a guard.
 //!
-//! A call inside an async runtime works, but blocks that runtime's thread. If another task on the same thread holds the
-//! lock, a call that waits for it times out. Prefer the async API there.
+//! A call inside an async runtime works, but blocks that runtime's thread. If another task on the
+//! same thread holds the lock, a call that waits for it times out. Prefer the async API there.
 //!
 //! # Losing a lock
 //!
-//! A running function cannot be cancelled, so work whose lock is lost must stop itself. Check [`LockGuard::is_valid`],
-//! which only reads a clock, before each step that matters, or use [`LockGuard::lost`], which can wait and gives the
-//! reason. [`Redlock::run`] checks once more after the work.
+//! A running function cannot be cancelled, so work whose lock is lost must stop itself. Check
+//! [`LockGuard::is_valid`], which only reads a clock, before each step that matters, or use
+//! [`LockGuard::lost`], which can wait and gives the reason. [`Redlock::run`] checks once more
+//! after the work.
 //!
 //! # Ending
 //!
-//! Dropping the last clone and guard of a client waits for the replies to outstanding releases, so a program that
-//! returns from `main` leaves no lock behind. This takes a round trip, 500 ms if a node does not reply, and never more
-//! than 1 s.
+//! Dropping the last clone and guard of a client waits for the replies to outstanding releases, so
+//! a program that returns from `main` leaves no lock behind. This takes a round trip, 500 ms if a
+//! node does not reply, and never more than 1 s.
 //!
-//! A program that ends by [`std::process::exit`], or keeps its client in a `static`, never drops the client. On Linux
-//! with glibc, the main thread then waits in the same way, if it has built the client or taken a lock with it. Other
-//! programs should release their guards, or call [`Redlock::close`], which also ends the waits of other threads.
-//! Otherwise the TTL frees their locks.
+//! A program that ends by [`std::process::exit`], or keeps its client in a `static`, never drops
+//! the client. On Linux with glibc, the main thread then waits in the same way, if it has built the
+//! client or taken a lock with it. Other programs should release their guards, or call
+//! [`Redlock::close`], which also ends the waits of other threads. Otherwise the TTL frees their
+//! locks.
 //!
-//! A child created by `fork` has a copy of the client but not its thread, so its calls fail immediately. Build a new
-//! client in the child.
+//! A child created by `fork` has a copy of the client but not its thread, so its calls fail
+//! immediately. Build a new client in the child.
 //!
 //! # Time in tests
 //!
 //! To use in-memory nodes (feature `testing`), end `MemoryCluster::builder` with
-//! [`build_blocking`](crate::RedlockBuilder::build_blocking). Tokio's paused clock does not affect the client's thread;
-//! use a `ManualClock` instead.
+//! [`build_blocking`](crate::RedlockBuilder::build_blocking). Tokio's paused clock does not affect
+//! the client's thread; use a `ManualClock` instead.
 
 mod client;
 mod guard;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
 use crate::client::{
-    AcquireError, Inspection, Leader, LeaderError, LockParts, QueryError, ReleaseError, RevokeError, Revoked,
+    AcquireError, Inspection, Leader, LeaderError, LockParts, QueryError, ReleaseError,
+    RevokeError, Revoked,
 };
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::Key;
@@ -35,8 +36,12 @@ impl Redlock {
         Semaphore { inner: self.inner.semaphore(name, permits), runtime: self.runtime.clone() }
     }
 
-    /// The permits in use. See [`redquorum::Redlock::inspect_permits`](crate::Redlock::inspect_permits).
-    pub fn inspect_permits(&self, name: impl AsRef<[u8]>) -> Result<Vec<(usize, Inspection)>, QueryError> {
+    /// The permits in use. See
+    /// [`redquorum::Redlock::inspect_permits`](crate::Redlock::inspect_permits).
+    pub fn inspect_permits(
+        &self,
+        name: impl AsRef<[u8]>,
+    ) -> Result<Vec<(usize, Inspection)>, QueryError> {
         self.runtime.wait(self.inner.inspect_permits(name)).unwrap_or(Err(QueryError::Closed))
     }
 
@@ -50,12 +55,14 @@ impl Redlock {
         Election { inner: self.inner.election(name), runtime: self.runtime.clone() }
     }
 
-    /// Stops a holder from extending its lock. See [`redquorum::Redlock::revoke`](crate::Redlock::revoke).
+    /// Stops a holder from extending its lock. See
+    /// [`redquorum::Redlock::revoke`](crate::Redlock::revoke).
     pub fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
         self.runtime.wait(self.inner.revoke(key, value)).unwrap_or(Err(RevokeError::Closed))
     }
 
-    /// Frees a revoked lock for its holder. See [`redquorum::Redlock::release_revoked`](crate::Redlock::release_revoked).
+    /// Frees a revoked lock for its holder. See
+    /// [`redquorum::Redlock::release_revoked`](crate::Redlock::release_revoked).
     pub fn release_revoked(&self, parts: &LockParts) -> bool {
         self.runtime.wait(self.inner.release_revoked(parts)) == Some(true)
     }
@@ -69,7 +76,8 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// Waits for a permit, which by default is **not renewed**. To run work under one, use [`request`](Self::request).
+    /// Waits for a permit, which by default is **not renewed**. To run work under one, use
+    /// [`request`](Self::request).
     pub fn acquire(&self) -> Result<SemaphorePermit, AcquireError> {
         self.request().acquire()
     }
@@ -85,7 +93,8 @@ impl Semaphore {
     }
 }
 
-/// The blocking form of [`redquorum::RwLock`](crate::RwLock). End each request with `acquire` or `with`.
+/// The blocking form of [`redquorum::RwLock`](crate::RwLock). End each request with `acquire` or
+/// `with`.
 #[derive(Clone, Debug)]
 pub struct RwLock {
     inner: crate::RwLock,
@@ -132,7 +141,8 @@ impl Election {
         self.runtime.wait(self.inner.leader()).unwrap_or(Err(LeaderError::Closed))
     }
 
-    /// Polls the leader at this interval. The iterator yields the first result, and then blocks until each change.
+    /// Polls the leader at this interval. The iterator yields the first result, and then blocks
+    /// until each change.
     pub fn observe(
         &self,
         interval: Duration,

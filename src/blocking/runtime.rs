@@ -1,7 +1,8 @@
 //! How a blocking client waits for its futures.
 //!
-//! The caller's thread polls the caller's future and sleeps between polls, while node tasks, timers and renewal run on
-//! the client's thread. Unlike Tokio's `block_on`, this also works on a thread that is already inside a runtime.
+//! The caller's thread polls the caller's future and sleeps between polls, while node tasks, timers
+//! and renewal run on the client's thread. Unlike Tokio's `block_on`, this also works on a thread
+//! that is already inside a runtime.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,13 +11,14 @@ use std::task::{Context, Poll, Waker};
 use super::signal::Signal;
 use crate::runtime::executor::thread::ClientThread;
 
-/// The thread of one client. Shared by clones and guards: dropping the last of them waits for its end.
+/// The thread of one client. Shared by clones and guards: dropping the last of them waits for its
+/// end.
 #[derive(Debug)]
 pub(super) struct Runtime(pub(super) ClientThread);
 
 impl Runtime {
-    /// Waits for a future on the caller's thread. `None` in a forked process: it lacks the hidden thread, so the future
-    /// would never be ready.
+    /// Waits for a future on the caller's thread. `None` in a forked process: it lacks the hidden
+    /// thread, so the future would never be ready.
     pub(super) fn wait<F: Future>(&self, future: F) -> Option<F::Output> {
         if self.0.is_elsewhere() {
             return None;
@@ -24,13 +26,14 @@ impl Runtime {
         let signal = Arc::new(Signal::default());
         let waker = Waker::from(signal.clone());
         let mut cx = Context::from_waker(&waker);
-        // This thread may be running a task of the caller's runtime. Tokio would charge these polls to that task's
-        // cooperative budget, and once that is spent, no future here would become ready.
+        // This thread may be running a task of the caller's runtime. Tokio would charge these polls
+        // to that task's cooperative budget, and once that is spent, no future here would become
+        // ready.
         let mut future = pin!(tokio::task::unconstrained(future));
         loop {
             let polled = {
-                // Enter the hidden runtime even if the caller is inside another one, whose timers may not fire while
-                // its thread is blocked here.
+                // Enter the hidden runtime even if the caller is inside another one, whose timers
+                // may not fire while its thread is blocked here.
                 let _inside = self.0.handle().enter();
                 future.as_mut().poll(&mut cx)
             };

@@ -5,8 +5,8 @@ use std::task::Wake;
 
 use crate::sync::{Condvar, Mutex};
 
-/// Wakes the thread that waits for a future. Not `thread::park`: each thread has one token, and the caller may use it
-/// for something else.
+/// Wakes the thread that waits for a future. Not `thread::park`: each thread has one token, and the
+/// caller may use it for something else.
 #[derive(Default)]
 pub(crate) struct Signal {
     woken: Mutex<bool>,

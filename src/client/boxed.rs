@@ -1,7 +1,8 @@
 //! Keeps the largest futures out of the application's build.
 //!
-//! The code of an `async fn` is compiled in the crate that polls it. If a function that is neither generic nor inlined returns
-//! that future as a trait object, this crate compiles it instead, and the application's rebuilds leave it out.
+//! The code of an `async fn` is compiled in the crate that polls it. If a function that is neither
+//! generic nor inlined returns that future as a trait object, this crate compiles it instead, and
+//! the application's rebuilds leave it out.
 
 use std::pin::Pin;
 

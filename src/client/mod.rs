@@ -1,4 +1,5 @@
-//! The public API. Its modules may name [`Redlock`], and otherwise import only from those below them:
+//! The public API. Its modules may name [`Redlock`], and otherwise import only from those below
+//! them:
 //!
 //! | Module | Job |
 //! | --- | --- |
@@ -10,7 +11,8 @@
 //! | [`report`], [`parts`] | Plain values that callers get |
 //! | [`boxed`] | The type of the futures that this crate compiles for its callers |
 
-// Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting these.
+// Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting
+// these.
 pub(crate) mod setup;
 
 pub(crate) mod lock;
@@ -56,7 +58,9 @@ pub use primitives::semaphore::{Semaphore, SemaphorePermit};
 pub use report::holder::HolderInfo;
 pub use report::job_run::{JobResult, JobRun};
 pub use report::replies::{Inspection, NodeInspection, NodeReport, NodeState, Outcome, Report};
-pub use report::status::{GroupStatus, Health, NodeList, NodeStatus, NodeVote, Persistence, ReplicaStatus};
+pub use report::status::{
+    GroupStatus, Health, NodeList, NodeStatus, NodeVote, Persistence, ReplicaStatus,
+};
 pub use resume::ResumeRequest;
 pub use setup::builder::RedlockBuilder;
 
@@ -76,8 +80,8 @@ pub use setup::builder::RedlockBuilder;
 /// # }
 /// ```
 ///
-/// Start each request with [`lock`](Self::lock), which shows the call for a handler, a scheduled job and a time limit. Before the
-/// program ends, call [`close`](Self::close).
+/// Start each request with [`lock`](Self::lock), which shows the call for a handler, a scheduled
+/// job and a time limit. Before the program ends, call [`close`](Self::close).
 #[derive(Clone)]
 pub struct Redlock {
     epochs: Arc<Epochs>,
@@ -85,7 +89,8 @@ pub struct Redlock {
 
 /// # Inspecting locks and nodes
 impl Redlock {
-    /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node. Changes nothing.
+    /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node.
+    /// Changes nothing.
     ///
     /// While the client is overloaded, this waits without limit, so put a timeout around it.
     ///
@@ -100,7 +105,8 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest`] if `key` is not a valid lock name. A node that does not reply is reported in the result.
+    /// [`InvalidRequest`] if `key` is not a valid lock name. A node that does not reply is reported
+    /// in the result.
     ///
     /// # Cancellation safety
     ///
@@ -111,13 +117,15 @@ impl Redlock {
         Ok(admitted_eventually(&epoch, 2, || inspect::key::inspection(&epoch, &key)).await)
     }
 
-    /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).
-    /// Sends nothing, so it suits a status page or an alert. An idle client notices hung nodes only at its next probe.
+    /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after
+    /// [`close`](Self::close). Sends nothing, so it suits a status page or an alert. An idle client
+    /// notices hung nodes only at its next probe.
     ///
-    /// Keep it out of readiness and liveness probes. All instances share the nodes, so an outage would take them all out
-    /// at once, even for requests that need no lock.
+    /// Keep it out of readiness and liveness probes. All instances share the nodes, so an outage
+    /// would take them all out at once, even for requests that need no lock.
     ///
-    /// After an outage it becomes `true` again once enough nodes have reconnected and their restart delay has passed.
+    /// After an outage it becomes `true` again once enough nodes have reconnected and their restart
+    /// delay has passed.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) {
@@ -128,11 +136,11 @@ impl Redlock {
         report::status::has_quorum(&self.epoch())
     }
 
-    /// The status of each node, in configured order: its connection, whether its vote counts, and server info such as
-    /// the version.
+    /// The status of each node, in configured order: its connection, whether its vote counts, and
+    /// server info such as the version.
     ///
-    /// Sends nothing. Server info dates from connecting or from the last probe, which runs every 5 s or, on an idle
-    /// client, every [`probe_interval`](RedlockBuilder::probe_interval).
+    /// Sends nothing. Server info dates from connecting or from the last probe, which runs every
+    /// 5 s or, on an idle client, every [`probe_interval`](RedlockBuilder::probe_interval).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -150,10 +158,11 @@ impl Redlock {
         report::status::of(&self.epoch())
     }
 
-    /// The name under which this client appears in the servers' `CLIENT LIST`: `NAME@LIST[+NEXT][/PREFIX]`.
+    /// The name under which this client appears in the servers' `CLIENT LIST`:
+    /// `NAME@LIST[+NEXT][/PREFIX]`.
     ///
-    /// `LIST`, `NEXT` and `PREFIX` are digests, of 8 hex digits each, of the node list, the next node list and the key
-    /// prefix. Compare them to see whether two clients are configured alike.
+    /// `LIST`, `NEXT` and `PREFIX` are digests, of 8 hex digits each, of the node list, the next
+    /// node list and the key prefix. Compare them to see whether two clients are configured alike.
     ///
     /// ```no_run
     /// # fn example(redlock: redquorum::Redlock) {
@@ -167,23 +176,24 @@ impl Redlock {
 
 /// # Changing the nodes
 impl Redlock {
-    /// Switches this client and all its clones to new node lists while it is in use. The arguments are what a new
-    /// client would get as [`nodes`](RedlockBuilder::nodes) and [`next_nodes`](RedlockBuilder::next_nodes); pass an
-    /// empty `next` for a single list.
+    /// Switches this client and all its clones to new node lists while it is in use. The arguments
+    /// are what a new client would get as [`nodes`](RedlockBuilder::nodes) and
+    /// [`next_nodes`](RedlockBuilder::next_nodes); pass an empty `next` for a single list.
     ///
-    /// A [reconfiguration](crate::docs::operations#change-the-nodes) has several steps, and every client must finish
-    /// one before any client starts the next. This call performs one step:
+    /// A [reconfiguration](crate::docs::operations#change-the-nodes) has several steps, and every
+    /// client must finish one before any client starts the next. This call performs one step:
     ///
-    /// 1. It connects to the new lists and waits until their nodes vote, except for nodes that were already not voting.
-    ///    After the restart delay plus about 6 s, a majority of each list suffices. Until then the old lists stay in
-    ///    use.
+    /// 1. It connects to the new lists and waits until their nodes vote, except for nodes that were
+    ///    already not voting. After the restart delay plus about 6 s, a majority of each list
+    ///    suffices. Until then the old lists stay in use.
     /// 2. New locks now use the new lists. Waiting requests move to the back of the queue there.
-    /// 3. Held locks stay on the old lists, where they are extended and released as before. The call returns once all
-    ///    of them have been released or have expired.
+    /// 3. Held locks stay on the old lists, where they are extended and released as before. The
+    ///    call returns once all of them have been released or have expired.
     ///
-    /// Do not call it from a task that holds a lock: it would wait for that lock to expire, and forever if the lock is
-    /// renewed. Release and reacquire long-lived locks. The call also waits out the validity of locks that were turned
-    /// into [`LockParts`], because only a client with the old lists can resume them.
+    /// Do not call it from a task that holds a lock: it would wait for that lock to expire, and
+    /// forever if the lock is renewed. Release and reacquire long-lived locks. The call also waits
+    /// out the validity of locks that were turned into [`LockParts`], because only a client with
+    /// the old lists can resume them.
     ///
     /// To change the password of a running client, pass the same nodes with the new credentials.
     ///
@@ -198,27 +208,29 @@ impl Redlock {
     /// # }
     /// ```
     ///
-    /// Each call opens new connections. Keep the default `connect_timeout`: if a shorter one expires, the client cannot
-    /// use that node for up to 2 s.
+    /// Each call opens new connections. Keep the default `connect_timeout`: if a shorter one
+    /// expires, the client cannot use that node for up to 2 s.
     ///
     /// # Errors
     ///
-    /// After [`ChangeError::StepSkipped`] (the old and new configuration share no list), [`ChangeError::Unusable`] and
-    /// [`ChangeError::NoVotes`] (the new nodes are not ready), the client keeps its old lists.
-    /// [`ChangeError::ChangedAgain`] means that a concurrent call changed the lists before this one returned.
-    /// [`ChangeError::Closed`] and [`ChangeError::RuntimeEnded`] are final.
+    /// After [`ChangeError::StepSkipped`] (the old and new configuration share no list),
+    /// [`ChangeError::Unusable`] and [`ChangeError::NoVotes`] (the new nodes are not ready), the
+    /// client keeps its old lists. [`ChangeError::ChangedAgain`] means that a concurrent call
+    /// changed the lists before this one returned. [`ChangeError::Closed`] and
+    /// [`ChangeError::RuntimeEnded`] are final.
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future during the first phase changes nothing. Later, the switch has happened and only the wait
-    /// ends; call it again with the same lists to resume waiting.
+    /// Dropping the future during the first phase changes nothing. Later, the switch has happened
+    /// and only the wait ends; call it again with the same lists to resume waiting.
     pub async fn change_nodes<N: IntoNode>(
         &self,
         nodes: impl IntoIterator<Item = N>,
         next: impl IntoIterator<Item = N>,
     ) -> Result<(), ChangeError> {
         let nodes = NodeAddress::parse_each(nodes);
-        let next = nodes::address::collect_list("next node", next.into_iter().map(IntoNode::into_node));
+        let next =
+            nodes::address::collect_list("next node", next.into_iter().map(IntoNode::into_node));
         let lists = Lists::new(nodes?, next?)?;
         self.epochs.change(&lists).await
     }
@@ -237,33 +249,37 @@ impl Redlock {
 
 /// # Shutdown, threads and forks
 ///
-/// Connections, timers and renewal run on a thread of the client, named `redquorum`, so work that blocks your runtime does not
-/// cost a lock. Any executor can poll the client's futures, and the client outlives the runtime in which it was built.
-/// [`RedlockBuilder::on_current_runtime`] does without the thread. After a `fork`, build a new client in the child, which has
-/// no such thread.
+/// Connections, timers and renewal run on a thread of the client, named `redquorum`, so work that
+/// blocks your runtime does not cost a lock. Any executor can poll the client's futures, and the
+/// client outlives the runtime in which it was built. [`RedlockBuilder::on_current_runtime`] does
+/// without the thread. After a `fork`, build a new client in the child, which has no such thread.
 ///
-/// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding releases and then ends. The end of the
-/// program waits for them [as a best effort](crate::docs::limits#threads-and-exit). Call [`Redlock::close`] to let work finish
-/// first, to learn whether all locks were released, and before [`std::process::exit`].
+/// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding
+/// releases and then ends. The end of the program waits for them
+/// [as a best effort](crate::docs::limits#threads-and-exit). Call [`Redlock::close`] to let work
+/// finish first, to learn whether all locks were released, and before [`std::process::exit`].
 impl Redlock {
     /// Closes the client and all its clones. Drain your service's requests first. The work of
-    /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call waits for its lock.
+    /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call
+    /// waits for its lock.
     ///
     /// 1. Waiting and future acquires fail with [`AcquireError::Closed`].
-    /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted. It stops waiting for
-    ///    an unresponsive node once the keys there must have expired. It waits for a
-    ///    [minimum hold](LockRequest::hold_at_least) only if that ends in time.
+    /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted.
+    ///    It stops waiting for an unresponsive node once the keys there must have expired. It waits
+    ///    for a [minimum hold](LockRequest::hold_at_least) only if that ends in time.
     /// 3. The connections close, which takes up to another 500 ms.
     ///
-    /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves, and the client waits up to
-    /// 500 ms more for those guards to be dropped. The keys of a guard that lives longer stay until they expire, since its
-    /// holder may work until any deadline that [`LockGuard::remaining`] has shown. Other guards stay valid for their
-    /// remaining time but can no longer be extended or released.
+    /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves, and
+    /// the client waits up to 500 ms more for those guards to be dropped. The keys of a guard that
+    /// lives longer stay until they expire, since its holder may work until any deadline that
+    /// [`LockGuard::remaining`] has shown. Other guards stay valid for their remaining time but can
+    /// no longer be extended or released.
     ///
-    /// Returns `true` if no key of this client remains on any node. If the client's runtime has ended, it returns
-    /// immediately, with `false` if a lock was left to expire.
+    /// Returns `true` if no key of this client remains on any node. If the client's runtime has
+    /// ended, it returns immediately, with `false` if a lock was left to expire.
     ///
-    /// **`true` does not mean that all work has finished.** Work that was dropped with its runtime leaves no key either.
+    /// **`true` does not mean that all work has finished.** Work that was dropped with its runtime
+    /// leaves no key either.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -277,17 +293,17 @@ impl Redlock {
     ///
     /// # Cancellation safety
     ///
-    /// If the future is dropped, the client still rejects new acquires. Its connections stay open until the last guard
-    /// and clone are dropped.
+    /// If the future is dropped, the client still rejects new acquires. Its connections stay open
+    /// until the last guard and clone are dropped.
     pub async fn close(&self, deadline: Duration) -> bool {
         self.epochs.close(deadline).await
     }
 
-    /// The number of deletions that a node has not confirmed. The client retries them in the background until the node
-    /// replies or the key expires.
+    /// The number of deletions that a node has not confirmed. The client retries them in the
+    /// background until the node replies or the key expires.
     ///
-    /// Deletions sent to an unresponsive node are counted once the client has given up the connection, which takes
-    /// about 2 s with the default settings.
+    /// Deletions sent to an unresponsive node are counted once the client has given up the
+    /// connection, which takes about 2 s with the default settings.
     pub fn pending_cleanups(&self) -> usize {
         self.epochs.all().iter().map(|running| running.epoch.open_work.balance.borrow().open).sum()
     }

@@ -1,7 +1,7 @@
 //! A held lock as plain data, for transfer to another process.
 //!
-//! The receiver can use the deadline only if it has the same clock. It can never use the remaining duration, because it
-//! does not know when that was measured.
+//! The receiver can use the deadline only if it has the same clock. It can never use the remaining
+//! duration, because it does not know when that was measured.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,22 +13,28 @@ use crate::protocol::lock::message::{Key, Owner};
 use crate::protocol::lock::{Instant, Ttl};
 use crate::runtime::epoch::Epoch;
 
-/// A held lock as plain data, for transfer to another process. [`LockGuard::into_parts`](crate::LockGuard::into_parts)
-/// creates it, and [`Redlock::resume`](crate::Redlock::resume) turns it back into a guard.
+/// A held lock as plain data, for transfer to another process.
+/// [`LockGuard::into_parts`](crate::LockGuard::into_parts) creates it, and
+/// [`Redlock::resume`](crate::Redlock::resume) turns it back into a guard.
 ///
-/// - Resume the parts exactly once. If two processes resume them, both hold the lock, and the client cannot detect it.
-/// - The lock is not renewed until it is resumed. If the parts are dropped, it expires with its TTL.
-/// - On the same machine and boot, the client knows the original deadline and rejects the parts after it. That needs
-///   Linux with `/proc`; elsewhere, the same machine counts as another.
-/// - Another machine relies on a quorum still having the key, and accepts only [portable](LockParts::is_portable)
-///   parts. If you cannot resume them on the original machine, let the lock expire and acquire it again.
-/// - Both processes need the same node lists, or the resume may fail, and the lock then stays until its TTL ends. So release
-///   transferred locks before each step of a [change of nodes](crate::docs::operations#change-the-nodes).
-/// - Do not cancel the resume. Dropping its future releases the lock, and the parts cannot be resumed again.
+/// - Resume the parts exactly once. If two processes resume them, both hold the lock, and the
+///   client cannot detect it.
+/// - The lock is not renewed until it is resumed. If the parts are dropped, it expires with its
+///   TTL.
+/// - On the same machine and boot, the client knows the original deadline and rejects the parts
+///   after it. That needs Linux with `/proc`; elsewhere, the same machine counts as another.
+/// - Another machine relies on a quorum still having the key, and accepts only
+///   [portable](LockParts::is_portable) parts. If you cannot resume them on the original machine,
+///   let the lock expire and acquire it again.
+/// - Both processes need the same node lists, or the resume may fail, and the lock then stays until
+///   its TTL ends. So release transferred locks before each step of a
+///   [change of nodes](crate::docs::operations#change-the-nodes).
+/// - Do not cancel the resume. Dropping its future releases the lock, and the parts cannot be
+///   resumed again.
 /// - If the key was on just a majority, one node that fails before the resume ends the lock.
 ///
-/// With the `serde` feature the parts are serializable. They contain no password, but whoever has them can hold or
-/// release the lock.
+/// With the `serde` feature the parts are serializable. They contain no password, but whoever has
+/// them can hold or release the lock.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -116,8 +122,8 @@ impl LockParts {
         &self.key
     }
 
-    /// The validity that was left when the parts were made. Use it only for logs, since the receiver does not know how
-    /// long ago that was.
+    /// The validity that was left when the parts were made. Use it only for logs, since the
+    /// receiver does not know how long ago that was.
     pub fn remaining(&self) -> Duration {
         self.remaining
     }
@@ -127,14 +133,14 @@ impl LockParts {
         self.token.map(FencingToken::new)
     }
 
-    /// Whether another machine can resume the lock. It cannot if a node's reply was still outstanding when the parts
-    /// were made.
+    /// Whether another machine can resume the lock. It cannot if a node's reply was still
+    /// outstanding when the parts were made.
     pub fn is_portable(&self) -> bool {
         self.settled
     }
 
-    /// The conditions for resuming on this client's clock: before the original deadline if the clock is the same, or at
-    /// any time if the parts are portable. `None` if neither holds.
+    /// The conditions for resuming on this client's clock: before the original deadline if the
+    /// clock is the same, or at any time if the parts are portable. `None` if neither holds.
     pub(crate) fn resumed(&self, epoch: &Epoch) -> Option<Resumed> {
         let here = epoch.clock.identity();
         let before = match &self.until {
@@ -160,7 +166,8 @@ impl LockParts {
 
     /// The key and the owner, checked against this client's settings.
     pub(crate) fn read(&self, config: &Config) -> Result<(Key, Owner), InvalidRequest> {
-        let name = self.key.strip_prefix(self.prefix.as_slice()).ok_or(InvalidRequest::MalformedParts)?;
+        let name =
+            self.key.strip_prefix(self.prefix.as_slice()).ok_or(InvalidRequest::MalformedParts)?;
         if self.prefix != config.prefix {
             let [theirs, ours] =
                 [&self.prefix, &config.prefix].map(|prefix| Key::new(&prefix[..]).to_string());

@@ -21,14 +21,16 @@ use crate::runtime::lease::resume;
 
 /// # Passing the lock to another process
 impl LockGuard {
-    /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Renewal
-    /// stops.
+    /// Converts the guard into [`LockParts`] without releasing the lock, so that another process
+    /// can resume it. Renewal stops.
     ///
-    /// If a node lacks the key, for example after a race, this first writes the key there, so that the parts survive the
-    /// failure of another node. That usually takes two round trips. Beside a hung node it can take about half a second.
+    /// If a node lacks the key, for example after a race, this first writes the key there, so that
+    /// the parts survive the failure of another node. That usually takes two round trips. Beside a
+    /// hung node it can take about half a second.
     ///
-    /// It waits up to one reply timeout for outstanding replies, or two if the lock was taken from a queue. If some are
-    /// still missing, only this machine can resume the lock, and only on Linux ([`LockParts::is_portable`]).
+    /// It waits up to one reply timeout for outstanding replies, or two if the lock was taken from
+    /// a queue. If some are still missing, only this machine can resume the lock, and only on Linux
+    /// ([`LockParts::is_portable`]).
     ///
     /// To keep a lock until its TTL ends, take the parts and drop them.
     ///
@@ -67,8 +69,8 @@ impl LockGuard {
 
 /// # Taking a lock over from another process
 impl Redlock {
-    /// Starts a request to resume a lock from its parts. Awaiting it extends the lock, and yields a guard once a quorum
-    /// has confirmed.
+    /// Starts a request to resume a lock from its parts. Awaiting it extends the lock, and yields a
+    /// guard once a quorum has confirmed.
     ///
     /// The client must have the same nodes and the same prefix as the one that made the parts.
     ///
@@ -128,14 +130,15 @@ pub struct ResumeRequest {
 }
 
 impl ResumeRequest {
-    /// The TTL to which the lock is extended, with the limits of [`LockRequest::ttl`](crate::LockRequest::ttl).
-    /// Default: the client's TTL.
+    /// The TTL to which the lock is extended, with the limits of
+    /// [`LockRequest::ttl`](crate::LockRequest::ttl). Default: the client's TTL.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl = Some(ttl);
         self
     }
 
-    /// Renews the lock in the background, as [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) does.
+    /// Renews the lock in the background, as
+    /// [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) does.
     pub fn keep_alive(mut self) -> Self {
         self.options.keep_alive();
         self
@@ -147,14 +150,15 @@ impl ResumeRequest {
         self
     }
 
-    /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
+    /// Turns renewal off for this lock, on a client built with
+    /// [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.options.do_not_keep();
         self
     }
 
-    /// Keeps the lock's [`metadata`](crate::LockRequest::metadata) visible, at the cost of one more round trip. Otherwise it
-    /// expires with the TTL that the lock had before.
+    /// Keeps the lock's [`metadata`](crate::LockRequest::metadata) visible, at the cost of one more
+    /// round trip. Otherwise it expires with the TTL that the lock had before.
     ///
     /// A [`holder_name`](crate::RedlockBuilder::holder_name) is not kept, unless a node has missed
     /// its removal by `into_parts`.
@@ -182,7 +186,10 @@ impl ResumeRequest {
         let (key, owner) = self.parts.read(&epoch.config)?;
         let token = self.parts.fencing_token();
         // A forged token would exhaust the key's counters on all nodes.
-        if epoch.max_plausible().is_some_and(|most| token.is_some_and(|token| token.as_u64() > most)) {
+        if epoch
+            .max_plausible()
+            .is_some_and(|most| token.is_some_and(|token| token.as_u64() > most))
+        {
             return Err(InvalidRequest::TokenTooHigh.into());
         }
         let carry = token.map(|token| Carry { token, retention: epoch.config.retention() });
@@ -194,7 +201,9 @@ impl ResumeRequest {
         if epoch.has_ended() {
             return Err(ResumeError::RuntimeEnded);
         }
-        let Some(resumed) = self.parts.resumed(epoch) else { return Err(ResumeError::NotPortable { key }) };
+        let Some(resumed) = self.parts.resumed(epoch) else {
+            return Err(ResumeError::NotPortable { key });
+        };
         let request = resume::Request { key: key.clone(), owner, params, keeping, carry, resumed };
         let Some(mut driver) = resume::start(epoch, counted, request) else {
             return Err(ResumeError::Expired { key });
@@ -204,11 +213,17 @@ impl ResumeRequest {
             Event::Failed(Failure::Unavailable) => {
                 let report = Report::new(&driver.round(), &epoch.nodes);
                 driver.transfer();
-                return Err(ResumeError::Unconfirmed { parts: Box::new(self.parts.clone()), report });
+                return Err(ResumeError::Unconfirmed {
+                    parts: Box::new(self.parts.clone()),
+                    report,
+                });
             }
             // Dropping the driver releases the remaining keys.
             Event::Failed(Failure::Contended) => {
-                return Err(ResumeError::Lost { key, report: Report::new(&driver.round(), &epoch.nodes) });
+                return Err(ResumeError::Lost {
+                    key,
+                    report: Report::new(&driver.round(), &epoch.nodes),
+                });
             }
             Event::Failed(Failure::Exhausted { .. }) => return Err(ResumeError::Expired { key }),
             // A lease that is being resumed has no other failures.

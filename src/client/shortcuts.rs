@@ -5,12 +5,14 @@ use crate::client::{LockGuard, Redlock};
 
 /// # Shortcuts
 ///
-/// Each of these either cancels its work or does not renew its lock, so none suits a handler that writes. Prefer
-/// [`lock`](Self::lock).
+/// Each of these either cancels its work or does not renew its lock, so none suits a handler that
+/// writes. Prefer [`lock`](Self::lock).
 impl Redlock {
-    /// Short for `lock(key).run(work)`, which **cancels** the work if the lock is lost or this future is dropped.
+    /// Short for `lock(key).run(work)`, which **cancels** the work if the lock is lost or this
+    /// future is dropped.
     ///
-    /// See [`LockRequest::run`](crate::LockRequest::run) for an example, the errors and cancellation safety.
+    /// See [`LockRequest::run`](crate::LockRequest::run) for an example, the errors and
+    /// cancellation safety.
     pub async fn run<T, E: From<Error>>(
         &self,
         key: impl AsRef<[u8]>,
@@ -19,10 +21,11 @@ impl Redlock {
         self.lock(key).run(work).await
     }
 
-    /// Short for `lock(key).try_run(work)`, which returns `Ok(None)` if the lock is held, and **cancels** the work if the lock is lost
-    /// or this future is dropped.
+    /// Short for `lock(key).try_run(work)`, which returns `Ok(None)` if the lock is held, and
+    /// **cancels** the work if the lock is lost or this future is dropped.
     ///
-    /// See [`LockRequest::try_run`](crate::LockRequest::try_run) for an example, the errors and cancellation safety.
+    /// See [`LockRequest::try_run`](crate::LockRequest::try_run) for an example, the errors and
+    /// cancellation safety.
     pub async fn try_run<T, E: From<Error>>(
         &self,
         key: impl AsRef<[u8]>,
@@ -31,18 +34,20 @@ impl Redlock {
         self.lock(key).try_run(work).await
     }
 
-    /// Short for `lock(key).await`, whose guard by default is **not renewed**: it expires after one TTL, and does not cancel your work.
+    /// Short for `lock(key).await`, whose guard by default is **not renewed**: it expires after one
+    /// TTL, and does not cancel your work.
     ///
-    /// See [`LockRequest`](crate::LockRequest#errors) for the errors, cancellation safety and fairness.
+    /// See [`LockRequest`](crate::LockRequest#errors) for the errors, cancellation safety and
+    /// fairness.
     pub async fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).await
     }
 
-    /// Short for `lock(key).without_waiting().await`, whose guard by default is **not renewed**: it expires after one TTL, and does
-    /// not cancel your work.
+    /// Short for `lock(key).without_waiting().await`, whose guard by default is **not renewed**: it
+    /// expires after one TTL, and does not cancel your work.
     ///
-    /// See [`LockRequest::without_waiting`](crate::LockRequest::without_waiting) for the errors and fairness. Dropping the future
-    /// abandons the request and deletes its keys.
+    /// See [`LockRequest::without_waiting`](crate::LockRequest::without_waiting) for the errors and
+    /// fairness. Dropping the future abandons the request and deletes its keys.
     pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).without_waiting().await
     }

@@ -7,15 +7,16 @@ use crate::client::{Guard, LockGuard, LockRequest, Redlock, WithLockError};
 
 /// # Keeping the work's result apart
 impl Redlock {
-    /// Waits for the lock `key`, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is
-    /// dropped.
+    /// Waits for the lock `key`, and renews it while running `work`, which is **cancelled** if the
+    /// lock is lost or this future is dropped.
     ///
-    /// Unlike [`run`](Self::run), it keeps the work's output apart from the lock's error. Do not use it in a request handler that
-    /// writes: see [which call to use](crate#which-call).
+    /// Unlike [`run`](Self::run), it keeps the work's output apart from the lock's error. Do not
+    /// use it in a request handler that writes: see [which call to use](crate#which-call).
     ///
-    /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
-    /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
-    /// output. For `spawn_blocking`, see "Work that blocks" under [`LockRequest::run`].
+    /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next
+    /// `await`; code between two `await`s cannot be interrupted. If the work finishes after the
+    /// lock has ended, the error contains its output. For `spawn_blocking`, see "Work that blocks"
+    /// under [`LockRequest::run`].
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -34,8 +35,9 @@ impl Redlock {
     ///
     /// # The closure
     ///
-    /// Write it as `async |guard| { … }`, or `async move |guard| { … }`. A closure that returns an `async` block does
-    /// not compile, because its type cannot express that the block borrows the guard:
+    /// Write it as `async |guard| { … }`, or `async move |guard| { … }`. A closure that returns an
+    /// `async` block does not compile, because its type cannot express that the block borrows the
+    /// guard:
     ///
     /// ```compile_fail
     /// # async fn example(redlock: redquorum::Redlock) {
@@ -55,8 +57,9 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`WithLockError::Acquire`] if the work did not start. [`WithLockError::Lost`] if the lock ended before the work
-    /// did. An unconfirmed release is not an error: the client logs a warning and retries in the background.
+    /// [`WithLockError::Acquire`] if the work did not start. [`WithLockError::Lost`] if the lock
+    /// ended before the work did. An unconfirmed release is not an error: the client logs a warning
+    /// and retries in the background.
     ///
     /// # Panics
     ///
@@ -72,9 +75,10 @@ impl Redlock {
     ///
     /// # Spawning
     ///
-    /// You may spawn the future if the work's future is [`Send`]. It borrows the client; the future of
-    /// [`LockRequest::with`] does not. In a function that is generic over the work, use [`LockRequest::with_boxed`]:
-    /// the compiler cannot prove there that the future of an `async` closure is `Send`.
+    /// You may spawn the future if the work's future is [`Send`]. It borrows the client; the future
+    /// of [`LockRequest::with`] does not. In a function that is generic over the work,
+    /// use [`LockRequest::with_boxed`]: the compiler cannot prove there that the future of an
+    /// `async` closure is `Send`.
     pub async fn with_lock<T>(
         &self,
         key: impl AsRef<[u8]>,
@@ -86,7 +90,8 @@ impl Redlock {
 
 /// # Keeping the work's result apart
 impl<G: Guard> LockRequest<G> {
-    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
+    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock
+    /// is lost or this future is dropped.
     ///
     /// See [`Redlock::with_lock`], and [which call to use](crate#which-call).
     ///
@@ -121,10 +126,12 @@ impl<G: Guard> LockRequest<G> {
         .await
     }
 
-    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
+    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock
+    /// is lost or this future is dropped.
     ///
-    /// This is [`LockRequest::with`] for work that returns a boxed future. It is needed only in generic functions and trait
-    /// objects that must have a [`Send`] future. Elsewhere, see [which call to use](crate#which-call).
+    /// This is [`LockRequest::with`] for work that returns a boxed future. It is needed only in
+    /// generic functions and trait objects that must have a [`Send`] future. Elsewhere, see
+    /// [which call to use](crate#which-call).
     ///
     /// ```no_run
     /// # use redquorum::{LockGuard, Redlock, WithLockError};

@@ -1,7 +1,8 @@
 //! Blocks the timer thread until a time on the machine's clock.
 //!
-//! On Linux it is a `timerfd` on the boot clock, which rings at once after a suspend. Elsewhere, or if the process has no file
-//! descriptor left, it is a condition variable whose wait ends often enough to notice one.
+//! On Linux it is a `timerfd` on the boot clock, which rings at once after a suspend. Elsewhere, or
+//! if the process has no file descriptor left, it is a condition variable whose wait ends often
+//! enough to notice one.
 
 use super::{RECHECK_INTERVAL, system_now};
 use crate::protocol::lock::Instant;
@@ -37,8 +38,10 @@ impl Alarm {
             use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
             // Zero would disarm the timer.
             let nanos = at.as_nanos().clamp(1, i64::MAX as u64);
-            let it_value =
-                Timespec { tv_sec: (nanos / 1_000_000_000) as i64, tv_nsec: (nanos % 1_000_000_000) as _ };
+            let it_value = Timespec {
+                tv_sec: (nanos / 1_000_000_000) as i64,
+                tv_nsec: (nanos % 1_000_000_000) as _,
+            };
             let setting = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };
             // The arguments are always valid.
             let _ = timerfd_settime(kernel, TimerfdTimerFlags::ABSTIME, &setting);

@@ -6,11 +6,12 @@
 //! | Tokio | Tokio's clock, which tests can pause | Tokio's timer |
 //! | Manual | Set by the test | Until the test advances it |
 //!
-//! Deadlines never use the wall clock, which administrators and NTP step (rule 1). It only proposes fencing tokens and
-//! triggers probes.
+//! Deadlines never use the wall clock, which administrators and NTP step (rule 1). It only proposes
+//! fencing tokens and triggers probes.
 //!
-//! The monotonic clock itself stops in a paused virtual machine, or across a restore from a snapshot. The nodes' clocks
-//! reveal that, and the client's is then [put forward](Clock::put_forward).
+//! The monotonic clock itself stops in a paused virtual machine, or across a restore from a
+//! snapshot. The nodes' clocks reveal that, and the client's is then
+//! [put forward](Clock::put_forward).
 
 mod alarm;
 #[cfg(test)]
@@ -41,7 +42,10 @@ pub(crate) enum Clock {
     /// The machine's monotonic clock.
     System(Arc<Steady>),
     /// Tokio's clock, counted from this moment.
-    #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "chosen by the testing builder only"))]
+    #[cfg_attr(
+        not(feature = "testing"),
+        allow(dead_code, reason = "chosen by the testing builder only")
+    )]
     Tokio(tokio::time::Instant),
     /// A clock that a test moves by hand.
     #[cfg(feature = "testing")]
@@ -53,22 +57,24 @@ pub(crate) enum Clock {
 pub(crate) struct Steady {
     runtime: RuntimeTimers,
     forward: Correction,
-    /// The process that has the client's own thread. A client on the caller's runtime can go on in a forked child.
+    /// The process that has the client's own thread. A client on the caller's runtime can go on in
+    /// a forked child.
     home_process: Option<u32>,
 }
 
-/// What a wait knows about its process. A forked child needs a timer thread of its own, or its waits would never end. But to
-/// find out whether this is one takes a system call.
+/// What a wait knows about its process. A forked child needs a timer thread of its own, or its
+/// waits would never end. But to find out whether this is one takes a system call.
 #[derive(Clone, Copy)]
 pub(crate) enum Process {
     MayHaveForked,
-    /// The client's tasks have just delivered a reply here, and none of the caller's code has run since.
+    /// The client's tasks have just delivered a reply here, and none of the caller's code has run
+    /// since.
     HasClientTasks,
 }
 
-/// The client's runtime, and whether its timers still work. A thread in `Handle::block_on` counts as inside the runtime
-/// even after shutdown, when Tokio's timers panic. A sentinel task detects the shutdown, because a runtime drops its
-/// tasks before it stops its timers.
+/// The client's runtime, and whether its timers still work. A thread in `Handle::block_on` counts
+/// as inside the runtime even after shutdown, when Tokio's timers panic. A sentinel task detects
+/// the shutdown, because a runtime drops its tasks before it stops its timers.
 #[derive(Debug)]
 struct RuntimeTimers {
     handle: Handle,
@@ -138,8 +144,8 @@ impl Clock {
         Self::steady(RuntimeTimers::new(runtime), None)
     }
 
-    /// The same for a client's own runtime. Nobody is inside that one when it ends, so it needs no sentinel task, which
-    /// would delay its end for as long as a future holds the clock.
+    /// The same for a client's own runtime. Nobody is inside that one when it ends, so it needs no
+    /// sentinel task, which would delay its end for as long as a future holds the clock.
     pub(crate) fn system_on_own_thread(handle: Handle) -> Self {
         let timers = RuntimeTimers { handle, runs: Arc::new(RwLock::new(true)), sentinel: None };
         Self::steady(timers, Some(std::process::id()))
@@ -149,14 +155,16 @@ impl Clock {
         Self::System(Arc::new(Steady { runtime, forward: Correction::default(), home_process }))
     }
 
-    /// Corrects for a pause of the clock, which moves every existing deadline closer by `by`. Test clocks ignore it.
+    /// Corrects for a pause of the clock, which moves every existing deadline closer by `by`. Test
+    /// clocks ignore it.
     pub(crate) fn put_forward(&self, by: Duration) {
         if let Self::System(steady) = self {
             let forward = &steady.forward;
             let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
             let sum = |before: u64| Some(before.saturating_add(nanos));
             let _ = forward.nanos.fetch_update(Ordering::AcqRel, Ordering::Acquire, sum);
-            // Count after adding, so that a thread which sees the new count also sees the correction.
+            // Count after adding, so that a thread which sees the new count also sees the
+            // correction.
             forward.times.fetch_add(1, Ordering::AcqRel);
             Timer::current().inspect(|timer| timer.wake_all());
         }
@@ -198,13 +206,14 @@ impl Clock {
         }
     }
 
-    /// Like [`Clock::sleep_until`], but rereads the clock only every 5 s. For the many waiters that need not notice a
-    /// suspend promptly.
+    /// Like [`Clock::sleep_until`], but rereads the clock only every 5 s. For the many waiters that
+    /// need not notice a suspend promptly.
     pub(crate) async fn doze_until(&self, deadline: Instant) {
         self.wait_until(deadline, Duration::from_secs(5)).await;
     }
 
-    /// Waits until `deadline`. It may be late by a few milliseconds, never early. Dropping the future ends the wait.
+    /// Waits until `deadline`. It may be late by a few milliseconds, never early. Dropping the
+    /// future ends the wait.
     pub(crate) async fn sleep_until(&self, deadline: Instant) {
         self.wait_until(deadline, RECHECK_INTERVAL).await;
     }
@@ -218,7 +227,8 @@ impl Clock {
         loop {
             let at = self.to_machine(deadline);
             // A correction wakes every sleep, and this is polled after the sleep has registered.
-            let corrected = || if self.to_machine(deadline) == at { Poll::Pending } else { Poll::Ready(()) };
+            let corrected =
+                || if self.to_machine(deadline) == at { Poll::Pending } else { Poll::Ready(()) };
             tokio::select! {
                 biased;
                 () = timer.sleep_until(at) => return,
@@ -244,7 +254,8 @@ impl Clock {
             }
             match self {
                 Self::System(steady) => {
-                    sleep_on(&steady.runtime, self.to_machine(now), left.min(recheck_interval)).await
+                    sleep_on(&steady.runtime, self.to_machine(now), left.min(recheck_interval))
+                        .await
                 }
                 Self::Tokio(_) => tokio::time::sleep(left).await,
                 #[cfg(feature = "testing")]
@@ -255,8 +266,8 @@ impl Clock {
 }
 
 impl Clock {
-    /// The wall clock, in microseconds since 1970. It may be wrong or step, so use it only for fencing tokens. Test
-    /// clocks return their own time, as the in-memory nodes do.
+    /// The wall clock, in microseconds since 1970. It may be wrong or step, so use it only for
+    /// fencing tokens. Test clocks return their own time, as the in-memory nodes do.
     pub(crate) fn wall_micros(&self) -> u64 {
         match self {
             Self::System(_) => {
@@ -267,10 +278,12 @@ impl Clock {
         }
     }
 
-    /// Gives the node tasks time to read and write their sockets. A plain yield would not do: they may run on other threads.
+    /// Gives the node tasks time to read and write their sockets. A plain yield would not do: they
+    /// may run on other threads.
     pub(crate) async fn yield_to_io(&self) {
         let Self::System(steady) = self else { return };
-        // In the client's runtime, a timer fires only after the sockets have been polled. Other timers prove nothing.
+        // In the client's runtime, a timer fires only after the sockets have been polled. Other
+        // timers prove nothing.
         let turn = crate::task::spawn(
             &steady.runtime.handle,
             Box::pin(async {
@@ -295,14 +308,16 @@ impl Clock {
 }
 
 impl Clock {
-    /// Identifies this clock's machine and boot; `None` if the platform cannot. Clocks with the same identity show the
-    /// same time.
+    /// Identifies this clock's machine and boot; `None` if the platform cannot. Clocks with the
+    /// same identity show the same time.
     pub(crate) fn identity(&self) -> Option<String> {
         match self {
             Self::System(_) => system_identity(),
             Self::Tokio(origin) => Some(format!("tokio {origin:?}")),
             #[cfg(feature = "testing")]
-            Self::Manual(manual) => Some(format!("manual {:p}", std::sync::Arc::as_ptr(&manual.now))),
+            Self::Manual(manual) => {
+                Some(format!("manual {:p}", std::sync::Arc::as_ptr(&manual.now)))
+            }
         }
     }
 }
@@ -321,8 +336,8 @@ fn system_identity() -> Option<String> {
     None
 }
 
-/// A sleep for a future that any executor may poll. In the client's own runtime it uses tokio's timer, which costs less.
-/// `now` is on the machine's clock.
+/// A sleep for a future that any executor may poll. In the client's own runtime it uses tokio's
+/// timer, which costs less. `now` is on the machine's clock.
 async fn sleep_on(runtime: &RuntimeTimers, now: Instant, duration: Duration) {
     let mut sleep = std::pin::pin!(None);
     let mut poll_sleep = |cx: &mut Context<'_>| {
@@ -331,8 +346,13 @@ async fn sleep_on(runtime: &RuntimeTimers, now: Instant, duration: Duration) {
         }
         sleep.as_mut().as_pin_mut().map_or(Poll::Pending, |sleep| sleep.poll(cx).map(|()| true))
     };
-    // If the future moves to another executor or outlives the runtime, continue on the timer thread.
-    if std::future::poll_fn(move |cx| runtime.inside(|| poll_sleep(cx)).unwrap_or(Poll::Ready(false))).await {
+    // If the future moves to another executor or outlives the runtime, continue on the timer
+    // thread.
+    if std::future::poll_fn(move |cx| {
+        runtime.inside(|| poll_sleep(cx)).unwrap_or(Poll::Ready(false))
+    })
+    .await
+    {
         return;
     }
     sleep.set(None);
@@ -362,7 +382,8 @@ fn system_now() -> Instant {
 #[cfg(unix)]
 fn unix_now(clock: rustix::time::ClockId) -> Instant {
     let time = rustix::time::clock_gettime(clock);
-    let nanos = (time.tv_sec as u64).saturating_mul(1_000_000_000).saturating_add(time.tv_nsec as u64);
+    let nanos =
+        (time.tv_sec as u64).saturating_mul(1_000_000_000).saturating_add(time.tv_nsec as u64);
     Instant::from_nanos(nanos)
 }
 
@@ -373,7 +394,8 @@ fn system_now() -> Instant {
     Instant::from_nanos(1_000_000_000).after(ORIGIN.elapsed())
 }
 
-/// A clock that moves only when a test advances it, for simulating suspend and testing exact deadlines.
+/// A clock that moves only when a test advances it, for simulating suspend and testing exact
+/// deadlines.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -406,7 +428,8 @@ impl ManualClock {
         Self { now: std::sync::Arc::new(tokio::sync::watch::Sender::new(TEST_CLOCK_START)) }
     }
 
-    /// Advances the clock in one step, as a machine sees it on waking from suspend. All timers up to the new time fire.
+    /// Advances the clock in one step, as a machine sees it on waking from suspend. All timers up
+    /// to the new time fire.
     pub fn advance(&self, by: Duration) {
         self.now.send_modify(|now| *now = now.after(by));
     }

@@ -1,8 +1,9 @@
 //! The timer thread of the process, which wakes futures in any executor.
 //!
-//! Tokio's timers fire 1 to 4 ms late and stop during suspend, which is too imprecise for reporting the end of a lock (rule 8).
-//! They also panic outside a running runtime, where a caller may poll its future. Both cases use this timer, whose thread starts
-//! with the first wait. It is a thread because registering a `timerfd` with Tokio needs unsafe code.
+//! Tokio's timers fire 1 to 4 ms late and stop during suspend, which is too imprecise for reporting
+//! the end of a lock (rule 8). They also panic outside a running runtime, where a caller may poll
+//! its future. Both cases use this timer, whose thread starts with the first wait. It is a thread
+//! because registering a `timerfd` with Tokio needs unsafe code.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -37,7 +38,8 @@ pub(crate) struct Sleep<'a> {
     timer: &'a Timer,
     deadline: Instant,
     id: Option<u64>,
-    /// A copy of the registered waker. Work under a lock polls this future often, and should not take the mutex each time.
+    /// A copy of the registered waker. Work under a lock polls this future often, and should not
+    /// take the mutex each time.
     waker: Option<Waker>,
 }
 
@@ -68,7 +70,11 @@ impl Timer {
                     timer.turn();
                 }
             });
-            Box::new(Running { process, timer: thread.ok().map(|_| timer), forked: OnceLock::new() })
+            Box::new(Running {
+                process,
+                timer: thread.ok().map(|_| timer),
+                forked: OnceLock::new(),
+            })
         };
         let mut running = FIRST.get_or_init(start);
         while running.process != process {
@@ -87,7 +93,8 @@ impl Timer {
         let due = {
             let mut sleepers = self.sleepers.lock();
             let later = sleepers.by_deadline.split_off(&(system_now(), u64::MAX));
-            sleepers.armed = later.keys().next().map(|(first, _)| *first).inspect(|at| self.alarm.set(*at));
+            sleepers.armed =
+                later.keys().next().map(|(first, _)| *first).inspect(|at| self.alarm.set(*at));
             std::mem::replace(&mut sleepers.by_deadline, later)
         };
         due.into_values().for_each(wake);
@@ -137,7 +144,8 @@ impl Future for Sleep<'_> {
 
 impl Drop for Sleep<'_> {
     fn drop(&mut self) {
-        let waker = self.id.map(|id| self.timer.sleepers.lock().by_deadline.remove(&(self.deadline, id)));
+        let waker =
+            self.id.map(|id| self.timer.sleepers.lock().by_deadline.remove(&(self.deadline, id)));
         drop(waker);
     }
 }

@@ -6,7 +6,8 @@ use super::credentials::CredentialsProvider;
 use crate::protocol::nodes::restart::{CONNECTIONS_PER_REWRITE, PROBE_INTERVAL};
 use crate::protocol::nodes::set_batching::FREE_SETS_BEFORE_BATCHING;
 
-/// How often an open connection calls the credentials provider. Cloud tokens last for 15 minutes or more.
+/// How often an open connection calls the credentials provider. Cloud tokens last for 15 minutes or
+/// more.
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Shared by the connections to all nodes.
@@ -27,7 +28,8 @@ pub(crate) struct ConnectionOptions {
     pub(crate) tls: super::tls::TlsOptions,
 }
 
-// Keeps `RedlockBuilder` unwind-safe, as released. It only stores the trait objects in here; node tasks call them.
+// Keeps `RedlockBuilder` unwind-safe, as released. It only stores the trait objects in here; node
+// tasks call them.
 impl std::panic::UnwindSafe for ConnectionOptions {}
 impl std::panic::RefUnwindSafe for ConnectionOptions {}
 

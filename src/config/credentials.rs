@@ -11,12 +11,14 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::sync::Mutex;
 
-/// A runtime that has not started a task for this long counts as blocked. Held locks need the new connection well within a TTL.
+/// A runtime that has not started a task for this long counts as blocked. Held locks need the new
+/// connection well within a TTL.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
 const THREAD_NAME: &str = "redquorum-login";
 
-/// What a [credentials provider](crate::RedlockBuilder::credentials_provider) returns. `Debug` hides the password.
+/// What a [credentials provider](crate::RedlockBuilder::credentials_provider) returns. `Debug`
+/// hides the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     pub(crate) user: Option<String>,
@@ -50,10 +52,12 @@ type Fetch = dyn Fn(&str) -> BoxFuture<'static, Result<Credentials, String>> + S
 pub(crate) struct CredentialsProvider(pub(crate) Arc<Fetch>);
 
 impl CredentialsProvider {
-    /// Runs the provider on the application's runtime, because it may depend on that runtime's resources. If that has ended or
-    /// is blocked, the provider gets a thread of its own. It must never block the client's thread.
+    /// Runs the provider on the application's runtime, because it may depend on that runtime's
+    /// resources. If that has ended or is blocked, the provider gets a thread of its own. It must
+    /// never block the client's thread.
     pub(crate) fn on(self, runtime: Handle) -> Self {
-        let fallback = Arc::new(FallbackThreads { provider: self.clone(), calls: Mutex::default() });
+        let fallback =
+            Arc::new(FallbackThreads { provider: self.clone(), calls: Mutex::default() });
         Self(Arc::new(move |node| {
             let (sender, fetched) = oneshot::channel();
             let (start, started) = oneshot::channel();
@@ -93,14 +97,16 @@ impl CredentialsProvider {
         match Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build() {
             Ok(runtime) => {
                 while let Some(sender) = runtime.block_on(calls.recv()) {
-                    // Not on the thread that drives this runtime, where `block_in_place` would panic.
+                    // Not on the thread that drives this runtime, where `block_in_place` would
+                    // panic.
                     let fetch = self.clone().fetch(node.clone(), sender);
                     runtime.spawn_blocking(move || Handle::current().block_on(fetch));
                 }
             }
             Err(error) => {
                 if let Some(sender) = calls.blocking_recv() {
-                    let _ = sender.send(Err(format!("cannot start a runtime for the provider: {error}")));
+                    let _ = sender
+                        .send(Err(format!("cannot start a runtime for the provider: {error}")));
                 }
             }
         }
@@ -109,8 +115,8 @@ impl CredentialsProvider {
 
 /// The threads that run a provider in place of the application's runtime.
 ///
-/// They last as long as the client, because a provider may keep a task or a socket for its later calls. Each node has its own, so
-/// that a task which blocks delays only that node.
+/// They last as long as the client, because a provider may keep a task or a socket for its later
+/// calls. Each node has its own, so that a task which blocks delays only that node.
 struct FallbackThreads {
     provider: CredentialsProvider,
     calls: Mutex<HashMap<Arc<str>, mpsc::UnboundedSender<ResultSender>>>,

@@ -38,8 +38,11 @@ pub enum InvalidRequest {
         /// The suffix.
         suffix: &'static str,
     },
-    /// The client name contains a space or a character outside printable ASCII, which servers reject.
-    #[error("the client's name {name:?} must consist of printable ASCII characters, without spaces")]
+    /// The client name contains a space or a character outside printable ASCII, which servers
+    /// reject.
+    #[error(
+        "the client's name {name:?} must consist of printable ASCII characters, without spaces"
+    )]
     MalformedClientName {
         /// The name given.
         name: String,
@@ -55,7 +58,8 @@ pub enum InvalidRequest {
     },
     /// The drift allowance uses up the whole TTL.
     #[error(
-        "the TTL {ttl:?} is not longer than its drift allowance {allowance:?}: no validity would be left"
+        "the TTL {ttl:?} is not longer than its drift allowance {allowance:?}: no validity would \
+         be left"
     )]
     TtlWithinDrift {
         /// The TTL given.
@@ -65,9 +69,10 @@ pub enum InvalidRequest {
     },
     /// The TTL is longer than the client allows.
     #[error(
-        "the TTL {ttl:?} is above the maximum {maximum:?}: the default TTL serves work of any length, because `run` and \
-         `keep_alive` renew the lock. For a longer one, raise the builder's `ttl` or `max_ttl`, which also lengthens the \
-         restart delay; all clients of the lock need that delay first. In tests only, `without_restart_delay` lifts the default \
+        "the TTL {ttl:?} is above the maximum {maximum:?}: the default TTL serves work of any \
+         length, because `run` and `keep_alive` renew the lock. For a longer one, raise the \
+         builder's `ttl` or `max_ttl`, which also lengthens the restart delay; all clients of the \
+         lock need that delay first. In tests only, `without_restart_delay` lifts the default \
          maximum: a lock can then have two holders"
     )]
     TtlTooLong {
@@ -76,11 +81,11 @@ pub enum InvalidRequest {
         /// The upper limit.
         maximum: Duration,
     },
-    /// The restart delay is shorter than the longest TTL, so a node could lose a lock and vote again while it is still
-    /// held.
+    /// The restart delay is shorter than the longest TTL, so a node could lose a lock and vote
+    /// again while it is still held.
     #[error(
-        "the restart delay {delay:?} is shorter than the longest TTL {max_ttl:?}: a node could forget a lock, and vote \
-         while it is still held"
+        "the restart delay {delay:?} is shorter than the longest TTL {max_ttl:?}: a node could \
+         forget a lock, and vote while it is still held"
     )]
     RestartDelayTooShort {
         /// The delay given.
@@ -90,8 +95,9 @@ pub enum InvalidRequest {
     },
     /// The reply timeout does not fit into the TTL.
     #[error(
-        "the reply timeout {reply_timeout:?} contradicts the TTL {ttl:?}: after drift ({allowance:?}) and minimum \
-         validity ({min_validity:?}) only {left:?} are left for replies"
+        "the reply timeout {reply_timeout:?} contradicts the TTL {ttl:?}: after drift \
+         ({allowance:?}) and minimum validity ({min_validity:?}) only {left:?} are left for \
+         replies"
     )]
     ReplyTimeoutTooLong {
         /// The reply timeout given.
@@ -111,10 +117,11 @@ pub enum InvalidRequest {
         /// The name of the setting.
         name: &'static str,
     },
-    /// The reply timeout is so long that a failed renewal could not be retried before the lock expires.
+    /// The reply timeout is so long that a failed renewal could not be retried before the lock
+    /// expires.
     #[error(
-        "with a TTL of {ttl:?} the reply timeout of a renewed lock may be {most:?} at most, not {reply_timeout:?}: a failed \
-         extension could not be repeated"
+        "with a TTL of {ttl:?} the reply timeout of a renewed lock may be {most:?} at most, not \
+         {reply_timeout:?}: a failed extension could not be repeated"
     )]
     NoRoomToExtend {
         /// The reply timeout.
@@ -125,15 +132,20 @@ pub enum InvalidRequest {
         most: Duration,
     },
     /// The maximum hold is not longer than the minimum validity.
-    #[error("the maximum hold {max_hold:?} is not longer than the minimum validity {min_validity:?}")]
+    #[error(
+        "the maximum hold {max_hold:?} is not longer than the minimum validity {min_validity:?}"
+    )]
     MaxHoldTooShort {
         /// The maximum hold given.
         max_hold: Duration,
         /// The minimum validity of a new lock.
         min_validity: Duration,
     },
-    /// The fencing retention is shorter than the longest TTL, or too long for the servers' arithmetic.
-    #[error("the fencing retention {retention:?} is not between the longest TTL {least:?} and {most:?}")]
+    /// The fencing retention is shorter than the longest TTL, or too long for the servers'
+    /// arithmetic.
+    #[error(
+        "the fencing retention {retention:?} is not between the longest TTL {least:?} and {most:?}"
+    )]
     FencingRetention {
         /// The retention given.
         retention: Duration,
@@ -145,15 +157,18 @@ pub enum InvalidRequest {
     /// The [`LockParts`](crate::LockParts) are corrupt.
     #[error("these are not the parts of a lock")]
     MalformedParts,
-    /// The fencing token in the parts is implausibly far ahead of the nodes' clocks, and would exhaust the key's
-    /// tokens.
+    /// The fencing token in the parts is implausibly far ahead of the nodes' clocks, and would
+    /// exhaust the key's tokens.
     #[error(
-        "the fencing token of these parts is too high for the clocks of the nodes: either it is forged, or the clock of a node \
-         was set back. The lock ends with its TTL; acquire it again"
+        "the fencing token of these parts is too high for the clocks of the nodes: either it is \
+         forged, or the clock of a node was set back. The lock ends with its TTL; acquire it again"
     )]
     TokenTooHigh,
     /// The parts are from a client with another prefix.
-    #[error("these parts are from a client with the prefix \"{theirs}\", but this client has \"{ours}\"")]
+    #[error(
+        "these parts are from a client with the prefix \"{theirs}\", but this client has \
+         \"{ours}\""
+    )]
     OtherPrefix {
         /// The prefix of the client that made the parts.
         theirs: String,
@@ -162,7 +177,8 @@ pub enum InvalidRequest {
     },
     /// The minimum validity exceeds the TTL minus the drift allowance, so no acquire could succeed.
     #[error(
-        "the minimum validity {min_validity:?} must be below {most:?}, which is the TTL {ttl:?} minus its drift allowance"
+        "the minimum validity {min_validity:?} must be below {most:?}, which is the TTL {ttl:?} \
+         minus its drift allowance"
     )]
     MinValidityTooLong {
         /// The minimum validity given.
@@ -208,7 +224,10 @@ pub enum InvalidRequest {
         maximum: usize,
     },
     /// The minimum hold does not fit within the TTL or the maximum hold.
-    #[error("the minimum hold {min_hold:?} is above the {maximum:?} that the TTL and the maximum hold allow")]
+    #[error(
+        "the minimum hold {min_hold:?} is above the {maximum:?} that the TTL and the maximum hold \
+         allow"
+    )]
     #[non_exhaustive]
     MinHoldTooLong {
         /// The minimum hold given.
@@ -266,7 +285,8 @@ pub enum InvalidRequest {
     },
     /// A node is a Redis Cluster, but the prefix has no hash tag.
     #[error(
-        "a redis+cluster:// node needs a prefix with a hash tag, such as \"{{locks}}:\", so that all keys are in one slot"
+        "a redis+cluster:// node needs a prefix with a hash tag, such as \"{{locks}}:\", so that \
+         all keys are in one slot"
     )]
     PrefixWithoutHashTag,
     /// The [`holder_name`](crate::RedlockBuilder::holder_name) is too long.

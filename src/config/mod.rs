@@ -26,24 +26,26 @@ pub use invalid::InvalidRequest;
 #[cfg(feature = "tls-isolated-no-provider")]
 pub(crate) use tls::TlsOptions;
 
-/// Longer than a garbage collection, a slow disk or a failover of the caller's database usually takes. A crashed holder blocks
-/// others for this time.
+/// Longer than a garbage collection, a slow disk or a failover of the caller's database usually
+/// takes. A crashed holder blocks others for this time.
 pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
 /// Three times the default TTL, to outlast one or two holders that crash.
 pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
-/// The most that restart delays add to the default wait. A caller is better served by an error than by hours of silence.
+/// The most that restart delays add to the default wait. A caller is better served by an error than
+/// by hours of silence.
 const MAX_DEFAULT_DELAY_WAIT: Duration = Duration::from_secs(180);
 
 /// By default, a connection attempt that keeps making progress may take this long.
 pub(crate) const LONGEST_CONNECT: Duration = Duration::from_secs(10);
 
-/// How long `build` waits for nodes that are not up yet. It covers a sidecar that starts after the service, a server that loads
-/// its data, and the 5 s after which a resolver repeats a lost query.
+/// How long `build` waits for nodes that are not up yet. It covers a sidecar that starts after the
+/// service, a server that loads its data, and the 5 s after which a resolver repeats a lost query.
 pub(crate) const DEFAULT_STARTUP_TIMEOUT: Duration = LONGEST_CONNECT;
 
-/// How long a client waits for nodes that should be up already: those of a new list, and those beyond the quorum.
+/// How long a client waits for nodes that should be up already: those of a new list, and those
+/// beyond the quorum.
 pub(crate) const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Initial upper bound of the backoff: a few round trips within a data centre.
@@ -52,12 +54,12 @@ pub(crate) const DEFAULT_RETRY_LEAST: Duration = Duration::from_millis(20);
 /// Final upper bound of the backoff, and so the longest time for which a free lock goes unnoticed.
 pub(crate) const DEFAULT_RETRY_MOST: Duration = Duration::from_millis(250);
 
-/// Long enough for a daily lock to keep its counter over a holiday, and short enough that unused counters do not pile
-/// up.
+/// Long enough for a daily lock to keep its counter over a holiday, and short enough that unused
+/// counters do not pile up.
 pub(crate) const DEFAULT_FENCING_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
-/// Longest key, prefix included. Servers take 512 MB, but a name of more than 64 KiB is a mistake, and would make every
-/// command expensive.
+/// Longest key, prefix included. Servers take 512 MB, but a name of more than 64 KiB is a mistake,
+/// and would make every command expensive.
 pub(crate) const MAX_KEY_LENGTH: usize = 64 * 1024;
 
 /// The most calls in flight per node: twice what 500 tasks with a set and a release each need.
@@ -117,7 +119,8 @@ pub(crate) enum Delay {
     Of(Duration),
     /// Every node votes at once, so no TTL is too long for the delay.
     Off,
-    /// The same for in-memory nodes, except that TTLs stay limited, so that a test meets the errors of production.
+    /// The same for in-memory nodes, except that TTLs stay limited, so that a test meets the errors
+    /// of production.
     #[cfg(feature = "testing")]
     OffInMemory,
 }
@@ -177,15 +180,19 @@ impl Config {
         Ok(Some(RestartDelay::new(checked, self.drift)))
     }
 
-    /// How long a request waits unless it says otherwise. The default allows for two restart delays of a replicated group,
-    /// since the old primary's return can start the second.
+    /// How long a request waits unless it says otherwise. The default allows for two restart delays
+    /// of a replicated group, since the old primary's return can start the second.
     pub(crate) fn wait(&self) -> Wait {
         self.wait.unwrap_or_else(|| {
             let delay = self.delay().ok().flatten();
-            let longest = delay.map(|delay| delay.min_age().saturating_add(predecessor_wait(self.drift)));
+            let longest =
+                delay.map(|delay| delay.min_age().saturating_add(predecessor_wait(self.drift)));
             Wait::AfterDelay {
                 limit: DEFAULT_WAIT,
-                for_delays: longest.unwrap_or_default().saturating_mul(2).min(MAX_DEFAULT_DELAY_WAIT),
+                for_delays: longest
+                    .unwrap_or_default()
+                    .saturating_mul(2)
+                    .min(MAX_DEFAULT_DELAY_WAIT),
             }
         })
     }
@@ -201,8 +208,8 @@ impl Config {
     }
 
     /// The minimum validity of a new lock. With less than a tenth of the TTL a holder could hardly
-    /// work. A short `max_hold` lowers that only to its half: `lock_all` spends its `max_hold` while
-    /// it waits for a later key, so the work can count on no more than this.
+    /// work. A short `max_hold` lowers that only to its half: `lock_all` spends its `max_hold`
+    /// while it waits for a later key, so the work can count on no more than this.
     fn min_validity(&self, ttl: Duration, max_hold: Option<Duration>) -> Duration {
         self.min_validity.unwrap_or((ttl / 10).min(max_hold.unwrap_or(ttl) / 2))
     }
@@ -221,7 +228,8 @@ impl Config {
                 return Err(InvalidRequest::ZeroTimeout { name });
             }
         }
-        if let Some(limit) = self.max_in_flight.filter(|limit| !(1..=MAX_ATTEMPTS).contains(limit)) {
+        if let Some(limit) = self.max_in_flight.filter(|limit| !(1..=MAX_ATTEMPTS).contains(limit))
+        {
             return Err(InvalidRequest::MaxInFlight { limit, maximum: MAX_ATTEMPTS });
         }
         if self.prefix.len() >= MAX_KEY_LENGTH {
@@ -246,7 +254,8 @@ impl Config {
         self.params(quorum, self.ttl, self.keeping).map(|_| ())
     }
 
-    /// Validates a TTL against the settings and the renewal policy, and returns the lease's parameters.
+    /// Validates a TTL against the settings and the renewal policy, and returns the lease's
+    /// parameters.
     pub(crate) fn params(
         &self,
         quorum: Quorum,
@@ -270,7 +279,11 @@ impl Config {
         if reply_timeout > most || most.is_zero() {
             return Err(InvalidRequest::NoRoomToExtend { reply_timeout, ttl, most });
         }
-        Ok(Params { min_validity, timeouts: Timeouts { reply: reply_timeout, ..params.timeouts }, ..params })
+        Ok(Params {
+            min_validity,
+            timeouts: Timeouts { reply: reply_timeout, ..params.timeouts },
+            ..params
+        })
     }
 
     fn plain_params(&self, quorum: Quorum, ttl: Duration) -> Result<Params, InvalidRequest> {
@@ -310,7 +323,8 @@ impl Config {
 
     /// Validates a TTL.
     pub(crate) fn ttl(&self, ttl: Duration) -> Result<Ttl, InvalidRequest> {
-        Ttl::new(ttl, self.drift, self.max_ttl()).map_err(|error| InvalidRequest::from_ttl(ttl, error))
+        Ttl::new(ttl, self.drift, self.max_ttl())
+            .map_err(|error| InvalidRequest::from_ttl(ttl, error))
     }
 
     /// The key on the servers: prefix + name.
@@ -322,8 +336,11 @@ impl Config {
         if length > MAX_KEY_LENGTH {
             return Err(InvalidRequest::KeyTooLong { length, maximum: MAX_KEY_LENGTH });
         }
-        let key =
-            if self.prefix.is_empty() { Key::new(name) } else { Key::new([&self.prefix, name].concat()) };
+        let key = if self.prefix.is_empty() {
+            Key::new(name)
+        } else {
+            Key::new([&self.prefix, name].concat())
+        };
         let reserved = |suffix: &&str| key.as_bytes().ends_with(suffix.as_bytes());
         match RESERVED_SUFFIXES.iter().copied().find(reserved) {
             Some(suffix) => Err(InvalidRequest::ReservedKey { suffix }),
@@ -368,12 +385,19 @@ mod tests {
         let config = Config { min_validity: Some(ms(990)), ttl: ms(1_000), ..Config::default() };
         assert!(matches!(config.check(three()), Err(InvalidRequest::MinValidityTooLong { .. })));
         let config = Config { connect_timeout: Some(Duration::ZERO), ..Config::default() };
-        assert_eq!(config.check(three()), Err(InvalidRequest::ZeroTimeout { name: "connect timeout" }));
+        assert_eq!(
+            config.check(three()),
+            Err(InvalidRequest::ZeroTimeout { name: "connect timeout" })
+        );
         let config = Config { reply_timeout: Some(Duration::ZERO), ..Config::default() };
-        assert_eq!(config.check(three()), Err(InvalidRequest::ZeroTimeout { name: "reply timeout" }));
+        assert_eq!(
+            config.check(three()),
+            Err(InvalidRequest::ZeroTimeout { name: "reply timeout" })
+        );
     }
 
-    /// The restart delay defaults to the longest TTL; a shorter one is rejected, with both values in the error.
+    /// The restart delay defaults to the longest TTL; a shorter one is rejected, with both values
+    /// in the error.
     #[test]
     fn the_restart_delay_covers_the_longest_ttl() {
         let config = Config { ttl: ms(1_000), max_ttl: Some(ms(5_000)), ..Config::default() };
@@ -383,12 +407,19 @@ mod tests {
         assert!(longer.check(three()).is_ok());
         let shorter = Config { delay: Delay::Of(ms(4_999)), ..config.clone() };
         let error = shorter.check(three()).unwrap_err();
-        assert_eq!(error, InvalidRequest::RestartDelayTooShort { delay: ms(4_999), max_ttl: ms(5_000) });
-        assert!(error.to_string().contains("4.999s") && error.to_string().contains("5s"), "{error}");
+        assert_eq!(
+            error,
+            InvalidRequest::RestartDelayTooShort { delay: ms(4_999), max_ttl: ms(5_000) }
+        );
+        assert!(
+            error.to_string().contains("4.999s") && error.to_string().contains("5s"),
+            "{error}"
+        );
         assert_eq!(Config { delay: Delay::Off, ..config }.delay(), Ok(None));
     }
 
-    /// A derived reply timeout gives way to a short TTL; every TTL above the drift allowance by 2 ms works.
+    /// A derived reply timeout gives way to a short TTL; every TTL above the drift allowance by
+    /// 2 ms works.
     #[test]
     fn short_ttls_shorten_the_reply_timeout() {
         let config = Config::default();
@@ -415,14 +446,18 @@ mod tests {
         assert_eq!(config.key(b""), Err(InvalidRequest::EmptyKey));
         assert!(config.key(&vec![b'x'; MAX_KEY_LENGTH - 4]).is_ok());
         let error = config.key(&vec![b'x'; MAX_KEY_LENGTH - 3]).unwrap_err();
-        assert_eq!(error, InvalidRequest::KeyTooLong { length: MAX_KEY_LENGTH + 1, maximum: MAX_KEY_LENGTH });
+        assert_eq!(
+            error,
+            InvalidRequest::KeyTooLong { length: MAX_KEY_LENGTH + 1, maximum: MAX_KEY_LENGTH }
+        );
     }
 
     /// No lock can have the name of a helper key that the manual lists.
     #[test]
     fn lock_names_with_an_auxiliary_key_suffix_are_refused() {
-        let rows =
-            include_str!("../../docs/reference/keys.md").lines().filter(|line| !line.contains("| Channel |"));
+        let rows = include_str!("../../docs/reference/keys.md")
+            .lines()
+            .filter(|line| !line.contains("| Channel |"));
         let names = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0));
         let helpers: Vec<_> = names.filter(|name| name.contains("redquorum:")).collect();
         for name in &helpers {
@@ -440,7 +475,8 @@ mod tests {
     /// A prefix must leave room for a name, and is checked before anything is built from it.
     #[test]
     fn a_long_prefix_is_refused() {
-        let check = |length| Config { prefix: vec![b'x'; length], ..Config::default() }.check(three());
+        let check =
+            |length| Config { prefix: vec![b'x'; length], ..Config::default() }.check(three());
         assert_eq!(check(MAX_KEY_LENGTH - 1), Ok(()));
         let length = MAX_KEY_LENGTH;
         let maximum = MAX_KEY_LENGTH - 1;

@@ -52,8 +52,8 @@ impl Address {
         same_database && self.is_same_server(other) && !self.may_be_routed_apart(other)
     }
 
-    /// Whether both addresses have one host and port, but different TLS names. They can then lead to
-    /// one server or, through a gateway, to two.
+    /// Whether both addresses have one host and port, but different TLS names. They can then lead
+    /// to one server or, through a gateway, to two.
     pub(crate) fn may_be_routed_apart(&self, other: &Self) -> bool {
         let (Some(mine), Some(theirs)) = (self.as_redis(), other.as_redis()) else { return false };
         mine.is_same_server(theirs) && !mine.has_same_tls_name(theirs)

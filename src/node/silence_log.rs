@@ -1,4 +1,5 @@
-//! The log lines about one node's silences. A node that keeps stalling would otherwise fill the log.
+//! The log lines about one node's silences. A node that keeps stalling would otherwise fill the
+//! log.
 
 use std::time::Duration;
 

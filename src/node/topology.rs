@@ -1,4 +1,5 @@
-//! The parts of an address that make a node a replicated group: `confirm`, and how to find the primary.
+//! The parts of an address that make a node a replicated group: `confirm`, and how to find the
+//! primary.
 //!
 //! As in [`url`](super::url), errors never quote the input.
 
@@ -12,8 +13,9 @@ const CLUSTER_PORT: u16 = 6379;
 /// The maximum number of seeds in an address, and of IP addresses queried per seed.
 pub(crate) const MAX_SEEDS: usize = 16;
 
-pub(super) const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2:26379/NAME, where NAME is the name \
-                                        under which the Sentinels monitor the primary";
+pub(super) const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2:26379/NAME, \
+                                        where NAME is the name under which the Sentinels monitor \
+                                        the primary";
 
 /// A node's replication settings. The default is a single server without `confirm`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,7 +66,8 @@ impl Endpoint {
             .then(|| Self { host: host.to_ascii_lowercase(), port })
     }
 
-    /// Parses `host:port` as servers write it: an IPv6 address may lack brackets, and an empty host means `same_host`.
+    /// Parses `host:port` as servers write it: an IPv6 address may lack brackets, and an empty host
+    /// means `same_host`.
     pub(crate) fn announced(text: &str, same_host: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
         Self::new(if host.is_empty() { same_host } else { host }, port.parse().ok()?)
@@ -88,8 +91,8 @@ impl fmt::Display for Endpoint {
 }
 
 impl Topology {
-    /// The number of replicas that must confirm the primary before its replies count. `None` if no confirmation is
-    /// needed.
+    /// The number of replicas that must confirm the primary before its replies count. `None` if no
+    /// confirmation is needed.
     pub(crate) fn required_acks(&self) -> Option<u8> {
         self.confirm.filter(|confirm| *confirm > 0)
     }
@@ -107,8 +110,8 @@ impl Topology {
 impl Discovery {
     /// Whether both have the same group name and share a seed, and so find the same primary.
     pub(crate) fn is_same_group(&self, other: &Self) -> bool {
-        let [mine, theirs] =
-            [self, other].map(|discovery| discovery.sentinel.as_ref().map(|sentinel| &sentinel.group));
+        let [mine, theirs] = [self, other]
+            .map(|discovery| discovery.sentinel.as_ref().map(|sentinel| &sentinel.group));
         mine == theirs && self.seeds.iter().any(|seed| other.seeds.contains(seed))
     }
 }
@@ -127,7 +130,9 @@ impl Mode {
             (plain @ ("redis" | "rediss" | "valkey" | "valkeys"), "sentinel") => {
                 Some((plain, Self::Sentinel))
             }
-            (plain @ ("redis" | "rediss" | "valkey" | "valkeys"), "cluster") => Some((plain, Self::Cluster)),
+            (plain @ ("redis" | "rediss" | "valkey" | "valkeys"), "cluster") => {
+                Some((plain, Self::Cluster))
+            }
             _ => None,
         }
     }
@@ -150,19 +155,29 @@ pub(super) struct Parser {
 
 impl Parser {
     /// Starts parsing a Sentinel or cluster address, given its first seed and its path.
-    pub(super) fn with_discovery(mode: Mode, host: &str, port: u16, path: &str) -> Result<Self, String> {
+    pub(super) fn with_discovery(
+        mode: Mode,
+        host: &str,
+        port: u16,
+        path: &str,
+    ) -> Result<Self, String> {
         let seed = Endpoint::new(host, port).ok_or("the host or the port is not valid")?;
         let mut parser = Self { mode: Some(mode), seeds: vec![seed], ..Self::default() };
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
         if mode == Mode::Sentinel {
-            let group = segments.next().ok_or(format!("the group's name is missing: {SENTINEL_FORM}"))?;
-            // Refuse a group name that looks like misplaced query options. The name appears in logs, and the options
-            // may include a password.
+            let group =
+                segments.next().ok_or(format!("the group's name is missing: {SENTINEL_FORM}"))?;
+            // Refuse a group name that looks like misplaced query options. The name appears in
+            // logs, and the options may include a password.
             if group.contains(['&', '=']) {
-                return Err("the group's name must not contain & or =: start the options with ?".into());
+                return Err(
+                    "the group's name must not contain & or =: start the options with ?".into()
+                );
             }
             if group.contains('%') {
-                return Err("the group's name must be plain ASCII, without spaces or percent-encoding".into());
+                return Err("the group's name must be plain ASCII, without spaces or \
+                            percent-encoding"
+                    .into());
             }
             parser.sentinel.group = group.to_owned();
         }
@@ -179,8 +194,8 @@ impl Parser {
         match (name.to_ascii_lowercase().replace('-', "_").as_str(), self.mode) {
             ("confirm", _) => {
                 let confirm = value.parse().map_err(|_| {
-                    "confirm is the number of replicas that must acknowledge: 1 for a group of two or three servers, 2 for \
-                     four or five, or 0 for none"
+                    "confirm is the number of replicas that must acknowledge: 1 for a group of two \
+                     or three servers, 2 for four or five, or 0 for none"
                 })?;
                 if self.confirm.replace(confirm).is_some_and(|earlier| earlier != confirm) {
                     return Err("confirm is given twice".into());
@@ -188,11 +203,9 @@ impl Parser {
             }
             ("addr", Some(mode)) => {
                 let seed = Endpoint::parse(value, mode.default_port());
-                self.seeds.push(
-                    seed.ok_or(
-                        "write each further seed as ,host:port after the first, or as addr=host:port",
-                    )?,
-                );
+                self.seeds.push(seed.ok_or(
+                    "write each further seed as ,host:port after the first, or as addr=host:port",
+                )?);
                 if self.seeds.len() > MAX_SEEDS {
                     return Err(format!("an address can have at most {MAX_SEEDS} seeds"));
                 }
@@ -206,10 +219,15 @@ impl Parser {
                 }
             }
             ("sentinel_user", Some(Mode::Sentinel)) => self.sentinel.user = Some(value.to_owned()),
-            ("sentinel_pass", Some(Mode::Sentinel)) => self.sentinel.password = Some(value.to_owned()),
-            (name, Some(Mode::Sentinel)) if name.contains("sentinel") || name.contains("master") => {
+            ("sentinel_pass", Some(Mode::Sentinel)) => {
+                self.sentinel.password = Some(value.to_owned())
+            }
+            (name, Some(Mode::Sentinel))
+                if name.contains("sentinel") || name.contains("master") =>
+            {
                 return Err(format!(
-                    "{SENTINEL_FORM}; the Sentinels' credentials are sentinel_user=…&sentinel_pass=…"
+                    "{SENTINEL_FORM}; the Sentinels' credentials are \
+                     sentinel_user=…&sentinel_pass=…"
                 ));
             }
             _ => return Ok(false),
@@ -222,7 +240,8 @@ impl Parser {
             return Err("sentinel_user needs sentinel_pass".into());
         }
         let is_sentinel = self.mode == Some(Mode::Sentinel);
-        let discovery = Discovery { sentinel: is_sentinel.then_some(self.sentinel), seeds: self.seeds };
+        let discovery =
+            Discovery { sentinel: is_sentinel.then_some(self.sentinel), seeds: self.seeds };
         // Sentinel does not stop a replaced primary from accepting writes, so `confirm` defaults to
         // 1.
         Ok(Topology {

@@ -45,6 +45,9 @@ pub(crate) fn answer(lease: &mut Lease, reply: Reply, now: Instant) -> Event {
     let (node, call, creates) = (send.node, send.call, send.operation.creates());
     let (connection, eligibility) = (ConnectionId(1), Eligibility::COUNTS);
     lease.handle_sent(node, call, Ok(connection), now);
-    lease.handle_answer(Answer { node, call, connection, creates, reply, eligibility, read: now }, now);
+    lease.handle_answer(
+        Answer { node, call, connection, creates, reply, eligibility, read: now },
+        now,
+    );
     lease.poll_event().unwrap()
 }

@@ -1,4 +1,5 @@
-//! Counts a client's direct attempts in flight for each key, without a mutex. Keys with the same hash count together.
+//! Counts a client's direct attempts in flight for each key, without a mutex. Keys with the same
+//! hash count together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

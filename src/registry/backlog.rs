@@ -63,9 +63,13 @@ impl Backlog {
         Self { state: Mutex::new(state), has_earlier_timeout: Notify::new() }
     }
 
-    /// Changes the admission, and wakes the requests that it admits. `leaving` is the ticket of a caller that stops
-    /// waiting.
-    pub(crate) fn change<T>(&self, leaving: Option<Ticket>, change: impl FnOnce(&mut Admission) -> T) -> T {
+    /// Changes the admission, and wakes the requests that it admits. `leaving` is the ticket of a
+    /// caller that stops waiting.
+    pub(crate) fn change<T>(
+        &self,
+        leaving: Option<Ticket>,
+        change: impl FnOnce(&mut Admission) -> T,
+    ) -> T {
         let mut state = self.state.lock();
         let own_waker = leaving.and_then(|ticket| state.take_waker(ticket));
         let earlier_backlog = state.admission.backlog();
@@ -88,7 +92,8 @@ impl Backlog {
         result
     }
 
-    /// Ready once the ticket's pass has come, or its deadline has [passed](Backlog::pass_deadlines).
+    /// Ready once the ticket's pass has come, or its deadline has
+    /// [passed](Backlog::pass_deadlines).
     pub(crate) fn poll_admitted(
         &self,
         ticket: Ticket,
@@ -96,10 +101,13 @@ impl Backlog {
         cx: &Context<'_>,
     ) -> Poll<()> {
         let mut state = self.state.lock();
-        if state.admission.is_admitted(ticket) || deadline.is_some_and(|deadline| deadline <= state.passed) {
+        if state.admission.is_admitted(ticket)
+            || deadline.is_some_and(|deadline| deadline <= state.passed)
+        {
             return Poll::Ready(());
         }
-        let earlier = state.sleepers.insert(ticket, Sleeper { waker: cx.waker().clone(), deadline });
+        let earlier =
+            state.sleepers.insert(ticket, Sleeper { waker: cx.waker().clone(), deadline });
         let mut is_earlier = false;
         if let Some(deadline) = deadline {
             state.deadlines.insert((deadline, ticket));

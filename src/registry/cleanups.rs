@@ -21,8 +21,8 @@ pub(crate) enum Notice {
     Gone(NodeId),
 }
 
-/// Sends notices to the janitor, and counts the notices in transit. Without that count, the client would seem idle
-/// while a cleanup is still in the channel.
+/// Sends notices to the janitor, and counts the notices in transit. Without that count, the client
+/// would seem idle while a cleanup is still in the channel.
 #[derive(Debug)]
 pub(crate) struct CleanupChannel {
     notices: mpsc::UnboundedSender<Notice>,
@@ -34,7 +34,11 @@ impl CleanupChannel {
     pub(crate) fn channel() -> (Arc<Self>, mpsc::UnboundedReceiver<Notice>) {
         let (notices, receiver) = mpsc::unbounded_channel();
         (
-            Arc::new(Self { notices, under_way: AtomicUsize::new(0), has_discarded: AtomicBool::new(false) }),
+            Arc::new(Self {
+                notices,
+                under_way: AtomicUsize::new(0),
+                has_discarded: AtomicBool::new(false),
+            }),
             receiver,
         )
     }
@@ -49,8 +53,8 @@ impl CleanupChannel {
         self.has_discarded.load(Ordering::SeqCst)
     }
 
-    /// Stops counting `count` notices as in transit. The janitor calls this once its published cleanup counts include
-    /// them.
+    /// Stops counting `count` notices as in transit. The janitor calls this once its published
+    /// cleanup counts include them.
     pub(crate) fn arrived(&self, count: usize) {
         self.under_way.fetch_sub(count, Ordering::SeqCst);
     }

@@ -1,6 +1,8 @@
-//! This client's latest copy of each node's *record*, in which clients register the node lists that they use.
+//! This client's latest copy of each node's *record*, in which clients register the node lists that
+//! they use.
 //!
-//! The node tasks store their readings here. The decisions are in [`lists_in_use`](crate::protocol::nodes::lists_in_use).
+//! The node tasks store their readings here. The decisions are in
+//! [`lists_in_use`](crate::protocol::nodes::lists_in_use).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -17,13 +19,14 @@ use crate::sync::Mutex;
 pub(crate) struct ListsInUse {
     quorum: Quorum,
     addresses: Box<[Arc<str>]>,
-    /// Whether this client writes a start entry to the nodes' records. A client with `allow_other_lists` does not, so
-    /// that it cannot lock out the other clients.
+    /// Whether this client writes a start entry to the nodes' records. A client with
+    /// `allow_other_lists` does not, so that it cannot lock out the other clients.
     announces: bool,
-    /// Whether the client has tried to take a lock. A client that only inspects the nodes cannot conflict with others.
+    /// Whether the client has tried to take a lock. A client that only inspects the nodes cannot
+    /// conflict with others.
     takes_locks: AtomicBool,
-    /// Set once the warning about conflicting lists has been logged. Other node tasks wait while it is being written, so
-    /// that their grants cannot start the work first.
+    /// Set once the warning about conflicting lists has been logged. Other node tasks wait while it
+    /// is being written, so that their grants cannot start the work first.
     warned: OnceLock<()>,
     /// During a change of nodes: whether clients that know only the next node list are running.
     next_in_use: AtomicBool,
@@ -59,14 +62,16 @@ impl ListsInUse {
         })
     }
 
-    /// The quorum with its node lists ordered for ranking queue nodes. During a change of nodes, this client has two
-    /// lists and puts first the one that single-list clients use. Their releases hand over only on that list's nodes.
+    /// The quorum with its node lists ordered for ranking queue nodes. During a change of nodes,
+    /// this client has two lists and puts first the one that single-list clients use. Their
+    /// releases hand over only on that list's nodes.
     pub(crate) fn for_queues(&self) -> Quorum {
         if self.next_in_use.load(Ordering::Relaxed) { self.quorum.reversed() } else { self.quorum }
     }
 
-    /// Notes that the client is about to send a connection's first command that may take a lock. Warns once if any node
-    /// shows a conflict: lists that share only a minority of nodes never cause a refusal to start.
+    /// Notes that the client is about to send a connection's first command that may take a lock.
+    /// Warns once if any node shows a conflict: lists that share only a minority of nodes never
+    /// cause a refusal to start.
     pub(crate) fn note_lock(&self, now: Instant) {
         self.takes_locks.store(true, Ordering::Relaxed);
         for (index, record) in self.records().iter().enumerate() {
@@ -91,17 +96,30 @@ impl ListsInUse {
         self.warned.get_or_init(|| {
             let details = Details { node: Some(node), nodes: Some(mine), ..Details::default() };
             if mine.to_string() == others.to_string() {
-                Hazard::OtherLists.report(details, "these addresses have led to different servers, for different clients or at different times: two clients \
-                     may hold the same lock. Each address must always lead to one server of its own");
+                Hazard::OtherLists.report(
+                    details,
+                    "these addresses have led to different servers, for different clients or at \
+                     different times: two clients may hold the same lock. Each address must \
+                     always lead to one server of its own",
+                );
             } else {
-                Hazard::OtherLists.report(Details { others: Some(others), ..details }, "clients with other lists of nodes take locks: one of them and this client may hold the same lock. Give \
-                     all clients the same nodes");
+                Hazard::OtherLists.report(
+                    Details { others: Some(others), ..details },
+                    "clients with other lists of nodes take locks: one of them and this client \
+                     may hold the same lock. Give all clients the same nodes",
+                );
             }
         });
     }
 
     /// Stores the name and record from a probe. Warns once if conflicting clients are running.
-    pub(crate) fn saw(&self, node: NodeId, name: Option<NodeName>, record: Option<Record>, now: Instant) {
+    pub(crate) fn saw(
+        &self,
+        node: NodeId,
+        name: Option<NodeName>,
+        record: Option<Record>,
+        now: Instant,
+    ) {
         let mut seen = self.seen.lock();
         let Some(place) = seen.get_mut(node.index()) else { return };
         place.name = name.map(|name| (name, now));
@@ -111,7 +129,10 @@ impl ListsInUse {
         let before = place.record.replace(record.clone());
         if self.quorum.is_joint() {
             let mine = self.mine(&seen, now);
-            let in_use = seen.iter().flat_map(|seen| &seen.record).any(|record| record.is_next_in_use(&mine));
+            let in_use = seen
+                .iter()
+                .flat_map(|seen| &seen.record)
+                .any(|record| record.is_next_in_use(&mine));
             self.next_in_use.store(in_use, Ordering::Relaxed);
         }
         let Some(before) = before else { return };
@@ -125,7 +146,8 @@ impl ListsInUse {
         }
     }
 
-    /// The update to write to the record of `node`, if any. Call it right after the record was read.
+    /// The update to write to the record of `node`, if any. Call it right after the record was
+    /// read.
     pub(crate) fn change(&self, node: NodeId, now: Instant) -> Option<Change> {
         if !self.takes_locks.load(Ordering::Relaxed) {
             return None;
@@ -133,8 +155,8 @@ impl ListsInUse {
         let mut seen = self.seen.lock();
         let mine = self.mine(&seen, now);
         let place = seen.get_mut(node.index())?;
-        // A client with `allow_other_lists` may be short-lived, such as a health check of one node. Record it only once
-        // a probe has reread the record after the client's first lock attempt.
+        // A client with `allow_other_lists` may be short-lived, such as a health check of one node.
+        // Record it only once a probe has reread the record after the client's first lock attempt.
         if !self.announces && !place.reread {
             return None;
         }
@@ -156,8 +178,9 @@ impl ListsInUse {
         records.any(|record| record.compatibility(&mine, record) != Compatibility::Clear)
     }
 
-    /// Decides whether this client may start. `first` is the result of `records` when the check began. A majority of
-    /// the nodes must agree on a conflict, so that one hostile node cannot lock clients out.
+    /// Decides whether this client may start. `first` is the result of `records` when the check
+    /// began. A majority of the nodes must agree on a conflict, so that one hostile node cannot
+    /// lock clients out.
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
         let seen = self.seen.lock();
         let mine = self.mine(&seen, now);
@@ -181,7 +204,8 @@ impl ListsInUse {
         }
     }
 
-    /// The old and new node lists of a reconfiguration that may have finished before this client started.
+    /// The old and new node lists of a reconfiguration that may have finished before this client
+    /// started.
     pub(crate) fn missed_migration(&self, now: Instant) -> Option<NodeLists> {
         let seen = self.seen.lock();
         let mine = self.mine(&seen, now);
@@ -193,11 +217,13 @@ impl ListsInUse {
         self.mine(&[], Instant::FAR_FUTURE).to_string()
     }
 
-    /// This client's node lists: each node's address, and its marker hash if read within `PROBE_VALIDITY`.
+    /// This client's node lists: each node's address, and its marker hash if read within
+    /// `PROBE_VALIDITY`.
     fn mine(&self, seen: &[Seen], now: Instant) -> NodeLists {
         NodeLists::of(self.quorum, |node| {
             let name = seen.get(node.index()).and_then(|seen| seen.name);
-            let name = name.filter(|(_, read)| now.since(*read) <= PROBE_VALIDITY).map(|(name, _)| name);
+            let name =
+                name.filter(|(_, read)| now.since(*read) <= PROBE_VALIDITY).map(|(name, _)| name);
             (name, self.addresses.get(node.index()).map(ToString::to_string).unwrap_or_default())
         })
     }
@@ -207,8 +233,8 @@ impl ListsInUse {
 mod tests {
     use super::*;
 
-    /// A client waits if a majority of the nodes shows a possible conflict, and is rejected if a majority shows a
-    /// certain one.
+    /// A client waits if a majority of the nodes shows a possible conflict, and is rejected if a
+    /// majority shows a certain one.
     #[test]
     fn a_node_list_conflict_needs_a_majority_of_nodes() {
         let quorum = Quorum::of(3).unwrap();

@@ -1,7 +1,7 @@
 //! The mailbox that collects the replies to all calls of one driver.
 //!
-//! With one mailbox, a lease needs one allocation and one task wake-up for any number of nodes. A channel per call
-//! would need an allocation and a wake-up for every node and command.
+//! With one mailbox, a lease needs one allocation and one task wake-up for any number of nodes. A
+//! channel per call would need an allocation and a wake-up for every node and command.
 
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ const USUAL_NODES: usize = 5;
 
 pub(crate) type Answers = SmallVec<[Answer; USUAL_NODES]>;
 
-/// The replies that a driver has not taken yet, bounded by the calls that it has made. Every held lock has a mailbox,
-/// so an empty one must be small.
+/// The replies that a driver has not taken yet, bounded by the calls that it has made. Every held
+/// lock has a mailbox, so an empty one must be small.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     state: Mutex<State>,
@@ -35,7 +35,8 @@ struct State {
     news: News,
     /// `None` once the driver has been woken.
     waker: Option<Waker>,
-    /// The grants that cannot decide the current round, so that the driver need not be woken for them.
+    /// The grants that cannot decide the current round, so that the driver need not be woken for
+    /// them.
     deferrable: Option<DeferrableGrants>,
 }
 
@@ -47,8 +48,8 @@ pub(crate) struct News {
 }
 
 impl News {
-    /// Takes the replies. A buffer of the usual size is kept for the next round, because freeing it on another thread
-    /// than the one that allocated it is slow.
+    /// Takes the replies. A buffer of the usual size is kept for the next round, because freeing it
+    /// on another thread than the one that allocated it is slow.
     fn take_answers(&mut self) -> Answers {
         if self.answers.len() > USUAL_NODES {
             take(&mut self.answers).into()
@@ -63,7 +64,8 @@ impl Mailbox {
         Arc::default()
     }
 
-    /// Adds a reply, and wakes the driver unless the reply is a grant that cannot decide the current round.
+    /// Adds a reply, and wakes the driver unless the reply is a grant that cannot decide the
+    /// current round.
     pub(crate) fn deliver(&self, answer: Answer) {
         let mut state = self.state.lock();
         let wakes = match state.deferrable.as_mut().filter(|_| answer.reply.is_granted()) {
@@ -90,13 +92,16 @@ impl Mailbox {
         wake(state);
     }
 
-    /// Takes the replies and signals; pending while there are none. Only one task may poll a mailbox.
+    /// Takes the replies and signals; pending while there are none. Only one task may poll a
+    /// mailbox.
     pub(crate) fn poll_news(&self, cx: &mut Context<'_>) -> Poll<News> {
-        self.poll(cx, None, |news| (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news)))
+        self.poll(cx, None, |news| {
+            (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news))
+        })
     }
 
-    /// Takes the replies; pending while there are none. The `deferrable` grants do not wake the task. Only one task may
-    /// poll a mailbox.
+    /// Takes the replies; pending while there are none. The `deferrable` grants do not wake the
+    /// task. Only one task may poll a mailbox.
     pub(crate) fn poll_replies(
         &self,
         cx: &mut Context<'_>,
@@ -140,9 +145,9 @@ impl Mailbox {
         self.state.lock().news.answers.iter().for_each(&mut visit);
     }
 
-    /// Forbids resending this driver's writes. Call it before the driver's first release is handed to a node. A node
-    /// task checks the flag before it resends a command in a fallback form, so that no set follows the release (rule
-    /// 2).
+    /// Forbids resending this driver's writes. Call it before the driver's first release is handed
+    /// to a node. A node task checks the flag before it resends a command in a fallback form, so
+    /// that no set follows the release (rule 2).
     pub(crate) fn end(&self) {
         self.over.store(true, Ordering::SeqCst);
     }

@@ -11,7 +11,8 @@
 //! | [`ListsInUse`] | The node lists that other clients use |
 //! | [`Mailbox`] | The replies for one caller |
 //!
-//! These types add synchronization to the state machines of [`protocol`](crate::protocol), which make the decisions.
+//! These types add synchronization to the state machines of [`protocol`](crate::protocol), which
+//! make the decisions.
 
 mod attempts;
 mod backlog;

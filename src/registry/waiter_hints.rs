@@ -1,6 +1,7 @@
 //! What the nodes' replies have told a client about other waiters.
 //!
-//! Each table has its own mutex. A flag skips the mutex while the table is empty, as it is for a free lock on healthy nodes.
+//! Each table has its own mutex. A flag skips the mutex while the table is empty, as it is for a
+//! free lock on healthy nodes.
 
 use std::sync::atomic::Ordering;
 
@@ -35,7 +36,8 @@ impl WaiterHints {
     ) {
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } = sent {
             let hint = as_hint(call, reply);
-            // Only these two hints can add a key. The others matter only if there is a key to remove.
+            // Only these two hints can add a key. The others matter only if there is a key to
+            // remove.
             if matches!(hint, Reply::Awaited | Reply::HandedOver)
                 || self.is_any_contended.load(Ordering::Relaxed)
             {
@@ -73,7 +75,11 @@ impl WaiterHints {
         self.avoidance().map_or(NodeSet::EMPTY, |avoided_nodes| avoided_nodes.nodes())
     }
 
-    pub(crate) fn set_avoided_nodes(&self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
+    pub(crate) fn set_avoided_nodes(
+        &self,
+        nodes: NodeSet,
+        name: impl Fn(NodeId) -> Option<NodeName>,
+    ) {
         if !nodes.is_empty() || self.is_any_avoided.load(Ordering::Relaxed) {
             let mut avoided_nodes = self.avoided_nodes.lock();
             avoided_nodes.set(nodes, name);

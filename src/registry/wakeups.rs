@@ -34,7 +34,8 @@ struct Waiters {
     mailboxes: HashMap<Owner, Arc<Mailbox>>,
 }
 
-/// Keeps an owner registered for wake-ups. Drop it once the owner's last release has been handed to the nodes.
+/// Keeps an owner registered for wake-ups. Drop it once the owner's last release has been handed to
+/// the nodes.
 #[derive(Debug)]
 pub(crate) struct Listening {
     wakeups: Arc<Wakeups>,
@@ -59,7 +60,12 @@ impl Wakeups {
     }
 
     /// Listens for wake-ups of `owner`, who waits for `key`.
-    pub(crate) fn listen(self: &Arc<Self>, owner: Owner, key: Key, mailbox: Arc<Mailbox>) -> Listening {
+    pub(crate) fn listen(
+        self: &Arc<Self>,
+        owner: Owner,
+        key: Key,
+        mailbox: Arc<Mailbox>,
+    ) -> Listening {
         let mut waiters = self.waiters.lock();
         waiters.mailboxes.insert(owner, mailbox);
         waiters.cohorts.listen(owner, key);
@@ -107,8 +113,8 @@ impl Wakeups {
         self.change(|cohorts| cohorts.handle_usable(node));
     }
 
-    /// Changes the cohorts and delivers the resulting signals. Delivery happens after unlocking, because a woken waiter
-    /// may call back immediately.
+    /// Changes the cohorts and delivers the resulting signals. Delivery happens after unlocking,
+    /// because a woken waiter may call back immediately.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
         let due = |cohorts: &Cohorts| cohorts.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         let mut waiters = self.waiters.lock();

@@ -13,8 +13,9 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 pub(crate) struct Warnings(Arc<Mutex<String>>);
 
 impl Warnings {
-    /// Captures warnings until the second value is dropped. A dummy second subscriber is needed: with only one,
-    /// `tracing` caches a call site's interest from the first thread that reaches it, which may belong to another test.
+    /// Captures warnings until the second value is dropped. A dummy second subscriber is needed:
+    /// with only one, `tracing` caches a call site's interest from the first thread that reaches
+    /// it, which may belong to another test.
     pub(crate) fn listen() -> (Self, (DefaultGuard, Dispatch)) {
         let warnings = Self::default();
         let another = Dispatch::new(tracing_subscriber::registry().with(Self::default()));

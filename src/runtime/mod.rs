@@ -1,5 +1,5 @@
-//! The runtime: tasks and futures that carry messages and timers between the protocol and the nodes. It must not know the
-//! public API. Each folder imports only from those below it:
+//! The runtime: tasks and futures that carry messages and timers between the protocol and the
+//! nodes. It must not know the public API. Each folder imports only from those below it:
 //!
 //! | Folder | Job |
 //! | --- | --- |

@@ -1,7 +1,8 @@
 //! In-memory nodes with fault injection, for testing code that uses locks without a server.
 //!
-//! Only the servers and the network are simulated. Client, guards, timeouts and cleanup are the real ones. If your code
-//! takes its [`Redlock`](crate::Redlock) as an argument, a test can pass a client of such nodes:
+//! Only the servers and the network are simulated. Client, guards, timeouts and cleanup are the
+//! real ones. If your code takes its [`Redlock`](crate::Redlock) as an argument, a test can pass a
+//! client of such nodes:
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -20,8 +21,9 @@
 //! # }
 //! ```
 //!
-//! [The manual](crate::docs::service_tests) covers faults, paused time, and why these nodes must not serve in production.
-//! As a template, `tests/memory/users_service.rs` in the repository has a small service with all its tests.
+//! [The manual](crate::docs::service_tests) covers faults, paused time, and why these nodes must
+//! not serve in production. As a template, `tests/memory/users_service.rs` in the repository has a
+//! small service with all its tests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -41,7 +43,8 @@ pub use crate::node::memory::route::Link;
 
 /// A set of independent nodes in memory. Clients built from one cluster contend for the same locks.
 ///
-/// The clients' random numbers are the same in each run, so a test on Tokio's paused clock always takes the same course.
+/// The clients' random numbers are the same in each run, so a test on Tokio's paused clock always
+/// takes the same course.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -62,8 +65,8 @@ pub struct MemoryCluster {
     clock: Clock,
 }
 
-/// One in-memory node, with methods to inject faults and examine its data. Keys passed to these methods must include
-/// the client's prefix.
+/// One in-memory node, with methods to inject faults and examine its data. Keys passed to these
+/// methods must include the client's prefix.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -88,26 +91,29 @@ impl MemoryCluster {
         Self::with_seed(count, 0)
     }
 
-    /// Like [`new`](Self::new), but its clients draw other random numbers. Not part of the stable API.
+    /// Like [`new`](Self::new), but its clients draw other random numbers. Not part of the stable
+    /// API.
     #[doc(hidden)]
     pub fn with_seed(count: usize, seed: u64) -> Self {
         Self::on(count, Clock::Tokio(tokio::time::Instant::now()), seed)
     }
 
-    /// Creates `count` nodes on a clock that the test advances. Clients from [`builder`](Self::builder) use it too.
+    /// Creates `count` nodes on a clock that the test advances. Clients from
+    /// [`builder`](Self::builder) use it too.
     pub fn with_clock(count: usize, clock: ManualClock) -> Self {
         Self::on(count, Clock::Manual(clock), 0)
     }
 
     fn on(count: usize, clock: Clock, seed: u64) -> Self {
-        let node =
-            |index| MemoryNode { server: Server::new(format!("memory-{}", index + 1), clock.clone(), seed) };
+        let node = |index| MemoryNode {
+            server: Server::new(format!("memory-{}", index + 1), clock.clone(), seed),
+        };
         Self { nodes: (0..count).map(node).collect(), clock }
     }
 
-    /// A builder for a client of these nodes, on their clock. The restart delay is off, so that new nodes can vote at
-    /// once. To test with it, use [`RedlockBuilder::restart_delay`] and [`MemoryNode::set_age`]. TTLs are limited by
-    /// [`RedlockBuilder::max_ttl`] as in production.
+    /// A builder for a client of these nodes, on their clock. The restart delay is off, so that new
+    /// nodes can vote at once. To test with it, use [`RedlockBuilder::restart_delay`] and
+    /// [`MemoryNode::set_age`]. TTLs are limited by [`RedlockBuilder::max_ttl`] as in production.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -140,7 +146,8 @@ impl MemoryCluster {
         &self.nodes
     }
 
-    /// The largest set of nodes that can fail while locking still works, such as the first two of five.
+    /// The largest set of nodes that can fail while locking still works, such as the first two of
+    /// five.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -187,7 +194,8 @@ impl MemoryCluster {
     }
 }
 
-/// Lets in-memory nodes be passed to [`Redlock::change_nodes`](crate::Redlock::change_nodes) and to the builder.
+/// Lets in-memory nodes be passed to [`Redlock::change_nodes`](crate::Redlock::change_nodes) and to
+/// the builder.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -208,8 +216,9 @@ impl IntoNode for &MemoryNode {
 }
 
 impl MemoryNode {
-    /// Pauses the node, like a stopped process whose connections stay open. After [`MemoryNode::heal`] it executes
-    /// everything that was sent in the meantime, even if the sender has given up.
+    /// Pauses the node, like a stopped process whose connections stay open. After
+    /// [`MemoryNode::heal`] it executes everything that was sent in the meantime, even if the
+    /// sender has given up.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -288,20 +297,22 @@ impl MemoryNode {
         self.server.switch(|faults| faults.delay = delay);
     }
 
-    /// Makes the node take this long for each request, which limits its capacity. Not part of the stable API.
+    /// Makes the node take this long for each request, which limits its capacity. Not part of the
+    /// stable API.
     #[doc(hidden)]
     pub fn space_requests(&self, spacing: Duration) {
         self.server.switch(|faults| faults.spacing = spacing);
     }
 
-    /// The same node over a route of its own, for clients at another [distance](Self::set_distance). Not part of the
-    /// stable API.
+    /// The same node over a route of its own, for clients at another
+    /// [distance](Self::set_distance). Not part of the stable API.
     #[doc(hidden)]
     pub fn route(&self) -> Self {
         Self { server: self.server.route() }
     }
 
-    /// Sets the time that each message takes over this route, in either direction. Not part of the stable API.
+    /// Sets the time that each message takes over this route, in either direction. Not part of the
+    /// stable API.
     #[doc(hidden)]
     pub fn set_distance(&self, distance: Duration) {
         self.server.route.conditions.lock().distance = distance;
@@ -314,15 +325,15 @@ impl MemoryNode {
         self.server.switch(|_| {});
     }
 
-    /// Shows `observer` each operation that comes over this route, and who has its key afterwards. Not part of the
-    /// stable API.
+    /// Shows `observer` each operation that comes over this route, and who has its key afterwards.
+    /// Not part of the stable API.
     #[doc(hidden)]
     pub fn observe(&self, observer: impl Fn(&Operation, Option<Holder>) + Send + Sync + 'static) {
         *self.server.route.observer.lock() = Some(Box::new(observer));
     }
 
-    /// Forbids `PUBLISH`, as an ACL can, so that the node cannot wake waiters. Affects clients that connect after this
-    /// call.
+    /// Forbids `PUBLISH`, as an ACL can, so that the node cannot wake waiters. Affects clients that
+    /// connect after this call.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -366,13 +377,15 @@ impl MemoryNode {
         self.server.with_store(|store, now| store.waiting(&Key::new(key.as_ref()), now))
     }
 
-    /// Ends the faults of [`hang`](Self::hang), [`lose_replies`](Self::lose_replies), [`crash`](Self::crash) and
-    /// [`delay`](Self::delay), after which clients reconnect. Lost keys are not restored.
+    /// Ends the faults of [`hang`](Self::hang), [`lose_replies`](Self::lose_replies),
+    /// [`crash`](Self::crash) and [`delay`](Self::delay), after which clients reconnect. Lost keys
+    /// are not restored.
     pub fn heal(&self) {
         self.server.switch(|faults| *faults = Default::default());
     }
 
-    /// Deletes all keys, as a restart without persistence does, and resets the node's [age](Self::set_age) to zero.
+    /// Deletes all keys, as a restart without persistence does, and resets the node's
+    /// [age](Self::set_age) to zero.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -391,8 +404,8 @@ impl MemoryNode {
         self.server.wipe();
     }
 
-    /// Sets the time since the node last lost data. A node older than the restart delay votes immediately. New nodes
-    /// have age zero.
+    /// Sets the time since the node last lost data. A node older than the restart delay votes
+    /// immediately. New nodes have age zero.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -451,7 +464,8 @@ impl MemoryNode {
     /// # }
     /// ```
     pub fn put(&self, key: impl AsRef<[u8]>, value: &[u8], ttl: Option<Duration>) {
-        self.server.with_store(|store, now| store.put_foreign(&Key::new(key.as_ref()), value, ttl, now));
+        self.server
+            .with_store(|store, now| store.put_foreign(&Key::new(key.as_ref()), value, ttl, now));
     }
 
     /// The value under a key, as reports show it; `None` if there is no such key.
@@ -467,7 +481,8 @@ impl MemoryNode {
     /// # }
     /// ```
     pub fn holder(&self, key: impl AsRef<[u8]>) -> Option<String> {
-        let holder = self.server.with_store(|store, now| store.holder(&Key::new(key.as_ref()), now));
+        let holder =
+            self.server.with_store(|store, now| store.holder(&Key::new(key.as_ref()), now));
         holder.map(|holder| holder.value.to_string())
     }
 
@@ -488,7 +503,8 @@ impl MemoryNode {
     /// # }
     /// ```
     pub fn fencing_counter(&self, key: impl AsRef<[u8]>) -> Option<u64> {
-        let counter = self.server.with_store(|store, now| store.counter(&Key::new(key.as_ref()), now));
+        let counter =
+            self.server.with_store(|store, now| store.counter(&Key::new(key.as_ref()), now));
         counter.map(|counter| counter.number)
     }
 
@@ -558,8 +574,8 @@ impl fmt::Debug for MemoryNode {
     }
 }
 
-/// A connection to one real server that executes single operations, for comparing it with the in-memory store. Not part
-/// of the stable API.
+/// A connection to one real server that executes single operations, for comparing it with the
+/// in-memory store. Not part of the stable API.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct RawNode {
@@ -643,8 +659,8 @@ impl RawNode {
     }
 }
 
-/// The arguments of the `EVAL` command for one operation, or for a batch of extensions. The second is the script, which
-/// mutation tests replace. Not part of the stable API.
+/// The arguments of the `EVAL` command for one operation, or for a batch of extensions. The second
+/// is the script, which mutation tests replace. Not part of the stable API.
 #[doc(hidden)]
 pub fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
     crate::node::redis::script_command(operations)

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use harness::{Server, skip};
 
-/// Cargo unifies features, so the application is a workspace of its own, which `scripts/test.sh` builds.
+/// Cargo unifies features, so the application is a workspace of its own, which `scripts/test.sh`
+/// builds.
 #[test]
 fn an_application_with_native_tls_keeps_its_connections_and_locks_over_tls() {
     let Some(application) = env::var_os("REDQUORUM_NATIVE_TLS_APPLICATION") else {
@@ -53,6 +54,7 @@ fn a_client_runs_under_valgrind() {
 async fn child_process_takes_a_lock() -> anyhow::Result<()> {
     // Valgrind translates each function at its first call, which takes seconds in all.
     let building = clients::builder([env::var("REDQUORUM_CHILD_NODES")?]);
-    let redlock = building.connect_timeout(clients::SOON).reply_timeout(clients::ms(3_000)).build_lazy()?;
+    let redlock =
+        building.connect_timeout(clients::SOON).reply_timeout(clients::ms(3_000)).build_lazy()?;
     redlock.run("lock", async |_| anyhow::Ok(())).await
 }

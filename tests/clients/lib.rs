@@ -1,7 +1,7 @@
 //! Client constructors for the tests on real servers, and helpers that read locks from the servers.
 //!
-//! Tests read a lock's holder over the harness's own connections, instead of trusting what the library
-//! reports.
+//! Tests read a lock's holder over the harness's own connections, instead of trusting what the
+//! library reports.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use harness::{Poller, Server, ServerSet, eventually};
 /// A timeout that no test outlasts.
 pub const NEVER: Duration = Duration::from_secs(600);
 
-/// The deadline of every wait for an event. It only ends a test that would hang, and judges no speed.
+/// The deadline of every wait for an event. It only ends a test that would hang, and judges no
+/// speed.
 pub const SOON: Duration = Duration::from_secs(10);
 
 /// How long [`votes`] waits for a node beyond the quorum, which may be silent on purpose.
@@ -33,8 +34,8 @@ pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Sleeps for a random time up to `longest` if REDQUORUM_RANDOM_MOMENTS is set, so that faults hit different
-/// points of the clients' probe cycle. Otherwise returns at once.
+/// Sleeps for a random time up to `longest` if REDQUORUM_RANDOM_MOMENTS is set, so that faults hit
+/// different points of the clients' probe cycle. Otherwise returns at once.
 pub async fn a_moment(longest: Duration) {
     if std::env::var_os("REDQUORUM_RANDOM_MOMENTS").is_some() {
         let pause = longest.mul_f64(rand::random());
@@ -43,8 +44,8 @@ pub async fn a_moment(longest: Duration) {
     }
 }
 
-/// A client's builder with the numbers above, and the restart delay that follows from them: a minute. The harness's servers
-/// vote at once, but not after a restart or a flush.
+/// A client's builder with the numbers above, and the restart delay that follows from them: a
+/// minute. The harness's servers vote at once, but not after a restart or a flush.
 ///
 /// It makes no address check. Those connections begin after a second, and would then disturb a
 /// test's counts, or use up the fault that a proxy has ready for the next reply.
@@ -52,9 +53,15 @@ pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilde
     Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL).without_address_check()
 }
 
-/// A builder whose reply timeout and TTL are out of reach. A call that waits for a silent node then does not end [`soon`].
+/// A builder whose reply timeout and TTL are out of reach. A call that waits for a silent node then
+/// does not end [`soon`].
 pub fn without_timeouts<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(4 * NEVER).reply_timeout(NEVER).wait_forever().without_address_check()
+    Redlock::builder()
+        .nodes(nodes)
+        .ttl(4 * NEVER)
+        .reply_timeout(NEVER)
+        .wait_forever()
+        .without_address_check()
 }
 
 /// A client of these nodes, with all of them connected.
@@ -70,10 +77,12 @@ pub async fn connected(builder: RedlockBuilder) -> Redlock {
     redlock
 }
 
-/// Builds the client, and waits until each node is connected or has failed to. For nodes that may be down or may not vote.
+/// Builds the client, and waits until each node is connected or has failed to. For nodes that may
+/// be down or may not vote.
 pub async fn settled(builder: RedlockBuilder) -> Redlock {
     let redlock = builder.build().await.expect("a quorum of nodes");
-    let have_tried = || redlock.nodes().iter().all(|node| node.health != redquorum::Health::Connecting);
+    let have_tried =
+        || redlock.nodes().iter().all(|node| node.health != redquorum::Health::Connecting);
     eventually(SOON, "each node's first connection attempt has ended", have_tried).await;
     redlock
 }
@@ -93,14 +102,16 @@ pub mod undelayed {
     }
 }
 
-/// Waits for the nodes that `build` did not wait for. A node's vote may be known before its handshake has ended.
+/// Waits for the nodes that `build` did not wait for. A node's vote may be known before its
+/// handshake has ended.
 pub async fn all_connected(redlock: &Redlock) {
     let are_up = || redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up);
     eventually(SOON, "every node is connected", are_up).await;
 }
 
-/// A lock that every node has. A lock may be held while its request is still on the way to some nodes. Such a node would
-/// give its vote to the next client that asks, and that client would not wait in the queue.
+/// A lock that every node has. A lock may be held while its request is still on the way to some
+/// nodes. Such a node would give its vote to the next client that asks, and that client would not
+/// wait in the queue.
 pub async fn held_on_all(redlock: &Redlock, key: &str) -> LockGuard {
     all_connected(redlock).await;
     let guard = redlock.acquire(key).await.expect("free");
@@ -123,7 +134,8 @@ pub async fn until_waiting(redlock: &Redlock, key: &str, count: u32) {
 
 /// Waits until every node grants.
 pub async fn all_vote(redlock: &Redlock) {
-    until_votes(redlock, |outcomes| outcomes.iter().all(|outcome| *outcome == Outcome::Granted)).await;
+    until_votes(redlock, |outcomes| outcomes.iter().all(|outcome| *outcome == Outcome::Granted))
+        .await;
 }
 
 /// Whether all these votes count.
@@ -146,7 +158,10 @@ pub async fn until_status(
 }
 
 /// Waits until the outcomes of a complete round satisfy `wanted`, and returns how long that took.
-pub async fn until_votes(redlock: &Redlock, mut wanted: impl FnMut(&[Outcome]) -> bool) -> Duration {
+pub async fn until_votes(
+    redlock: &Redlock,
+    mut wanted: impl FnMut(&[Outcome]) -> bool,
+) -> Duration {
     let mut poller = Poller::new(SOON);
     loop {
         let seen = votes(redlock).await;
@@ -190,8 +205,10 @@ async fn until_free_on_all(redlock: &Redlock, key: &str) {
     let mut poller = Poller::new(LATE_REPLY);
     loop {
         let seen = soon(redlock.inspect(key)).await.expect("a key");
-        let is_free =
-            seen.nodes().iter().all(|node| node.state.as_ref().is_ok_and(|state| state.holder.is_none()));
+        let is_free = seen
+            .nodes()
+            .iter()
+            .all(|node| node.state.as_ref().is_ok_and(|state| state.holder.is_none()));
         if is_free || !poller.again().await {
             return;
         }
@@ -254,8 +271,8 @@ pub fn sets(server: &Server) -> u64 {
     server.commandstats("set")
 }
 
-/// How many scripts, or native commands in their place, a server has executed. Those of probes are left out: each is sent
-/// together with one `CLIENT CACHING`, which Redis 6.2 counts as `CLIENT`.
+/// How many scripts, or native commands in their place, a server has executed. Those of probes are
+/// left out: each is sent together with one `CLIENT CACHING`, which Redis 6.2 counts as `CLIENT`.
 pub fn scripts(server: &Server) -> u64 {
     let [probes, old_probes, scripts @ ..] =
         server.commandstats_of(["client|caching", "client", "evalsha", "eval", "delifeq", "delex"]);

@@ -1,4 +1,5 @@
-//! Flags, configuration keys, exit codes and JSON fields, compared with those recorded from the released programs.
+//! Flags, configuration keys, exit codes and JSON fields, compared with those recorded from the
+//! released programs.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
@@ -34,13 +35,19 @@ pub fn flags(release: &str) -> BTreeSet<String> {
 #[ignore = "make compat"]
 fn released_flags_are_accepted() {
     let is_known = |line: &String| match line.strip_suffix(" VALUE") {
-        Some(call) => stderr(redquorum(CURRENT).args(call.split(' '))).contains("value is required"),
+        Some(call) => {
+            stderr(redquorum(CURRENT).args(call.split(' '))).contains("value is required")
+        }
         None => {
             let output = redquorum(CURRENT).args(line.split(' ')).arg("--help").output();
             output.expect("the CLI starts").status.success()
         }
     };
-    recorded::assert_kept(FLAGS, 300, &recorded::lines(FLAGS).into_iter().filter(is_known).collect());
+    recorded::assert_kept(
+        FLAGS,
+        300,
+        &recorded::lines(FLAGS).into_iter().filter(is_known).collect(),
+    );
 }
 
 fn stderr(command: &mut Command) -> String {
@@ -84,14 +91,26 @@ fn released_configuration_files_are_accepted() {
         (SECOND, &["restart-delay = '3s'", "wait = '20s'", "retry-delay = ['5ms', '9ms']"]),
         (
             SECOND,
-            &["no-restart-delay = true", "connect-timeout = '9s'", "reply-timeout = '300ms'", &next_nodes],
+            &[
+                "no-restart-delay = true",
+                "connect-timeout = '9s'",
+                "reply-timeout = '300ms'",
+                &next_nodes,
+            ],
         ),
         (THIRD, &["probe-interval = '1m'", "wait = 20", "restart-delay = 3"]),
         ("0.1.1", &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
-        ("0.1.2", &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
+        (
+            "0.1.2",
+            &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes],
+        ),
     ];
     for (release, keys) in files {
-        let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
+        let text = format!(
+            "nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}",
+            cluster.urls(),
+            keys.join("\n")
+        );
         std::fs::write(&file, &text).expect("written");
         for version in live().into_iter().filter(|live| *live == release).chain([CURRENT]) {
             let arguments = ["run", "job", "--", "printenv", "REDQUORUM_TTL_MS"];
@@ -108,7 +127,9 @@ fn released_configuration_files_are_accepted() {
 pub fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Object(members) => {
-            return members.iter().for_each(|(name, value)| fields(&format!("{path}.{name}"), value, found));
+            return members
+                .iter()
+                .for_each(|(name, value)| fields(&format!("{path}.{name}"), value, found));
         }
         Value::Array(items) => {
             return items.iter().for_each(|item| fields(&format!("{path}[]"), item, found));
@@ -122,8 +143,8 @@ pub fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     found.extend([path.to_owned(), format!("{path}: {kind}")]);
 }
 
-/// The calls that a version has beyond those of the second release, each with its exit code. They run in this order on one
-/// server, so add new ones at the end.
+/// The calls that a version has beyond those of the second release, each with its exit code. They
+/// run in this order on one server, so add new ones at the end.
 fn later_calls(version: &str) -> Vec<(&'static str, i32)> {
     let primitives = [
         ("run -v --also g --reason why f -- true", 0),
@@ -202,17 +223,20 @@ fn released_json_fields_of_a_group_are_unchanged() {
 
 /// The fields of all JSON values that a call printed.
 fn printed_fields(arguments: &str, output: &Output) -> impl Iterator<Item = String> {
-    [("stdout", &output.stdout), ("stderr", &output.stderr)].into_iter().flat_map(move |(stream, bytes)| {
-        let mut paths = BTreeSet::new();
-        for value in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
-            let value = value.unwrap_or_else(|error| panic!("{arguments}: {error}: {output:?}"));
-            // What the library logs is not a stable interface.
-            if value["event"] != "log" {
-                fields("", &value, &mut paths);
+    [("stdout", &output.stdout), ("stderr", &output.stderr)].into_iter().flat_map(
+        move |(stream, bytes)| {
+            let mut paths = BTreeSet::new();
+            for value in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
+                let value =
+                    value.unwrap_or_else(|error| panic!("{arguments}: {error}: {output:?}"));
+                // What the library logs is not a stable interface.
+                if value["event"] != "log" {
+                    fields("", &value, &mut paths);
+                }
             }
-        }
-        paths.into_iter().map(move |path| format!("{arguments}: {stream} {path}"))
-    })
+            paths.into_iter().map(move |path| format!("{arguments}: {stream} {path}"))
+        },
+    )
 }
 
 /// The exit code and the JSON fields of each call that a version has.
@@ -250,7 +274,8 @@ pub fn output(version: &str) -> BTreeSet<String> {
     std::fs::write(folder.path().join("config"), config).expect("written");
     // Some fields of `bench` are null with a single node.
     let three = ServerSet::start(3);
-    std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls())).expect("written");
+    std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls()))
+        .expect("written");
     let mut found = BTreeSet::new();
     for (arguments, code) in cases.into_iter().chain(later_calls(version)) {
         let mut command = redquorum(version);

@@ -12,13 +12,15 @@ async fn main() {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let [nodes, command, kind, file] = &arguments[..] else { panic!("expected four arguments") };
     let builder = redquorum::Redlock::builder().nodes(nodes.split(',')).without_restart_delay();
-    let builder = builder.ttl(TIMEOUT).connect_timeout(TIMEOUT).reply_timeout(Duration::from_secs(2));
+    let builder =
+        builder.ttl(TIMEOUT).connect_timeout(TIMEOUT).reply_timeout(Duration::from_secs(2));
     let redlock = builder.build().await.expect("a quorum");
     let lock = async || {
         let request = redlock.lock("job").wait(TIMEOUT);
         if kind == "fenced" { request.fenced() } else { request }.await.expect("acquired")
     };
-    let token = |guard: &redquorum::LockGuard| guard.fencing_token().map_or(0, |token| token.as_u64());
+    let token =
+        |guard: &redquorum::LockGuard| guard.fencing_token().map_or(0, |token| token.as_u64());
     match command.as_str() {
         "export" => {
             let guard = lock().await;

@@ -1,8 +1,8 @@
 //! Stored data in both directions, without an old build.
 //!
-//! The first release of each format has left a sample: its keys, `LockParts` and configuration file after a fixed scenario.
-//! The current version must understand that sample. It must also write the same shapes in that scenario, since those are
-//! what the release is known to read.
+//! The first release of each format has left a sample: its keys, `LockParts` and configuration file
+//! after a fixed scenario. The current version must understand that sample. It must also write the
+//! same shapes in that scenario, since those are what the release is known to read.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,7 +27,8 @@ const PARTS_FILE: &str = "parts-file.json";
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The scenario's calls that end: the first release that has each, its arguments, and its exit code.
+/// The scenario's calls that end: the first release that has each, its arguments, and its exit
+/// code.
 const CALLS: [(&str, &str, i32); 7] = [
     (FIRST, "run --fenced counted -- true", 0),
     (SECOND, "acquire saved --parts parts-file.json", 0),
@@ -38,7 +39,8 @@ const CALLS: [(&str, &str, i32); 7] = [
     ("0.1.2", "run --schedule @yearly --zone UTC yearly -- true", 0),
 ];
 
-/// The scenario's holders and waiters: the first release that has each, its arguments, and a key that shows it.
+/// The scenario's holders and waiters: the first release that has each, its arguments, and a key
+/// that shows it.
 const RUNS: [(&str, &str, &str); 7] = [
     (FIRST, "plain", "app:plain"),
     (FIRST, "plain", "app:{app:plain}:redquorum:line"),
@@ -49,8 +51,8 @@ const RUNS: [(&str, &str, &str); 7] = [
     ("0.1.1", "--permits 1 pool", "app:{app:pool:redquorum:permits}:redquorum:line"),
 ];
 
-/// What later releases have appended to a value, as the current shape and the earlier one. Add a case only after
-/// `scripts/compat.sh formats` has shown that the earlier releases tolerate it.
+/// What later releases have appended to a value, as the current shape and the earlier one. Add a
+/// case only after `scripts/compat.sh formats` has shown that the earlier releases tolerate it.
 const APPENDED: [(&str, &str); 4] = [
     // The number of a client's queue entries.
     ("w<ms>1", "w<ms>"),
@@ -76,7 +78,8 @@ impl Site {
         let (server, folder) = (Server::start(), tempfile::tempdir().expect("a folder"));
         // Its marker is the harness's own.
         server.command(&["DEL", "redquorum:node"]);
-        fs::write(folder.path().join(CONFIG), config.replace("NODE", &server.url())).expect("written");
+        fs::write(folder.path().join(CONFIG), config.replace("NODE", &server.url()))
+            .expect("written");
         Self { running: Vec::new(), server, folder }
     }
 
@@ -111,28 +114,34 @@ impl Site {
     /// Lets `version` do the part of the scenario that the release `format` has.
     fn play(&mut self, version: &str, format: &str) {
         let undelayed = if version == FIRST { "--no-restart-guard" } else { "--no-restart-delay" };
-        for (_, arguments, code) in CALLS.into_iter().filter(|(first, ..)| is_since(format, first)) {
+        for (_, arguments, code) in CALLS.into_iter().filter(|(first, ..)| is_since(format, first))
+        {
             self.call(version, &format!("{undelayed} {arguments}"), code);
         }
         for (_, arguments, key) in RUNS.into_iter().filter(|(first, ..)| is_since(format, first)) {
             // `cat` ends with the pipe, even if an early release leaves it behind.
-            let mut run = self.cli(version, &format!("{undelayed} run --wait 10m {arguments} -- cat"));
-            self.running
-                .push(Running(run.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("started")));
+            let mut run =
+                self.cli(version, &format!("{undelayed} run --wait 10m {arguments} -- cat"));
+            self.running.push(Running(
+                run.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("started"),
+            ));
             eventually_blocking(TIMEOUT, key, || self.server.exists(key));
         }
         self.client(version, "export");
     }
 }
 
-/// The term record that a version writes to the primary of a group, if the release `format` has groups.
+/// The term record that a version writes to the primary of a group, if the release `format` has
+/// groups.
 fn term_record(version: &str, format: &str) -> Option<Key> {
     if !is_since(format, "0.1.1") {
         return None;
     }
     let group = Group::start(3, 1);
     let mut run = redquorum(version);
-    stdout(run.env("REDQUORUM_NODES", group.url()).args(["run", "--ttl", "3s", "job", "--", "true"]));
+    stdout(
+        run.env("REDQUORUM_NODES", group.url()).args(["run", "--ttl", "3s", "job", "--", "true"]),
+    );
     Some(Key::read(&group[0], "redquorum:term").expect("a term record"))
 }
 
@@ -159,9 +168,11 @@ pub fn sample(release: &str) -> Vec<(&'static str, String)> {
     let mut site = Site::new(&config);
     site.play(release, release);
     let mut snapshot = Snapshot::take(&site.server);
-    // A holder's record is written in the background, so only timing decides whether a lock that has ended left one.
+    // A holder's record is written in the background, so only timing decides whether a lock that
+    // has ended left one.
     let is_leftover = |key: &Key| {
-        let lock = key.name.strip_suffix("}:redquorum:holder").and_then(|start| start.split_once('{'));
+        let lock =
+            key.name.strip_suffix("}:redquorum:holder").and_then(|start| start.split_once('{'));
         lock.is_some_and(|(_, lock)| !site.server.exists(lock))
     };
     snapshot.keys.retain(|key| !is_leftover(key));
@@ -169,8 +180,10 @@ pub fn sample(release: &str) -> Vec<(&'static str, String)> {
 
     // On the machine that recorded them, the parts would expire.
     let clock = Regex::new(r#""clock":"[^"]*""#).expect("a pattern");
-    let parts = |name| clock.replace(&site.file(name), r#""clock":"another machine""#).into_owned() + "\n";
-    let mut files = vec![(KEYS, snapshot.to_text()), (CONFIG, config), (LOCK_PARTS, parts(LOCK_PARTS))];
+    let parts =
+        |name| clock.replace(&site.file(name), r#""clock":"another machine""#).into_owned() + "\n";
+    let mut files =
+        vec![(KEYS, snapshot.to_text()), (CONFIG, config), (LOCK_PARTS, parts(LOCK_PARTS))];
     if is_since(release, SECOND) {
         files.push((PARTS_FILE, parts(PARTS_FILE)));
     }
@@ -185,7 +198,8 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
-/// Runs a check for all formats at once, since it mostly waits. A panic names its format as the thread.
+/// Runs a check for all formats at once, since it mostly waits. A panic names its format as the
+/// thread.
 fn for_each_format(check: fn(&str)) {
     std::thread::scope(|scope| {
         for format in first_of_each_format() {
@@ -225,13 +239,15 @@ fn assert_locks_are_understood(site: &Site, format: &str) {
         FIRST => site.server.get(name).and_then(|value| value.split(' ').next()?.parse().ok()),
         _ => site.server.fencing_counter(name),
     };
-    let token = stdout(&mut site.cli(CURRENT, "run --fenced counted -- printenv REDQUORUM_FENCING_TOKEN"));
+    let token =
+        stdout(&mut site.cli(CURRENT, "run --fenced counted -- printenv REDQUORUM_FENCING_TOKEN"));
     assert!(token.trim().parse::<u64>().expect("a token") > counter.expect("a counter"), "{token}");
 }
 
 fn assert_parts_are_resumed(site: &Site, format: &str) {
-    let restore =
-        |name| fs::write(site.folder.path().join(name), recorded_file(format, name)).expect("written");
+    let restore = |name| {
+        fs::write(site.folder.path().join(name), recorded_file(format, name)).expect("written")
+    };
     restore(LOCK_PARTS);
     assert_eq!(site.client(CURRENT, "resume"), json(&site.file(LOCK_PARTS))["token"]);
     assert!(!site.server.exists("job"));
@@ -245,7 +261,10 @@ fn assert_parts_are_resumed(site: &Site, format: &str) {
 
 fn assert_primitives_are_understood(site: &Site) {
     let described = site.status("described");
-    assert!(described["metadata"].as_str().is_some_and(|text| text.ends_with("why")), "{described}");
+    assert!(
+        described["metadata"].as_str().is_some_and(|text| text.ends_with("why")),
+        "{described}"
+    );
     assert_eq!(site.status("revoked")["revoked"], true);
     assert_eq!(site.status("read")["readers"], 1);
     site.call(CURRENT, "run --wait 0 --shared read -- true", 0);

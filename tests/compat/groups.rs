@@ -52,11 +52,15 @@ async fn clients_of_different_versions_exclude_each_other_across_a_failover() {
     // Each turn writes one line in two halves, so overlapping holders garble the log.
     let turn = r#"printf "$0 $REDQUORUM_FENCING_TOKEN" >>"$1"; sleep 0.05; echo " end" >>"$1""#;
     let start = |version: &'static str| {
-        let mut command = run(version, &group, &["--wait", "60s", "--fenced", "job", "--", "sh", "-c", turn]);
-        Running(command.arg(version).arg(log.path()).stderr(Stdio::null()).spawn().expect("started"))
+        let mut command =
+            run(version, &group, &["--wait", "60s", "--fenced", "job", "--", "sh", "-c", turn]);
+        Running(
+            command.arg(version).arg(log.path()).stderr(Stdio::null()).spawn().expect("started"),
+        )
     };
     let versions = [since(FIRST_WITH_GROUPS), vec![CURRENT]].concat();
-    let mut contenders: Vec<_> = versions.iter().map(|version| (*version, start(version))).collect();
+    let mut contenders: Vec<_> =
+        versions.iter().map(|version| (*version, start(version))).collect();
     let mut all_take_turns = async |from: usize| {
         eventually(TIMEOUT, "all versions take turns", || {
             for (version, running) in &mut contenders {
@@ -64,7 +68,9 @@ async fn clients_of_different_versions_exclude_each_other_across_a_failover() {
                     *running = start(version);
                 }
             }
-            versions.iter().all(|version| read()[from..].matches(&format!("{version} ")).count() >= 10)
+            versions
+                .iter()
+                .all(|version| read()[from..].matches(&format!("{version} ")).count() >= 10)
         })
         .await;
     };

@@ -88,7 +88,8 @@ fn the_service_pays_in_turn_and_finishes_abandoned_work_at_shutdown() {
 #[ignore = "make compat"]
 fn the_service_tells_a_held_lock_from_an_outage() {
     let servers = ServerSet::with_prefix(1, PREFIX);
-    let folder = compile(&source().replace(".run_to_completion(", ".without_waiting().run_to_completion("));
+    let folder =
+        compile(&source().replace(".run_to_completion(", ".without_waiting().run_to_completion("));
     let instance = Instance::start(&folder, &servers);
 
     servers.command(&["SET", KEY, "another holder", "EX", "600"]);

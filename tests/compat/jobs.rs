@@ -1,4 +1,5 @@
-//! The attempt and history records of scheduled jobs, between the current version and the releases that have them.
+//! The attempt and history records of scheduled jobs, between the current version and the releases
+//! that have them.
 
 use harness::ServerSet;
 use serde_json::Value;
@@ -39,7 +40,11 @@ fn job_attempts_and_history_are_shared_across_versions() {
         let runs = old.as_array().expect("a history");
         let attempts: Vec<_> =
             runs.iter().map(|run| format!("{} {}", run["period"], run["attempt"])).collect();
-        assert_eq!(attempts, [r#""wednesday" 1"#, r#""tuesday" 2"#, r#""monday" 2"#], "{one}: {old:#}");
+        assert_eq!(
+            attempts,
+            [r#""wednesday" 1"#, r#""tuesday" 2"#, r#""monday" 2"#],
+            "{one}: {old:#}"
+        );
         for (index, run) in runs.iter().enumerate() {
             for (field, value) in run.as_object().expect("a run") {
                 assert_eq!(&new[index][field], value, "{one}: {field} of {run}");

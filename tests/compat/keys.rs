@@ -29,7 +29,9 @@ static VARIABLE_PARTS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"<run ID>:\d+:<µs>", "<run ID>:<n>:<µs>"),
         (r"<µs>:\d+:\d+", "<µs>:<n>:<n>"),
     ];
-    parts.map(|(pattern, placeholder)| (Regex::new(pattern).expect("a pattern"), placeholder)).into()
+    parts
+        .map(|(pattern, placeholder)| (Regex::new(pattern).expect("a pattern"), placeholder))
+        .into()
 });
 
 pub struct Key {
@@ -59,7 +61,8 @@ fn strings(server: &Server, command: &[&str]) -> Vec<String> {
 impl Key {
     /// `None` if there is no such key.
     pub fn read(server: &Server, name: &str) -> Option<Self> {
-        let kind: String = redis::from_redis_value(server.command(&["TYPE", name])).expect("a type");
+        let kind: String =
+            redis::from_redis_value(server.command(&["TYPE", name])).expect("a type");
         let content = match kind.as_str() {
             "none" => return None,
             "string" => vec![server.get(name)?],
@@ -78,7 +81,8 @@ impl Key {
             let ms: i64 = found["ms"].parse().expect("a number");
             format!("{}{}{}", &found["before"], ms + shift_ms, &found["after"])
         };
-        let content: Vec<_> = self.content.iter().map(|text| time.replace_all(text, moved)).collect();
+        let content: Vec<_> =
+            self.content.iter().map(|text| time.replace_all(text, moved)).collect();
         for entry in content.chunks(2) {
             match self.kind.as_str() {
                 "string" => server.command(&["SET", &self.name, &entry[0]]),
@@ -91,11 +95,13 @@ impl Key {
         }
     }
 
-    /// One line for the value or for each entry, with placeholders for what differs between two runs.
+    /// One line for the value or for each entry, with placeholders for what differs between two
+    /// runs.
     pub fn shapes(&self) -> impl Iterator<Item = String> {
         let expiry = if self.expires { "expiring" } else { "permanent" };
         self.content.chunks(2).map(move |entry| {
-            let mut line = format!("{} ({expiry} {}): {}", self.name, self.kind, entry.join(" => "));
+            let mut line =
+                format!("{} ({expiry} {}): {}", self.name, self.kind, entry.join(" => "));
             for (pattern, placeholder) in VARIABLE_PARTS.iter() {
                 line = pattern.replace_all(&line, *placeholder).into_owned();
             }
@@ -108,17 +114,21 @@ impl Snapshot {
     pub fn take(server: &Server) -> Self {
         let mut names = server.keys();
         names.sort();
-        Self { unix_ms: unix_ms(), keys: names.iter().filter_map(|name| Key::read(server, name)).collect() }
+        Self {
+            unix_ms: unix_ms(),
+            keys: names.iter().filter_map(|name| Key::read(server, name)).collect(),
+        }
     }
 
     pub fn shapes(&self) -> BTreeSet<String> {
         self.keys.iter().flat_map(Key::shapes).collect()
     }
 
-    /// Writes the keys, with the times in the node's own keys a day back, and those of the locks a day ahead.
+    /// Writes the keys, with the times in the node's own keys a day back, and those of the locks a
+    /// day ahead.
     ///
-    /// So the node may vote, and no waiter or reader lapses. And a fencing token, which follows the clock, exceeds its
-    /// counter only if the client has read that counter.
+    /// So the node may vote, and no waiter or reader lapses. And a fencing token, which follows the
+    /// clock, exceeds its counter only if the client has read that counter.
     pub fn restore(&self, server: &Server) {
         let age_ms = unix_ms() - self.unix_ms;
         for key in &self.keys {
@@ -129,7 +139,8 @@ impl Snapshot {
 
     /// JSON lines: the time, and then the keys.
     pub fn to_text(&self) -> String {
-        let keys = self.keys.iter().map(|key| json!([key.name, key.kind, key.expires, key.content]));
+        let keys =
+            self.keys.iter().map(|key| json!([key.name, key.kind, key.expires, key.content]));
         [json!(self.unix_ms)].into_iter().chain(keys).map(|line| format!("{line}\n")).collect()
     }
 

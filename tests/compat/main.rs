@@ -1,5 +1,5 @@
-//! The working tree against earlier releases: against the recorded data of all, and against the programs of those that
-//! `scripts/compat.sh` has built.
+//! The working tree against earlier releases: against the recorded data of all, and against the
+//! programs of those that `scripts/compat.sh` has built.
 
 mod cli;
 mod fleet;
@@ -27,11 +27,15 @@ use releases::CURRENT;
 /// The folder with the programs of a version, and with the sources of a release.
 fn folder(version: &str) -> PathBuf {
     match version {
-        CURRENT => {
-            std::env::current_exe().expect("this program").ancestors().nth(2).expect("target/debug").into()
-        }
+        CURRENT => std::env::current_exe()
+            .expect("this program")
+            .ancestors()
+            .nth(2)
+            .expect("target/debug")
+            .into(),
         _ => {
-            let release = releases::all().find(|release| release.name == version).expect("a release");
+            let release =
+                releases::all().find(|release| release.name == version).expect("a release");
             PathBuf::from(std::env::var_os("REDQUORUM_RELEASES").expect("run `make compat`"))
                 .join(release.revision)
         }

@@ -1,6 +1,8 @@
-//! A client of all primitives that is built against every release that has them: `compat-peer NODES`.
+//! A client of all primitives that is built against every release that has them:
+//! `compat-peer NODES`.
 //!
-//! It reads one command from each line of its input, and prints one line for it. Every primitive uses the key `pool:slot:0`.
+//! It reads one command from each line of its input, and prints one line for it. Every primitive
+//! uses the key `pool:slot:0`.
 
 use std::any::Any;
 use std::time::Duration;
@@ -44,10 +46,14 @@ async fn main() {
                 guard.map(|guard| guards.push(guard)).map_or("refused", |()| "held").to_owned()
             }
             ("release", _) => guards.pop().map(|_| "released".to_owned()).expect("a guard"),
-            ("leader", _) => redlock.election(KEY).leader().await.expect("a quorum").expect("a leader").value,
+            ("leader", _) => {
+                redlock.election(KEY).leader().await.expect("a quorum").expect("a leader").value
+            }
             ("once", period) => {
-                let job = redlock.lock(KEY).once(period, 10 * TIMEOUT, async |_| Ok::<_, ()>(())).await;
-                if matches!(job.expect("a quorum"), Once::AlreadyDone) { "done" } else { "ran" }.to_owned()
+                let job =
+                    redlock.lock(KEY).once(period, 10 * TIMEOUT, async |_| Ok::<_, ()>(())).await;
+                if matches!(job.expect("a quorum"), Once::AlreadyDone) { "done" } else { "ran" }
+                    .to_owned()
             }
             ("list", _) => {
                 let [lock] = &redlock.list("*").await.expect("a quorum").locks[..] else {

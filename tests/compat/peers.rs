@@ -1,4 +1,5 @@
-//! Every primitive between the current version and the releases that have them all, in both directions.
+//! Every primitive between the current version and the releases that have them all, in both
+//! directions.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -63,8 +64,10 @@ fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
 /// Waits until no lock is left, on any key: a dropped guard releases in the background.
 async fn until_free(cluster: &ServerSet) {
     let is_lock = |key: &String| !key.contains("redquorum:") || key.ends_with(":gate");
-    eventually(SOON, "no lock is left", || !cluster.iter().any(|server| server.keys().iter().any(is_lock)))
-        .await;
+    eventually(SOON, "no lock is left", || {
+        !cluster.iter().any(|server| server.keys().iter().any(is_lock))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,7 +127,8 @@ async fn semaphores_and_waiting_writers_are_respected_across_versions() {
 #[ignore = "make compat"]
 async fn stored_records_are_readable_across_versions() {
     for (cluster, mut writer, mut reader) in fleets(&[1]) {
-        let until_described = async || cluster.key_on_all("{pool:slot:0}:redquorum:holder", SOON).await;
+        let until_described =
+            async || cluster.key_on_all("{pool:slot:0}:redquorum:holder", SOON).await;
         writer.expect("once monday", "ran");
         reader.expect("once monday", "done");
         reader.expect("once tuesday", "ran");

@@ -1,4 +1,5 @@
-//! Clients that know only plain locks exclude every primitive, are excluded by it, and can be revoked.
+//! Clients that know only plain locks exclude every primitive, are excluded by it, and can be
+//! revoked.
 
 #[path = "../servers/languages/python.rs"]
 mod python;
@@ -83,7 +84,8 @@ async fn plain_locks_of_the_oldest_live_release_exclude_every_primitive_on_the_s
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn redis_py_locks_exclude_every_primitive_on_the_same_key() {
-    let (cluster, packages) = (ServerSet::start(1), python::packages().expect("run scripts/languages.sh"));
+    let (cluster, packages) =
+        (ServerSet::start(1), python::packages().expect("run scripts/languages.sh"));
     Rival::RedisPy(Python::start(&packages, "lock", KEY, TTL, &cluster.urls()).await)
         .meets_every_primitive(&cluster)
         .await;

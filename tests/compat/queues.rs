@@ -32,7 +32,9 @@ fn owners_have_the_same_tag_for_a_slow_node_across_versions() {
             let owner = clients::quorum_value(&cluster, KEY).expect("a holder");
             tags.push(owner[TAG].to_owned());
             peer.expect("release", "released");
-            eventually_blocking(TIMEOUT, "it is free", || !cluster.iter().any(|server| server.exists(KEY)));
+            eventually_blocking(TIMEOUT, "it is free", || {
+                !cluster.iter().any(|server| server.exists(KEY))
+            });
             matches!(&tags[..], [.., first, second, third] if first == second && second == third)
         });
         tags.pop()
@@ -49,7 +51,8 @@ fn has_holder_in_queue(server: &Server) -> bool {
     server.command(&["ZCOUNT", "{job}:redquorum:line", "0", "0"]) == redis::Value::Int(1)
 }
 
-/// A holder enters the queue of a node on which a rival has its key. The rival's release must hand that key over.
+/// A holder enters the queue of a node on which a rival has its key. The rival's release must hand
+/// that key over.
 #[test]
 #[ignore = "make compat"]
 fn a_holder_in_a_queue_gets_its_key_from_a_rival_of_another_version() {
@@ -65,7 +68,9 @@ fn a_holder_in_a_queue_gets_its_key_from_a_rival_of_another_version() {
         stdout(&mut cli(rival, &first, "acquire job --ttl 5m --parts parts"));
         let mut run = cli(holder, &all, "run job -- sleep 600");
         let _run = Running(run.stderr(Stdio::null()).spawn().expect("started"));
-        eventually_blocking(TIMEOUT, "the holder is in the queue", || has_holder_in_queue(&cluster[0]));
+        eventually_blocking(TIMEOUT, "the holder is in the queue", || {
+            has_holder_in_queue(&cluster[0])
+        });
 
         stdout(&mut cli(rival, &first, "release --parts parts"));
 

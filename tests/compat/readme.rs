@@ -1,4 +1,5 @@
-//! The README's program, compiled as it stands, on real servers and beside the README's command lines.
+//! The README's program, compiled as it stands, on real servers and beside the README's command
+//! lines.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader};
@@ -34,13 +35,19 @@ impl QuickStart {
 
     fn start_program(&self) -> Running {
         let mut program = Command::new(self.folder.path().join("main"));
-        Running(program.env("REDQUORUM_NODES", &self.nodes).stdout(Stdio::piped()).spawn().expect("started"))
+        Running(
+            program
+                .env("REDQUORUM_NODES", &self.nodes)
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("started"),
+        )
     }
 
     /// Each of the README's command lines with this subcommand.
     fn command_lines(&self, subcommand: &str) -> Vec<Command> {
-        let line =
-            Regex::new(&format!(r"(?m)^(?:\$ )?redquorum ({subcommand} [^#&\n]*)")).expect("a pattern");
+        let line = Regex::new(&format!(r"(?m)^(?:\$ )?redquorum ({subcommand} [^#&\n]*)"))
+            .expect("a pattern");
         let mut commands = Vec::new();
         for found in line.captures_iter(README) {
             let mut command = redquorum(CURRENT);
@@ -67,7 +74,8 @@ fn assert_pays(mut program: Running) {
 
 /// Starts a `redquorum run`, and returns once it holds its lock.
 fn hold(mut run: Command) -> Running {
-    let mut holder = Running(run.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("started"));
+    let mut holder =
+        Running(run.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("started"));
     let mut line = String::new();
     BufReader::new(holder.0.stdout.as_mut().expect("a pipe")).read_line(&mut line).expect("text");
     assert_eq!(line, "started\n", "{run:?}");
@@ -76,7 +84,8 @@ fn hold(mut run: Command) -> Running {
 
 /// The line of `status` about the lock, without the holder's random value and remaining time.
 fn status_line(text: &str) -> String {
-    let line = text.lines().find(|line| line.starts_with("lock \"")).expect("a line about the lock");
+    let line =
+        text.lines().find(|line| line.starts_with("lock \"")).expect("a line about the lock");
     Regex::new(r"[0-9A-F]{16}…|[0-9.]+ m?s").expect("a pattern").replace_all(line, "_").into_owned()
 }
 
@@ -95,7 +104,10 @@ fn the_readme_program_waits_for_the_readmes_command_lines() {
                 let mut shown = String::new();
                 let shows_waiter = Poller::new(Duration::from_secs(60)).block_until(|| {
                     shown = status_line(&stdout(&mut status));
-                    assert!(!has_ended(&mut program), "the program ended while `run` held its lock: {shown}");
+                    assert!(
+                        !has_ended(&mut program),
+                        "the program ended while `run` held its lock: {shown}"
+                    );
                     shown == status_line(README)
                 });
                 assert!(shows_waiter, "{status:?}: {shown}");
@@ -145,5 +157,8 @@ fn the_readme_program_shows_the_hazards_of_a_hosted_server() {
 
     assert_eq!(output.stdout, b"paid invoice 4711\n");
     let warnings = String::from_utf8_lossy(&output.stderr);
-    assert!(warnings.contains("may evict held locks") && warnings.contains("has replicas"), "{warnings}");
+    assert!(
+        warnings.contains("may evict held locks") && warnings.contains("has replicas"),
+        "{warnings}"
+    );
 }

@@ -1,4 +1,5 @@
-//! The manual's functions compile where a service calls them: in a spawned task, with work that borrows.
+//! The manual's functions compile where a service calls them: in a spawned task, with work that
+//! borrows.
 //!
 //! Their doctests cannot show that, because the compiler checks `Send` only at the call of `spawn`.
 
@@ -28,7 +29,8 @@ fn argument(kind: &str) -> String {
     }
 }
 
-/// For each function of a code block that takes its work as a closure, the block as a module that spawns that function.
+/// For each function of a code block that takes its work as a closure, the block as a module that
+/// spawns that function.
 fn spawning_modules(block: &str) -> Vec<String> {
     let function = Regex::new(r"(?s)async fn (\w+)(?:<[^(]*>)?\(([^{]*)\{").expect("a pattern");
     let name = Regex::new(r"\b\w+: ").expect("a pattern");
@@ -54,7 +56,8 @@ fn functions_of_the_manual_can_be_spawned_with_work_that_borrows() {
     let mut modules = Vec::new();
     for entry in fs::read_dir(harness::top().join("docs")).expect("the manual") {
         let page = fs::read_to_string(entry.expect("an entry").path()).unwrap_or_default();
-        let blocks = page.split("\n```").filter_map(|block| block.strip_prefix("rust")?.split_once('\n'));
+        let blocks =
+            page.split("\n```").filter_map(|block| block.strip_prefix("rust")?.split_once('\n'));
         modules.extend(blocks.flat_map(|(_, block)| spawning_modules(block)));
     }
     assert!(!modules.is_empty(), "no function was found");
@@ -62,7 +65,13 @@ fn functions_of_the_manual_can_be_spawned_with_work_that_borrows() {
     fs::write(scratch.path().join("recipes.rs"), modules.concat()).expect("written");
 
     let mut rustc = Command::new("rustc");
-    rustc.args(["--edition=2024", "--crate-type=lib", "--emit=metadata", "--cap-lints=allow", "recipes.rs"]);
+    rustc.args([
+        "--edition=2024",
+        "--crate-type=lib",
+        "--emit=metadata",
+        "--cap-lints=allow",
+        "recipes.rs",
+    ]);
     let output = rustc.args(libraries()).current_dir(&scratch).output().expect("rustc runs");
 
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -40,8 +40,13 @@ fn append(list: &str, release: &str, observe: impl FnOnce() -> BTreeSet<String>)
     file.write_all(section.as_bytes()).expect("written");
 }
 
-/// What two runs agree on, so that no accident of timing becomes a promise. Empty for the releases before `first`.
-fn repeatable(release: &str, first: &str, observe: fn(&str) -> BTreeSet<String>) -> BTreeSet<String> {
+/// What two runs agree on, so that no accident of timing becomes a promise. Empty for the releases
+/// before `first`.
+fn repeatable(
+    release: &str,
+    first: &str,
+    observe: fn(&str) -> BTreeSet<String>,
+) -> BTreeSet<String> {
     if is_since(release, first) { &observe(release) & &observe(release) } else { BTreeSet::new() }
 }
 
@@ -59,7 +64,8 @@ fn add_examples(release: &str) {
         // This one matches on renamed struct variants, which cannot have an alias.
         let is_broken = (release, name) == (releases::FIRST, "axum.rs");
         // One example is enough to compile a new shared module.
-        let is_new = !known.contains(&text(&example)) || (name == "basic.rs" && !known.contains(&common));
+        let is_new =
+            !known.contains(&text(&example)) || (name == "basic.rs" && !known.contains(&common));
         if is_new && !is_broken {
             add(&format!("examples/{release}/{name}"), &text(&example));
             add(&format!("examples/{release}/{COMMON}"), &common);

@@ -1,6 +1,7 @@
 //! The folder `released/`, which `record.rs` fills from the releases' real builds.
 //!
-//! Its lists are unions over all releases. Each release has a heading, and below it the lines that no earlier one has.
+//! Its lists are unions over all releases. Each release has a heading, and below it the lines that
+//! no earlier one has.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -33,7 +34,8 @@ pub fn has_release(list: &str, release: &str) -> bool {
     read(list).lines().any(|line| line.strip_prefix("# ") == Some(release))
 }
 
-/// Requires that `current` has every line of a list, of which there must be `at_least`. It may have more.
+/// Requires that `current` has every line of a list, of which there must be `at_least`. It may have
+/// more.
 #[track_caller]
 pub fn assert_kept(list: &str, at_least: usize, current: &BTreeSet<String>) {
     let released = lines(list);

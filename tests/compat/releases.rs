@@ -1,5 +1,5 @@
-//! The rows of `releases.txt`, and which of those releases run live. A test names the release that introduced its subject,
-//! and so covers all later ones that are live.
+//! The rows of `releases.txt`, and which of those releases run live. A test names the release that
+//! introduced its subject, and so covers all later ones that are live.
 
 pub const FIRST: &str = "f7bf8af";
 pub const SECOND: &str = "b25cb16";
@@ -19,7 +19,9 @@ pub struct Release {
 /// Oldest first.
 pub fn all() -> impl Iterator<Item = Release> {
     include_str!("releases.txt").lines().filter(|line| !line.starts_with('#')).map(|row| {
-        let [name, revision, format, cli_folder, ..] = row.split_whitespace().collect::<Vec<_>>()[..] else {
+        let [name, revision, format, cli_folder, ..] =
+            row.split_whitespace().collect::<Vec<_>>()[..]
+        else {
             panic!("too few columns in releases.txt: {row:?}")
         };
         Release { name, revision, format: format.parse().expect("a number"), cli_folder }
@@ -35,14 +37,18 @@ pub fn first_of_each_format() -> Vec<&'static str> {
 
 /// Whether a version is the release `first` or a later one.
 pub fn is_since(version: &str, first: &str) -> bool {
-    let position = |name| all().position(|release| release.name == name).expect("a row in releases.txt");
+    let position =
+        |name| all().position(|release| release.name == name).expect("a row in releases.txt");
     version == CURRENT || position(version) >= position(first)
 }
 
 /// The releases that `scripts/compat.sh` has built for this run.
 pub fn live() -> Vec<&'static str> {
     let names = std::env::var("REDQUORUM_LIVE").expect("run `make compat`");
-    all().map(|release| release.name).filter(|name| names.split(' ').any(|live| live == *name)).collect()
+    all()
+        .map(|release| release.name)
+        .filter(|name| names.split(' ').any(|live| live == *name))
+        .collect()
 }
 
 /// The live ones among this release and all later ones.
@@ -61,8 +67,10 @@ pub fn both_ways_since(first: &str) -> impl Iterator<Item = [&'static str; 2]> +
 #[test]
 #[ignore = "make compat"]
 fn the_previous_release_has_a_row() {
-    let changelog = std::fs::read_to_string(harness::top().join("CHANGELOG.md")).expect("the changelog");
-    let previous = changelog.lines().filter_map(|line| line.strip_prefix("## ")).nth(1).expect("a release");
+    let changelog =
+        std::fs::read_to_string(harness::top().join("CHANGELOG.md")).expect("the changelog");
+    let previous =
+        changelog.lines().filter_map(|line| line.strip_prefix("## ")).nth(1).expect("a release");
 
     assert!(all().any(|release| release.name == previous), "add {previous} to releases.txt");
 }

@@ -1,6 +1,8 @@
-//! The Rust samples of the README, the guide and the page on time limits, as a reader would copy them.
+//! The Rust samples of the README, the guide and the page on time limits, as a reader would copy
+//! them.
 //!
-//! They are compiled against the libraries that cargo has already built, so each takes only a moment.
+//! They are compiled against the libraries that cargo has already built, so each takes only a
+//! moment.
 
 use std::fs;
 use std::process::Command;
@@ -14,10 +16,12 @@ pub const README: &str = include_str!("../../README.md");
 pub const GUIDE: &str = include_str!("../../docs/guide.md");
 const TIME_LIMITS: &str = include_str!("../../docs/time-limits.md");
 
-/// A page's Rust blocks, without the excerpts from the example service, which `make lint` checks in their own files.
+/// A page's Rust blocks, without the excerpts from the example service, which `make lint` checks in
+/// their own files.
 fn whole_samples(page: &str) -> Vec<&str> {
     let blocks = page.split("```").filter_map(|block| block.split_once('\n'));
-    let whole = blocks.filter(|(language, _)| language.starts_with("rust") && !language.contains("ignore"));
+    let whole =
+        blocks.filter(|(language, _)| language.starts_with("rust") && !language.contains("ignore"));
     whole.map(|(_, code)| code).collect()
 }
 
@@ -38,14 +42,23 @@ fn folder_with(source: &str) -> TempDir {
 /// A new folder with the compiled program as `main`.
 pub fn compile(source: &str) -> TempDir {
     let folder = folder_with(source);
-    stdout(Command::new("rustc").args(["--edition=2024", "main.rs"]).args(libraries()).current_dir(&folder));
+    stdout(
+        Command::new("rustc")
+            .args(["--edition=2024", "main.rs"])
+            .args(libraries())
+            .current_dir(&folder),
+    );
     folder
 }
 
 #[test]
 #[ignore = "make compat"]
 fn every_whole_sample_passes_clippy() {
-    if !Command::new("clippy-driver").arg("--version").output().is_ok_and(|output| output.status.success()) {
+    if !Command::new("clippy-driver")
+        .arg("--version")
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         return harness::skip("needs clippy");
     }
     let libraries = libraries();

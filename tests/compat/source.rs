@@ -36,17 +36,25 @@ const CRATES: [&str; 16] = [
 
 /// Arguments for rustc that reuse the libraries which cargo built for the current examples.
 pub fn libraries() -> Vec<String> {
-    let messages = fs::read_to_string(folder(CURRENT).join("../artifacts.json")).expect("cargo's messages");
+    let messages =
+        fs::read_to_string(folder(CURRENT).join("../artifacts.json")).expect("cargo's messages");
     let library = |line| {
         let message: Value = serde_json::from_str(line).expect("JSON");
         let (name, file) = (message["target"]["name"].as_str()?, message["filenames"][0].as_str()?);
         // The tests also build a newer exporter than the released examples use.
-        if name == "metrics_exporter_prometheus" && !message["package_id"].as_str()?.contains("@0.18.") {
+        if name == "metrics_exporter_prometheus"
+            && !message["package_id"].as_str()?.contains("@0.18.")
+        {
             return None;
         }
-        (CRATES.contains(&name) && file.ends_with(".rlib")).then(|| format!("--extern={name}={file}"))
+        (CRATES.contains(&name) && file.ends_with(".rlib"))
+            .then(|| format!("--extern={name}={file}"))
     };
-    messages.lines().filter_map(library).chain([format!("-L{}/deps", folder(CURRENT).display())]).collect()
+    messages
+        .lines()
+        .filter_map(library)
+        .chain([format!("-L{}/deps", folder(CURRENT).display())])
+        .collect()
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -63,7 +71,8 @@ pub fn recorded_examples() -> Vec<PathBuf> {
     entries(&recorded::path("examples")).flat_map(|release| examples_in(&release)).collect()
 }
 
-/// Compiles each recorded example to rustc's output kind `emit`, on all processors, and passes the output to `then`.
+/// Compiles each recorded example to rustc's output kind `emit`, on all processors, and passes the
+/// output to `then`.
 fn compile_examples(emit: &str, then: impl Fn(&Path, &Path) + Sync) {
     let (libraries, sources) = (libraries(), recorded_examples());
     assert!(sources.len() > 70, "only {} examples found", sources.len());
@@ -89,7 +98,9 @@ fn compile_examples(emit: &str, then: impl Fn(&Path, &Path) + Sync) {
 #[test]
 #[ignore = "make compat"]
 fn released_examples_compile_unchanged() {
-    compile_examples("metadata", |source, metadata| assert!(metadata.exists(), "{}", source.display()));
+    compile_examples("metadata", |source, metadata| {
+        assert!(metadata.exists(), "{}", source.display())
+    });
 }
 
 #[test]
@@ -109,9 +120,12 @@ pub fn features(version: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for package in [".", cli_folder] {
         let text = fs::read_to_string(tree.join(package).join("Cargo.toml")).expect("a manifest");
-        let table = text.split("\n[").find(|table| table.starts_with("features]")).expect("features");
+        let table =
+            text.split("\n[").find(|table| table.starts_with("features]")).expect("features");
         found.extend(
-            table.lines().filter_map(|line| Some(format!("{package} {}", line.split_once(" = [")?.0))),
+            table
+                .lines()
+                .filter_map(|line| Some(format!("{package} {}", line.split_once(" = [")?.0))),
         );
     }
     found

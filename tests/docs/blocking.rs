@@ -15,14 +15,14 @@ fn methods(folder: &str) -> BTreeSet<(String, bool)> {
     let mut found = BTreeSet::new();
     for path in files(folder, &["rs"]) {
         let source = fs::read_to_string(top().join(path)).expect("a source");
-        for block in
-            block.captures_iter(&source).filter(|block| TYPES.split(' ').any(|name| *name == block[1]))
+        for block in block
+            .captures_iter(&source)
+            .filter(|block| TYPES.split(' ').any(|name| *name == block[1]))
         {
             let methods = method.captures_iter(&block[2]);
-            found.extend(
-                methods
-                    .map(|method| (format!("{}::{}", &block[1], &method[1]), method[2].contains("Request"))),
-            );
+            found.extend(methods.map(|method| {
+                (format!("{}::{}", &block[1], &method[1]), method[2].contains("Request"))
+            }));
         }
     }
     found
@@ -33,7 +33,8 @@ fn each_async_method_has_the_same_blocking_form_or_a_documented_one() {
     let (asynchronous, blocking) = (methods("src/client"), methods("src/blocking"));
     let module = fs::read_to_string(top().join("src/blocking/mod.rs")).expect("the module");
     let documented = regex(r"(?m)^//! \| `(\w+::\w+)` \|");
-    let documented: BTreeSet<_> = documented.captures_iter(&module).map(|row| row[1].to_owned()).collect();
+    let documented: BTreeSet<_> =
+        documented.captures_iter(&module).map(|row| row[1].to_owned()).collect();
 
     assert!(asynchronous.len() > 60, "{asynchronous:?}");
     assert_eq!(

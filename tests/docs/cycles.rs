@@ -1,7 +1,8 @@
 //! No modules of the library or the CLI import each other in a circle.
 //!
-//! The test reads the `use` declarations of each file, and follows re-exports to the module that defines a name. A module's
-//! imports from its own submodules do not count, since they are parts of it.
+//! The test reads the `use` declarations of each file, and follows re-exports to the module that
+//! defines a name. A module's imports from its own submodules do not count, since they are parts of
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -48,12 +49,15 @@ fn parse(module: &[String], text: &str) -> Vec<ItemPath> {
 
 /// The module that defines what `path` names.
 fn definer<'a>(imports: &'a Imports, path: &'a [String]) -> &'a [String] {
-    let length = (0..=path.len()).rfind(|length| imports.contains_key(&path[..*length])).unwrap_or(0);
+    let length =
+        (0..=path.len()).rfind(|length| imports.contains_key(&path[..*length])).unwrap_or(0);
     let (module, name) = (&path[..length], path.get(length));
     // A path from another crate reads like one from a submodule that does not exist.
-    let is_ours = |import: &ItemPath| !import.starts_with(module) || imports.contains_key(&import[..=length]);
-    let export =
-        imports[module].iter().find(|import| name.is_some() && import.last() == name && is_ours(import));
+    let is_ours =
+        |import: &ItemPath| !import.starts_with(module) || imports.contains_key(&import[..=length]);
+    let export = imports[module]
+        .iter()
+        .find(|import| name.is_some() && import.last() == name && is_ours(import));
     export.map_or(module, |export| definer(imports, export))
 }
 
@@ -62,7 +66,9 @@ fn cycles(imports: &Imports) -> Vec<String> {
     let mut edges = BTreeSet::new();
     for (module, paths) in imports {
         let others = paths.iter().map(|path| definer(imports, path));
-        edges.extend(others.filter(|other| !other.starts_with(module)).map(|other| (&module[..], other)));
+        edges.extend(
+            others.filter(|other| !other.starts_with(module)).map(|other| (&module[..], other)),
+        );
     }
     loop {
         let (importers, imported): (BTreeSet<_>, BTreeSet<_>) = edges.iter().copied().unzip();

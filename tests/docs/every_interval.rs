@@ -32,7 +32,8 @@ async fn staggered_timers_run_the_job_once_in_each_interval() {
 
     let mut runs = Vec::new();
     for (tick, redlock) in (0..12).zip(instances.iter().cycle()) {
-        let outcome = refresh_if_due(redlock, UNIX_EPOCH + tick * INTERVAL / 3).await.expect("a quorum");
+        let outcome =
+            refresh_if_due(redlock, UNIX_EPOCH + tick * INTERVAL / 3).await.expect("a quorum");
         if outcome.output().is_some() {
             runs.push(tick);
         }

@@ -1,4 +1,5 @@
-//! The manual's Rust code is compiled: as a doctest, as a module of this test, or as part of the example service.
+//! The manual's Rust code is compiled: as a doctest, as a module of this test, or as part of the
+//! example service.
 
 #[expect(dead_code, reason = "only compiled")]
 #[path = "guide_calls.rs"]
@@ -13,7 +14,8 @@ use super::*;
 fn every_page_with_rust_code_is_a_doctest() {
     let library = fs::read_to_string(top().join("src/lib.rs")).expect("the crate root");
     let pages = found(r"(?m)^```(rust)", |page| page.text.clone());
-    let paths = pages.into_iter().map(|(path, _)| (path.clone(), path.display().to_string())).collect();
+    let paths =
+        pages.into_iter().map(|(path, _)| (path.clone(), path.display().to_string())).collect();
     all(paths, |path| library.contains(&format!("#[doc = include_str!(\"../{path}\")]")));
 }
 
@@ -21,7 +23,9 @@ fn every_page_with_rust_code_is_a_doctest() {
 #[test]
 fn the_migration_diff_results_in_code_that_compiles() {
     let diffs = found(r"(?s)```diff\n(.*?)```", |page| page.text.clone());
-    let [(_, diff)] = &diffs[..] else { panic!("one diff is compiled, but there are {}", diffs.len()) };
+    let [(_, diff)] = &diffs[..] else {
+        panic!("one diff is compiled, but there are {}", diffs.len())
+    };
 
     let kept = diff.lines().filter(|line| !line.starts_with('-'));
     let result: String = kept.flat_map(|line| [line.get(1..).unwrap_or_default(), "\n"]).collect();
@@ -36,11 +40,13 @@ fn the_sample_tests_are_those_that_run_on_the_compose_nodes() {
     assert!(page.contains(&format!("```rust,no_run\n{sample}```")));
 }
 
-/// A block that rustdoc ignores names a file of the service in its first line, and quotes whole lines of that file.
+/// A block that rustdoc ignores names a file of the service in its first line, and quotes whole
+/// lines of that file.
 #[test]
 fn excerpts_equal_the_example_service() {
-    let unindented =
-        |code: &str| code.lines().fold("\n".to_owned(), |text, line| text + line.trim_start() + "\n");
+    let unindented = |code: &str| {
+        code.lines().fold("\n".to_owned(), |text, line| text + line.trim_start() + "\n")
+    };
     all(found(r"(?s)```[a-z,]*ignore\n(.*?)```", |page| page.text.clone()), |block| {
         let Some((file, code)) =
             block.strip_prefix("// examples/service/").and_then(|rest| rest.split_once('\n'))

@@ -28,7 +28,8 @@ async fn primitives(redlock: Redlock, [key, a, b]: [&str; 3], retention: Duratio
     redlock.election(key).campaign("host-1").run_to_completion(async |_| anyhow::Ok(())).await?;
 
     let work = async |_guard: &OnceGuard| anyhow::Ok(());
-    let outcome = redlock.lock(key).once_per("2027-01-31", retention).wait_forever().run(work).await?;
+    let outcome =
+        redlock.lock(key).once_per("2027-01-31", retention).wait_forever().run(work).await?;
     match outcome {
         Once::Ran { output, .. } => output,
         Once::AlreadyDone | Once::InProgress => {}
@@ -37,7 +38,8 @@ async fn primitives(redlock: Redlock, [key, a, b]: [&str; 3], retention: Duratio
 }
 
 async fn other_calls(key: &str, duration: Duration) -> Result<()> {
-    let redlock = redquorum::testing::MemoryCluster::new(3).builder().without_restart_delay().build_lazy()?;
+    let redlock =
+        redquorum::testing::MemoryCluster::new(3).builder().without_restart_delay().build_lazy()?;
     let _request = redlock.lock(key).wait(duration);
     let guard = redlock.lock(key).fenced().await?;
     let parts = guard.into_parts().await?;

@@ -1,4 +1,5 @@
-//! No message of the library or the CLI names an option that weakens safety, unless it says what can then go wrong.
+//! No message of the library or the CLI names an option that weakens safety, unless it says what
+//! can then go wrong.
 
 use std::sync::LazyLock;
 
@@ -29,16 +30,19 @@ const EXEMPT: [&str; 5] = [
     "to the query of its address",
 ];
 
-/// A string literal. Comments, characters and raw strings are matched too, so that a quote in them starts no string.
+/// A string literal. Comments, characters and raw strings are matched too, so that a quote in them
+/// starts no string.
 static TOKEN: LazyLock<Regex> =
     LazyLock::new(|| regex(r##"(?s)//[^\n]*|'\\?"'|r#".*?"#|"((?:[^"\\]|\\.)*)""##));
 static CONTINUATION: LazyLock<Regex> = LazyLock::new(|| regex(r"\\\n\s*"));
 
-/// The string literals of a source file that have several words, each on one line. Comments and unit tests are left out.
+/// The string literals of a source file that have several words, each on one line. Comments and
+/// unit tests are left out.
 fn messages(source: &str) -> Vec<String> {
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let literals = TOKEN.captures_iter(code).filter_map(|found| found.get(1));
-    let literals = literals.map(|literal| CONTINUATION.replace_all(literal.as_str(), "").into_owned());
+    let literals =
+        literals.map(|literal| CONTINUATION.replace_all(literal.as_str(), "").into_owned());
     literals.filter(|literal| literal.contains(' ')).collect()
 }
 
@@ -48,13 +52,18 @@ fn a_hint_that_names_an_unsafe_option_says_what_can_go_wrong() {
     sources.retain(|path| !path.iter().any(|part| part == "tests" || part == "tests.rs"));
     let read = |path: &PathBuf| {
         let found = messages(&fs::read_to_string(top().join(path)).expect("a source"));
-        found.into_iter().map(|message| format!("{}: {message}", path.display())).collect::<Vec<_>>()
+        found
+            .into_iter()
+            .map(|message| format!("{}: {message}", path.display()))
+            .collect::<Vec<_>>()
     };
     let mut hints: Vec<_> = sources.iter().flat_map(read).collect();
     hints.retain(|hint| !EXEMPT.iter().any(|exempt| hint.contains(exempt)));
 
     let mut wrong = Vec::new();
-    for (option, consequence) in RISKS.map(|(option, consequence)| (regex(option), regex(consequence))) {
+    for (option, consequence) in
+        RISKS.map(|(option, consequence)| (regex(option), regex(consequence)))
+    {
         let naming: Vec<_> = hints.iter().filter(|hint| option.is_match(hint)).collect();
         assert!(!naming.is_empty(), "no message names {option}");
         wrong.extend(naming.into_iter().filter(|hint| !consequence.is_match(hint)).cloned());

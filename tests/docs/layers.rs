@@ -1,7 +1,8 @@
-//! The layers of the library: each imports only from lower layers, and only the public interface imports from itself.
+//! The layers of the library: each imports only from lower layers, and only the public interface
+//! imports from itself.
 //!
-//! The test reads the sources. A file depends on everything that its code names by `crate::…`. Comments do not count, and
-//! tests inside the library may use everything.
+//! The test reads the sources. A file depends on everything that its code names by `crate::…`.
+//! Comments do not count, and tests inside the library may use everything.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -79,21 +80,29 @@ fn imports<'a>(text: &'a str, root: &str) -> Vec<(usize, &'a str)> {
 }
 
 pub(super) fn is_test(path: &Path, root: &Path) -> bool {
-    path.strip_prefix(root).expect("a source").iter().any(|part| TESTS.iter().any(|test| part == *test))
+    path.strip_prefix(root)
+        .expect("a source")
+        .iter()
+        .any(|part| TESTS.iter().any(|test| part == *test))
 }
 
-/// Requires that each module in `folder`, whose Rust path is `prefix`, imports only from itself and from lower `rows`. The rows
-/// begin with the lowest. A name that the folder's `mod.rs` re-exports counts for the module that it comes from.
+/// Requires that each module in `folder`, whose Rust path is `prefix`, imports only from itself and
+/// from lower `rows`. The rows begin with the lowest. A name that the folder's `mod.rs` re-exports
+/// counts for the module that it comes from.
 fn assert_imports_go_down(folder: &str, prefix: &str, rows: &[&str], at_least: usize) {
     let root = harness::top().join(folder);
     let front_page = fs::read_to_string(root.join("mod.rs")).expect("a front page");
     let exports = regex(r"pub use (\w+)::([^;]*);");
     let module_of = |name: &str| {
-        let export =
-            exports.captures_iter(&front_page).find(|it| it[2].split(is_separator).any(|word| word == name));
-        export.filter(|_| name.starts_with(char::is_uppercase)).map_or(name.to_owned(), |it| it[1].to_owned())
+        let export = exports
+            .captures_iter(&front_page)
+            .find(|it| it[2].split(is_separator).any(|word| word == name));
+        export
+            .filter(|_| name.starts_with(char::is_uppercase))
+            .map_or(name.to_owned(), |it| it[1].to_owned())
     };
-    let level = |name: &str| rows.iter().position(|row| row.split(' ').any(|module| module == name));
+    let level =
+        |name: &str| rows.iter().position(|row| row.split(' ').any(|module| module == name));
     let (mut judged, mut upward) = (0, Vec::new());
     for (path, module) in files(&root, None) {
         if module == "mod" || is_test(&path, &root) {
@@ -101,12 +110,18 @@ fn assert_imports_go_down(folder: &str, prefix: &str, rows: &[&str], at_least: u
         }
         let own = level(&module).unwrap_or_else(|| panic!("{} is in no row", path.display()));
         let text = fs::read_to_string(&path).expect("a source");
-        let depth = path.iter().count() - root.iter().count() - usize::from(path.ends_with("mod.rs"));
-        for (line, name) in [imports(&text, prefix), imports(&text, &"super::".repeat(depth))].concat() {
+        let depth =
+            path.iter().count() - root.iter().count() - usize::from(path.ends_with("mod.rs"));
+        for (line, name) in
+            [imports(&text, prefix), imports(&text, &"super::".repeat(depth))].concat()
+        {
             judged += 1;
             let other = module_of(name);
             // Most of the client's modules add methods to `Redlock`.
-            if other != module && name != "Redlock" && level(&other).is_none_or(|other| other >= own) {
+            if other != module
+                && name != "Redlock"
+                && level(&other).is_none_or(|other| other >= own)
+            {
                 upward.push(format!("{}:{line}: {module} imports {name}", path.display()));
             }
         }
@@ -143,7 +158,8 @@ fn the_clients_folders_import_only_from_lower_ones() {
 
 #[test]
 fn the_modules_of_the_run_command_import_only_from_lower_ones() {
-    let rows = ["process calendar", "args", "job", "lock scheduled messages", "supervisor", "lifecycle"];
+    let rows =
+        ["process calendar", "args", "job", "lock scheduled messages", "supervisor", "lifecycle"];
     assert_imports_go_down("cli/src/commands/run", "crate::commands::run::", &rows, 30);
 }
 
@@ -175,7 +191,8 @@ fn layers_import_only_from_lower_layers() {
 #[test]
 fn every_module_belongs_to_a_layer() {
     let root = harness::top().join("src");
-    let known = |name: &str| row(name).is_some() || ["lib", "docs", "macros", "bin"].contains(&name);
+    let known =
+        |name: &str| row(name).is_some() || ["lib", "docs", "macros", "bin"].contains(&name);
     for (path, layer) in files(&root, None) {
         assert!(known(&layer), "{} is in no layer", path.display());
     }

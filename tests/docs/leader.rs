@@ -8,7 +8,8 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
     while !shutdown.is_cancelled() {
         let stop = shutdown.clone();
         let request = redlock.election("outbox").campaign(&host);
-        let leading = request.run_to_completion(async move |leadership| lead(&leadership, &stop).await);
+        let leading =
+            request.run_to_completion(async move |leadership| lead(&leadership, &stop).await);
 
         // Shutdown ends only this wait. If `lead` has started, it goes on in its own task.
         if let Some(Err(error)) = shutdown.run_until_cancelled(leading).await {

@@ -79,7 +79,8 @@ fn pages() -> Vec<Page> {
     pages
 }
 
-/// All files below a folder with one of these extensions, by their paths relative to the workspace root.
+/// All files below a folder with one of these extensions, by their paths relative to the workspace
+/// root.
 fn files(folder: &str, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(top().join(folder)).expect("a folder") {
@@ -87,7 +88,10 @@ fn files(folder: &str, extensions: &[&str]) -> Vec<PathBuf> {
         let path = path.strip_prefix(top()).expect("below the top").to_owned();
         if top().join(&path).is_dir() {
             found.extend(files(path.to_str().expect("a path"), extensions));
-        } else if path.extension().is_some_and(|extension| extensions.iter().any(|one| extension == *one)) {
+        } else if path
+            .extension()
+            .is_some_and(|extension| extensions.iter().any(|one| extension == *one))
+        {
             found.push(path);
         }
     }
@@ -103,8 +107,10 @@ fn found(pattern: &str, text: impl Fn(&Page) -> String) -> Vec<(PathBuf, String)
     let pattern = regex(pattern);
     let of = |page: &Page| {
         let text = text(page);
-        let all: Vec<_> =
-            pattern.captures_iter(&text).map(|found| (page.path.clone(), found[1].to_owned())).collect();
+        let all: Vec<_> = pattern
+            .captures_iter(&text)
+            .map(|found| (page.path.clone(), found[1].to_owned()))
+            .collect();
         all
     };
     let found: Vec<_> = pages().iter().flat_map(of).collect();
@@ -131,17 +137,21 @@ fn internal_links_resolve() {
     let links = found(r"(?m)(?:\]\(|^\[[^\]]+\]: )([^)\s]+)", Page::prose);
     let mut wrong = Vec::new();
     for (path, link) in links.into_iter().filter(|(_, link)| !link.contains("://")) {
-        let (file, heading) = link.split_once('#').map_or((&*link, None), |(file, to)| (file, Some(to)));
+        let (file, heading) =
+            link.split_once('#').map_or((&*link, None), |(file, to)| (file, Some(to)));
         let target = if file.is_empty() {
             path.clone()
         } else {
-            path.parent().expect("a folder").join(file).components().fold(PathBuf::new(), |at, part| {
-                if part.as_os_str() == ".." {
-                    at.parent().expect("below the top").into()
-                } else {
-                    at.join(part)
-                }
-            })
+            path.parent().expect("a folder").join(file).components().fold(
+                PathBuf::new(),
+                |at, part| {
+                    if part.as_os_str() == ".." {
+                        at.parent().expect("below the top").into()
+                    } else {
+                        at.join(part)
+                    }
+                },
+            )
         };
         if !top().join(&target).exists() {
             wrong.push(format!("{}: {link}: no file {}", path.display(), target.display()));
@@ -180,7 +190,9 @@ fn links_between_pages_resolve_in_rustdoc() {
     let inline = regex(r"\]\([a-z./-]+\.md");
     for page in pages().iter().filter(|page| page.path.starts_with("docs")) {
         wrong.extend(
-            inline.find_iter(&page.prose()).map(|link| format!("{}: {}", page.path.display(), link.as_str())),
+            inline
+                .find_iter(&page.prose())
+                .map(|link| format!("{}: {}", page.path.display(), link.as_str())),
         );
     }
     none(wrong);
@@ -212,20 +224,22 @@ fn tables_contain_no_blank_lines() {
     for page in pages() {
         let prose = page.prose();
         let lines: Vec<_> = prose.lines().collect();
-        for (at, line) in lines
-            .iter()
-            .enumerate()
-            .filter(|(at, line)| line.starts_with('|') && (*at == 0 || !lines[at - 1].starts_with('|')))
-        {
+        for (at, line) in lines.iter().enumerate().filter(|(at, line)| {
+            line.starts_with('|') && (*at == 0 || !lines[at - 1].starts_with('|'))
+        }) {
             if !lines.get(at + 1).is_some_and(|rule| rule.starts_with("| ---")) {
-                wrong.push(format!("{}: begins a table without a head: {line}", page.path.display()));
+                wrong.push(format!(
+                    "{}: begins a table without a head: {line}",
+                    page.path.display()
+                ));
             }
         }
     }
     none(wrong);
 }
 
-/// `make bench-docs` rewrites only what stands between its markers, so any other table would go stale.
+/// `make bench-docs` rewrites only what stands between its markers, so any other table would go
+/// stale.
 #[test]
 fn every_table_of_the_benchmark_page_is_generated() {
     for path in ["docs/benchmarks.md", "docs/reference/measurements.md"] {
@@ -239,7 +253,9 @@ fn every_table_of_the_benchmark_page_is_generated() {
 #[test]
 fn examples_hide_no_lines() {
     let hidden = regex(r"(?m)^\s*#( |$)");
-    all(found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone()), |code| !hidden.is_match(code));
+    all(found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone()), |code| {
+        !hidden.is_match(code)
+    });
 }
 
 #[test]
@@ -252,16 +268,26 @@ fn documented_make_targets_exist() {
 #[test]
 fn documented_paths_exist() {
     let named =
-        found(r"`((?:src|cli|tests|docs|benches|examples|scripts|\.ci)/[^`\s*]*)`", |page| page.text.clone());
+        found(r"`((?:src|cli|tests|docs|benches|examples|scripts|\.ci)/[^`\s*]*)`", |page| {
+            page.text.clone()
+        });
     all(named, |file| top().join(file).exists());
 }
 
 /// Every test target, example, package and feature that a documented command names exists.
 #[test]
 fn documented_cargo_targets_and_features_exist() {
-    let packages =
-        ["", "benches", "cli", "tests", "tests/load", "tests/portable", "tests/protocol", "tests/harness"]
-            .map(|folder| top().join(folder).join("Cargo.toml"));
+    let packages = [
+        "",
+        "benches",
+        "cli",
+        "tests",
+        "tests/load",
+        "tests/portable",
+        "tests/protocol",
+        "tests/harness",
+    ]
+    .map(|folder| top().join(folder).join("Cargo.toml"));
     let manifests = packages.map(|manifest| fs::read_to_string(manifest).expect("a manifest"));
     let text = |page: &Page| page.text.clone();
     for option in ["--test", "--example", "-p"] {
@@ -271,7 +297,10 @@ fn documented_cargo_targets_and_features_exist() {
             manifests.iter().any(|manifest| manifest.contains(&format!("\nname = \"{name}\"\n")))
         });
     }
-    let named = found(r"(?:cargo (?:run|test|install|build|check) |`)[^\n`]*--features ([a-z0-9,/-]+)", text);
+    let named = found(
+        r"(?:cargo (?:run|test|install|build|check) |`)[^\n`]*--features ([a-z0-9,/-]+)",
+        text,
+    );
     let exists = |feature: &str| {
         let (package, feature) = feature.split_once('/').unwrap_or(("redquorum", feature));
         let declares = |manifest: &String| {
@@ -292,13 +321,18 @@ fn documented_test_names_exist() {
     let word = regex("[a-z0-9_]+");
     let known: BTreeSet<String> = sources
         .iter()
-        .filter(|path| !path.ends_with("tests/docs/main.rs") && !path.starts_with("tests/compat/released"))
+        .filter(|path| {
+            !path.ends_with("tests/docs/main.rs") && !path.starts_with("tests/compat/released")
+        })
         .map(|path| fs::read_to_string(top().join(path)).expect("a source"))
-        .flat_map(|text| word.find_iter(&text).map(|word| word.as_str().to_owned()).collect::<Vec<_>>())
+        .flat_map(|text| {
+            word.find_iter(&text).map(|word| word.as_str().to_owned()).collect::<Vec<_>>()
+        })
         .collect();
     let url = regex(r"https://\S+");
     let without_urls = |page: &Page| url.replace_all(&page.prose(), "").into_owned();
-    let mut named = found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", without_urls);
+    let mut named =
+        found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", without_urls);
     // The changelog names identifiers of earlier releases.
     named.retain(|(path, _)| !path.ends_with("CHANGELOG.md"));
     let of_docker_compose = "stop_grace_period";

@@ -1,4 +1,5 @@
-//! What docs.rs shows stays true as items are added: the front page, the feature badges and the deprecations.
+//! What docs.rs shows stays true as items are added: the front page, the feature badges and the
+//! deprecations.
 
 use super::*;
 
@@ -7,7 +8,11 @@ fn read(path: impl AsRef<std::path::Path>) -> String {
 }
 
 fn front_page() -> String {
-    read("src/lib.rs").lines().filter(|line| line.starts_with("//!")).flat_map(|line| [line, "\n"]).collect()
+    read("src/lib.rs")
+        .lines()
+        .filter(|line| line.starts_with("//!"))
+        .flat_map(|line| [line, "\n"])
+        .collect()
 }
 
 /// The first group of each match in the library's sources, with its file.
@@ -15,7 +20,9 @@ fn in_sources(pattern: &str) -> Vec<(PathBuf, String)> {
     let pattern = regex(pattern);
     let mut found = Vec::new();
     for path in files("src", &["rs"]) {
-        found.extend(pattern.captures_iter(&read(&path)).map(|found| (path.clone(), found[1].to_owned())));
+        found.extend(
+            pattern.captures_iter(&read(&path)).map(|found| (path.clone(), found[1].to_owned())),
+        );
     }
     found
 }
@@ -39,9 +46,13 @@ fn each_root_item_is_in_a_table_of_the_front_page() {
 #[test]
 fn the_front_page_states_the_manifests_rust_version() {
     let manifest = read("Cargo.toml");
-    let version = &regex(r#"rust-version = "(.+)""#).captures(&manifest).expect("a Rust version")[1];
+    let version =
+        &regex(r#"rust-version = "(.+)""#).captures(&manifest).expect("a Rust version")[1];
 
-    assert!(front_page().contains(&format!("Rust {version} or newer")), "the manifest has {version}");
+    assert!(
+        front_page().contains(&format!("Rust {version} or newer")),
+        "the manifest has {version}"
+    );
 }
 
 #[test]
@@ -74,7 +85,9 @@ fn each_public_item_of_an_optional_feature_has_its_badge() {
             return item.contains("#[cfg_attr(docsrs, doc(auto_cfg))]");
         }
         let condition = match &feature.captures(item).expect("a feature")[1] {
-            "tls-isolated-no-provider" => r#"any(feature = "tls", feature = "tls-aws-lc-rs")"#.to_owned(),
+            "tls-isolated-no-provider" => {
+                r#"any(feature = "tls", feature = "tls-aws-lc-rs")"#.to_owned()
+            }
             feature => format!(r#"feature = "{feature}""#),
         };
         item.contains(&format!("#[cfg_attr(docsrs, doc(cfg({condition})))]"))

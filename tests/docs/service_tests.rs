@@ -141,7 +141,8 @@ async fn an_idle_client_in_memory_notices_a_crash_but_no_hang() {
 
 #[test]
 fn a_client_in_memory_stops_with_its_runtime() {
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let build = async || MemoryCluster::new(1).builder().build().await.expect("connected");
     let redlock = runtime().block_on(build());
 

@@ -23,7 +23,8 @@ fn the_page_lists_exactly_the_keys_of_settings() {
     let (_, table) = PAGE.split_once("| Keys | Value |\n").expect("the table");
     let first_cells = table.lines().map_while(|row| row.split('|').nth(1));
     let keys = first_cells.flat_map(in_backticks);
-    let listed: BTreeSet<_> = keys.flat_map(|key| [key.to_owned(), key.replace('_', "-")]).collect();
+    let listed: BTreeSet<_> =
+        keys.flat_map(|key| [key.to_owned(), key.replace('_', "-")]).collect();
 
     // Serde's error for an unknown key names all keys, with their aliases.
     let error = serde_json::from_str::<Settings>(r#"{ "?": 0 }"#).expect_err("unknown").to_string();

@@ -20,7 +20,8 @@ fn compile(source: &str, kind: &[&str], output: &str, variable: &str) {
     println!("cargo::rustc-env={variable}={output}");
     if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux") {
         let flags = ["-O2", "-Wall", "-Werror", source, "-o", &output];
-        let status = Command::new(env::var_os("CC").unwrap_or("cc".into())).args(kind).args(flags).status();
+        let status =
+            Command::new(env::var_os("CC").unwrap_or("cc".into())).args(kind).args(flags).status();
         assert!(status.expect("a C compiler").success(), "{source} does not compile");
     }
 }

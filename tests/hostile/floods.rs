@@ -1,5 +1,5 @@
-//! Another user with access to a client's channel can publish any message on it. The client still touches
-//! only its own keys, loses no lock, and does a bounded amount of work.
+//! Another user with access to a client's channel can publish any message on it. The client still
+//! touches only its own keys, loses no lock, and does a bounded amount of work.
 
 use std::time::Instant;
 
@@ -21,9 +21,10 @@ async fn client(cluster: &ServerSet) -> Redlock {
 /// The channels that clients listen on.
 fn channels(server: &Server) -> Vec<String> {
     match server.command(&["PUBSUB", "CHANNELS", "*redquorum:wake:*"]) {
-        Value::Array(channels) => {
-            channels.into_iter().map(|name| redis::from_redis_value(name).expect("a name")).collect()
-        }
+        Value::Array(channels) => channels
+            .into_iter()
+            .map(|name| redis::from_redis_value(name).expect("a name"))
+            .collect(),
         other => panic!("{other:?}"),
     }
 }
@@ -37,8 +38,8 @@ fn scripts_and_deletes(cluster: &ServerSet) -> u64 {
     cluster.iter().flat_map(|server| commands.map(|command| server.commandstats(command))).sum()
 }
 
-/// Wake-ups that name a key and its value delete nothing, neither outside the prefix nor under it, and cause no command
-/// at all.
+/// Wake-ups that name a key and its value delete nothing, neither outside the prefix nor under it,
+/// and cause no command at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_wake_ups_delete_no_keys() {
     let cluster = ServerSet::with_prefix(3, PREFIX);
@@ -51,7 +52,8 @@ async fn forged_wake_ups_delete_no_keys() {
             server.command(&["SET", key, value]);
         }
     }
-    eventually(SOON, "it listens", || cluster.iter().all(|server| channels(server).len() == 1)).await;
+    eventually(SOON, "it listens", || cluster.iter().all(|server| channels(server).len() == 1))
+        .await;
     let before = scripts_and_deletes(&cluster);
 
     let (until, mut sent) = (Instant::now() + generation_time(), 0_u64);
@@ -59,7 +61,8 @@ async fn forged_wake_ups_delete_no_keys() {
         for server in cluster.iter() {
             let channel = channels(server).remove(0);
             for (key, value) in keys.iter().zip(&values) {
-                let owner = if random.random_bool(0.9) { value.clone() } else { digits(&mut random) };
+                let owner =
+                    if random.random_bool(0.9) { value.clone() } else { digits(&mut random) };
                 server.command(&["PUBLISH", &channel, &format!("{owner}{key}")]);
                 sent += 1;
             }
@@ -81,13 +84,15 @@ async fn forged_wake_ups_delete_no_keys() {
     redlock.close(SOON).await;
 }
 
-/// A flood of wake-ups, many or large, costs no held lock and no connection, and the client's memory does not grow.
+/// A flood of wake-ups, many or large, costs no held lock and no connection, and the client's
+/// memory does not grow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
     let _alone = MEMORY.lock().await;
     let cluster = ServerSet::with_prefix(3, PREFIX);
     let redlock = client(&cluster).await;
-    eventually(SOON, "it listens", || cluster.iter().all(|server| channels(server).len() == 1)).await;
+    eventually(SOON, "it listens", || cluster.iter().all(|server| channels(server).len() == 1))
+        .await;
     let mut held = Vec::new();
     for number in 0..20 {
         let lock = redlock.lock(format!("held{number}")).ttl(ms(5_000)).keep_alive();
@@ -98,8 +103,9 @@ async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
         let redlock = redlock.clone();
         async move { redlock.lock("held1").wait_forever().await.map(drop) }
     });
-    let connections =
-        |cluster: &ServerSet| -> u64 { cluster.iter().map(Server::total_connections_received).sum() };
+    let connections = |cluster: &ServerSet| -> u64 {
+        cluster.iter().map(Server::total_connections_received).sum()
+    };
     let (before, connected, made) =
         (clients::resident(), connections(&cluster), scripts_and_deletes(&cluster));
 
@@ -120,7 +126,10 @@ async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
 
     let lost = held.iter().filter(|guard| !guard.is_valid()).count();
     let made = scripts_and_deletes(&cluster) - made;
-    println!("{sent} wake-ups: {made} scripts and deletes, {} KiB more", peak.saturating_sub(before) >> 10);
+    println!(
+        "{sent} wake-ups: {made} scripts and deletes, {} KiB more",
+        peak.saturating_sub(before) >> 10
+    );
     assert_eq!(lost, 0, "locks were lost");
     assert_eq!(connections(&cluster), connected, "a connection was closed");
     // The payload itself is in this process as well.

@@ -1,7 +1,8 @@
-//! Servers that send arbitrary replies. No reply makes a client panic, hang or use unbounded memory, and
-//! locks keep working with a quorum of honest nodes.
+//! Servers that send arbitrary replies. No reply makes a client panic, hang or use unbounded
+//! memory, and locks keep working with a quorum of honest nodes.
 //!
-//! A proxy in front of a real server replaces its replies. It can do so at any stage, including the handshake.
+//! A proxy in front of a real server replaces its replies. It can do so at any stage, including the
+//! handshake.
 
 mod floods;
 mod sanitizing;
@@ -54,7 +55,8 @@ fn builder_with_long_timeouts<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -
     builder(nodes).ttl(SOON).max_ttl(SOON).reply_timeout(5 * REPLY_TIMEOUT)
 }
 
-/// Asserts that an error is one that replies can cause, names its key, and has no control character from a server.
+/// Asserts that an error is one that replies can cause, names its key, and has no control character
+/// from a server.
 fn assert_blames_the_nodes(error: &AcquireError, key: &str) {
     use AcquireError::{Held, NoQuorum, NodesTooYoung, TimedOut, TokensExhausted, TooSlow};
     let text = format!("{error:#}");
@@ -69,10 +71,14 @@ fn assert_blames_the_nodes(error: &AcquireError, key: &str) {
         panic!("no reply can cause {error:?}");
     };
     assert_eq!(*named, key);
-    assert!(!text.contains(|character: char| character.is_control() && character != '\n'), "{text:?}");
+    assert!(
+        !text.contains(|character: char| character.is_control() && character != '\n'),
+        "{text:?}"
+    );
 }
 
-/// Does everything that a client can do, once. No call may hang, whatever its result. Returns whether all calls succeeded.
+/// Does everything that a client can do, once. No call may hang, whatever its result. Returns
+/// whether all calls succeeded.
 async fn use_every_call(redlock: &Redlock, key: &str) -> bool {
     async fn soon<T>(what: &str, work: impl IntoFuture<Output = T>) -> T {
         tokio::time::timeout(SOON, work).await.unwrap_or_else(|_| panic!("{what} hangs"))
@@ -85,20 +91,27 @@ async fn use_every_call(redlock: &Redlock, key: &str) -> bool {
                 .inspect_err(|error| println!("{error:#}"))
                 .is_ok();
             let _ = soon("inspecting", redlock.inspect(key)).await.expect("a key");
-            succeeded &=
-                soon("releasing", guard.release()).await.inspect_err(|error| println!("{error:#}")).is_ok();
+            succeeded &= soon("releasing", guard.release())
+                .await
+                .inspect_err(|error| println!("{error:#}"))
+                .is_ok();
         }
         Err(error) => {
             succeeded = false;
             assert_blames_the_nodes(&error, key);
         }
     }
-    match soon("an auto-renewed, fenced lock", redlock.lock(key).fenced().keep_alive().wait(REPLY_TIMEOUT))
-        .await
+    match soon(
+        "an auto-renewed, fenced lock",
+        redlock.lock(key).fenced().keep_alive().wait(REPLY_TIMEOUT),
+    )
+    .await
     {
         Ok(guard) => {
-            succeeded &=
-                soon("releasing", guard.release()).await.inspect_err(|error| println!("{error:#}")).is_ok();
+            succeeded &= soon("releasing", guard.release())
+                .await
+                .inspect_err(|error| println!("{error:#}"))
+                .is_ok();
         }
         Err(error) => {
             succeeded = false;
@@ -154,7 +167,10 @@ fn any_value(random: &mut StdRng, depth: u32, into: &mut Vec<u8>) {
         4 => line("$-1\r\n".to_owned()),
         5 => line("_\r\n".to_owned()),
         6 => line(format!("#{}\r\n", if number > 0 { 't' } else { 'f' })),
-        7 => line(format!(",{}\r\n", ["nan", "inf", "-inf", "1.5e300", "3"][random.random_range(0..5)])),
+        7 => line(format!(
+            ",{}\r\n",
+            ["nan", "inf", "-inf", "1.5e300", "3"][random.random_range(0..5)]
+        )),
         8 => line(format!("({number}{number}\r\n").replace("--", "-")),
         kind => {
             let count = random.random_range(0..4_u32);
@@ -254,15 +270,18 @@ async fn one_malicious_node_costs_at_most_one_vote() {
         })
         .await;
         for round in 0..30 {
-            assert!(use_every_call(&redlock, &format!("k{round}")).await, "share {share}, round {round}");
+            assert!(
+                use_every_call(&redlock, &format!("k{round}")).await,
+                "share {share}, round {round}"
+            );
         }
         redlock.close(SOON).await;
     }
     assert_eq!(panics(), 0);
 }
 
-/// Arbitrary replies from all nodes cause no hang or panic. The client recovers once they are honest again,
-/// and keys that were left behind expire.
+/// Arbitrary replies from all nodes cause no hang or panic. The client recovers once they are
+/// honest again, and keys that were left behind expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_recovers_after_all_nodes_misbehave() {
     panics();
@@ -270,7 +289,10 @@ async fn the_client_recovers_after_all_nodes_misbehave() {
     let proxies: Vec<Proxy> = cluster.iter().map(Proxy::start).collect();
     let redlock = builder(proxies.iter().map(Proxy::url)).build().await.expect("a client");
     for share in [0.05, 0.3, 1.0] {
-        proxies.iter().zip(100..).for_each(|(proxy, seed)| send_arbitrary_replies(proxy, share, seed));
+        proxies
+            .iter()
+            .zip(100..)
+            .for_each(|(proxy, seed)| send_arbitrary_replies(proxy, share, seed));
         for round in 0..25 {
             use_every_call(&redlock, &format!("k{share}-{round}")).await;
         }
@@ -282,8 +304,10 @@ async fn the_client_recovers_after_all_nodes_misbehave() {
     while !use_every_call(&redlock, "k").await {
         assert!(Instant::now() < until, "never recovered: {:?}", redlock.nodes());
     }
-    // So far only a quorum is back, and `close` does not wait for a node that has been unusable for a TTL.
-    eventually(2 * SOON, "every node has settled its cleanups", || redlock.pending_cleanups() == 0).await;
+    // So far only a quorum is back, and `close` does not wait for a node that has been unusable for
+    // a TTL.
+    eventually(2 * SOON, "every node has settled its cleanups", || redlock.pending_cleanups() == 0)
+        .await;
     assert!(redlock.close(SOON).await, "cleanups are pending");
     eventually(SOON, "nothing left", || clients::keys_left(&cluster) == 0).await;
     assert_eq!(panics(), 0);
@@ -300,8 +324,8 @@ fn generation_time() -> Duration {
 /// Serialises the tests that measure this process's memory.
 static MEMORY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Each crafted input, in place of any of the first replies, closes the connection or is handled as a normal
-/// reply.
+/// Each crafted input, in place of any of the first replies, closes the connection or is handled as
+/// a normal reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crafted_replies_are_handled_or_close_the_connection() {
     let _alone = MEMORY.lock().await;
@@ -327,9 +351,9 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
     assert!(resident() < before + (64 << 20), "{} bytes more", resident() - before);
 }
 
-/// A connection with a missing or extra reply is closed. It never times out, but every later reply would be
-/// matched to the wrong request. The exception is an extra reply while no request is in flight: it is
-/// discarded, and the connection stays in sync.
+/// A connection with a missing or extra reply is closed. It never times out, but every later reply
+/// would be matched to the wrong request. The exception is an extra reply while no request is in
+/// flight: it is discarded, and the connection stays in sync.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_with_out_of_sync_replies_is_closed() {
     for replacement in [Vec::new(), b":7\r\n:7\r\n".to_vec()] {
@@ -349,7 +373,8 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
                 let mut round = 0;
                 while !*stopped.borrow() {
                     if redlock.lock(format!("{task}-{round}")).without_waiting().await.is_err() {
-                        // Calls are refused at once while there is no connection, so the other tasks need a turn.
+                        // Calls are refused at once while there is no connection, so the other
+                        // tasks need a turn.
                         tokio::time::sleep(ms(5)).await;
                     }
                     round += 1;

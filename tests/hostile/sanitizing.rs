@@ -1,5 +1,5 @@
-//! Replies with control characters for a terminal or a log, or with the node's password. None of these may
-//! appear in any output of the client.
+//! Replies with control characters for a terminal or a log, or with the node's password. None of
+//! these may appear in any output of the client.
 
 use std::time::{Duration, Instant};
 
@@ -64,8 +64,10 @@ fn harmful_reply(random: &mut StdRng, depth: u32) -> Vec<u8> {
                 "redis_version",
                 "aof_enabled",
             ];
-            let info: String =
-                fields.iter().map(|field| format!("{field}:{}\r\n", line.replace('\n', "\x0b"))).collect();
+            let info: String = fields
+                .iter()
+                .map(|field| format!("{field}:{}\r\n", line.replace('\n', "\x0b")))
+                .collect();
             bulk('$', &info)
         }
         6 => format!("({line}\r\n").into_bytes(),
@@ -97,22 +99,24 @@ async fn note_all_output(logs: &LogCapture, redlock: &Redlock, key: &str) {
     }
 }
 
-/// The client shows and logs no control character from a server, and no password that a server repeats. No server can
-/// make a line begin in the client's output.
+/// The client shows and logs no control character from a server, and no password that a server
+/// repeats. No server can make a line begin in the client's output.
 #[tokio::test]
 async fn server_text_cannot_leak_passwords_or_control_characters() {
     let (logs, listening) = LogCapture::start();
     let server = Server::builder().args(["--requirepass", SECRET]).start();
     let proxy = Proxy::start(&server);
     let url = format!("redis://:{SECRET}@127.0.0.1:{}", proxy.port());
-    // Unsolicited or rejected replies are not shown, so random ones may take a while to get harmful text into
-    // the log.
+    // Unsolicited or rejected replies are not shown, so random ones may take a while to get harmful
+    // text into the log.
     let was_harmful = || ["\\u{1b}", "***"].iter().all(|harmful| logs.text().contains(harmful));
     let (until, mut round) = (Instant::now() + generation_time(), 0);
     while Instant::now() < until || round < 20 || round < 200 && !was_harmful() {
         let (share, from) = ([0.05, 0.3, 1.0][round % 3], [0, 0, 12, 40][round % 4]);
-        let redlock =
-            builder([url.clone().into_node().expect("an address")]).build().await.expect("a client");
+        let redlock = builder([url.clone().into_node().expect("an address")])
+            .build()
+            .await
+            .expect("a client");
         tokio::time::sleep(ms(20)).await;
         let mut random = StdRng::seed_from_u64(33 + round as u64);
         proxy.replace_replies(move |number| {

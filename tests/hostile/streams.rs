@@ -1,4 +1,5 @@
-//! Servers that send endless data. The client's memory stays bounded, and the honest majority decides.
+//! Servers that send endless data. The client's memory stays bounded, and the honest majority
+//! decides.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,8 @@ const STREAMS: [(&str, &[u8], &[u8]); 11] = [
     ("attributes", b"", b"|1\r\n+k\r\n+v\r\n"),
 ];
 
-/// A server that sends this on every connection, after the first bytes from the client. Returns its address.
+/// A server that sends this on every connection, after the first bytes from the client. Returns its
+/// address.
 async fn streaming(prefix: &'static [u8], repeated: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("redis://{}", listener.local_addr().expect("an address"));
@@ -53,8 +55,8 @@ async fn streaming(prefix: &'static [u8], repeated: &'static [u8]) -> String {
     url
 }
 
-/// Two of five nodes send without end, from the first byte on. The locks on the other three are as good as always, and
-/// the client takes at most 64 MiB more.
+/// Two of five nodes send without end, from the first byte on. The locks on the other three are as
+/// good as always, and the client takes at most 64 MiB more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_streams_use_bounded_memory() {
     let _alone = MEMORY.lock().await;
@@ -64,8 +66,11 @@ async fn endless_streams_use_bounded_memory() {
         for _ in 0..2 {
             urls.push(streaming(prefix, repeated).await);
         }
-        let redlock =
-            builder_with_long_timeouts(urls).connect_timeout(SOON / 2).build().await.expect("a client");
+        let redlock = builder_with_long_timeouts(urls)
+            .connect_timeout(SOON / 2)
+            .build()
+            .await
+            .expect("a client");
         clients::until_votes(&redlock, |votes| {
             votes.iter().filter(|vote| **vote == redquorum::Outcome::Granted).count() >= 3
         })
@@ -78,15 +83,18 @@ async fn endless_streams_use_bounded_memory() {
             round += 1;
             tokio::time::sleep(ms(50)).await;
         }
-        println!("{what}: {succeeded} of {round} succeeded, {} KiB more", peak.saturating_sub(before) >> 10);
+        println!(
+            "{what}: {succeeded} of {round} succeeded, {} KiB more",
+            peak.saturating_sub(before) >> 10
+        );
         assert!(succeeded > 0, "{what}");
         assert!(peak < before + MAX_EXTRA_MEMORY, "{what}: {} MiB more", (peak - before) >> 20);
         redlock.close(Duration::ZERO).await;
     }
 }
 
-/// An oversized reply, at any stage, closes the connection, and the node's status gives the reason. An
-/// overlong string is truncated instead.
+/// An oversized reply, at any stage, closes the connection, and the node's status gives the reason.
+/// An overlong string is truncated instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_reply_closes_the_connection_with_a_reason() {
     let cluster = ServerSet::start(1);
@@ -106,9 +114,9 @@ async fn an_oversized_reply_closes_the_connection_with_a_reason() {
     }
 }
 
-/// A user with the same ACL permissions may put a value of any size under a lock's key. The client treats it
-/// as a holder like any other. At most two connections end for it, if the server closes them instead of
-/// sending such a value, and the client's other locks stay held.
+/// A user with the same ACL permissions may put a value of any size under a lock's key. The client
+/// treats it as a holder like any other. At most two connections end for it, if the server closes
+/// them instead of sending such a value, and the client's other locks stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_value_counts_as_a_holder() {
     let _alone = MEMORY.lock().await;
@@ -121,8 +129,9 @@ async fn an_oversized_value_counts_as_a_holder() {
             .reply_timeout(SOON / 2);
         let redlock = connected(builder.connect_timeout(SOON)).await;
         cluster.command(&["SETRANGE", "k", length, "x"]);
-        let connections =
-            || -> Vec<u64> { cluster.iter().map(harness::Server::total_connections_received).collect() };
+        let connections = || -> Vec<u64> {
+            cluster.iter().map(harness::Server::total_connections_received).collect()
+        };
         let (before, connected) = (resident(), connections());
         let beside = redlock.lock("beside").keep_alive().wait(SOON).await.expect("acquired");
 

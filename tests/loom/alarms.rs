@@ -11,7 +11,8 @@ use crate::clock::timer::Timer;
 use crate::clock::{BEGIN, NOW};
 use crate::protocol::lock::Instant;
 
-/// Two holders wait for their ends, one second apart. Each is woken in time, in whatever order they come.
+/// Two holders wait for their ends, one second apart. Each is woken in time, in whatever order they
+/// come.
 #[test]
 fn each_holder_is_woken_at_its_deadline() {
     crate::every_order_of_three(|| {

@@ -1,5 +1,5 @@
-//! The end of a blocking client: its thread has ended when the last of its owners is gone, and no thread waits for
-//! itself.
+//! The end of a blocking client: its thread has ended when the last of its owners is gone, and no
+//! thread waits for itself.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,8 @@ use loom::thread;
 use crate::sync::{AtomicBool, Mutex};
 use crate::worker::Worker;
 
-/// A client and its guard are dropped on two threads. The last drop returns when the work is done, and not before.
+/// A client and its guard are dropped on two threads. The last drop returns when the work is done,
+/// and not before.
 #[test]
 fn dropping_the_last_handle_waits_for_background_work() {
     crate::every_order_of_three(|| {
@@ -40,7 +41,8 @@ fn ended(last: Worker, done: &AtomicBool) -> bool {
     true
 }
 
-/// The last owner may be dropped by the work itself: a task that holds a guard. It does not wait for its own thread.
+/// The last owner may be dropped by the work itself: a task that holds a guard. It does not wait
+/// for its own thread.
 #[test]
 fn dropping_the_last_handle_on_the_worker_thread_does_not_deadlock() {
     crate::every_order(|| {

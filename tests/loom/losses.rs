@@ -1,4 +1,5 @@
-//! How a holder learns that it may no longer act: once told, it stays so, whatever else happens at that moment.
+//! How a holder learns that it may no longer act: once told, it stays so, whatever else happens at
+//! that moment.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ fn held_since(now: Instant) -> Lease {
         timeouts: crate::protocol::lock::Timeouts::fixed(std::time::Duration::from_secs(1)),
     };
     let owner = Owner::from_bytes([1; 16]);
-    let mut lease = Lease::acquire(params, Key::new(*b"k"), owner, Asking::Set, Options::default(), now);
+    let mut lease =
+        Lease::acquire(params, Key::new(*b"k"), owner, Asking::Set, Options::default(), now);
     let send = lease.poll_send().expect("a set");
     lease.handle_sent(send.node, send.call, Ok(ConnectionId(1)), now);
     let answer = Answer {
@@ -44,8 +46,8 @@ fn held_since(now: Instant) -> Lease {
     lease
 }
 
-/// The end of validity comes while an extension is confirmed. Either the holder is told of the loss, and the extension
-/// revives nothing; or it is not told, and may act on.
+/// The end of validity comes while an extension is confirmed. Either the holder is told of the
+/// loss, and the extension revives nothing; or it is not told, and may act on.
 #[test]
 fn a_reported_loss_is_not_undone_by_an_extension() {
     crate::every_order(|| {
@@ -68,7 +70,8 @@ fn a_reported_loss_is_not_undone_by_an_extension() {
     });
 }
 
-/// The guard is released while its validity ends: both say that it is over, and the first reason stands for everyone.
+/// The guard is released while its validity ends: both say that it is over, and the first reason
+/// stands for everyone.
 #[test]
 fn all_observers_see_the_same_loss_reason() {
     crate::every_order_of_three(|| {

@@ -9,7 +9,9 @@ use loom::thread;
 
 use crate::clock::Clock;
 use crate::protocol::lock::answer::{Answer, DeferrableGrants};
-use crate::protocol::lock::message::{CallId, ClientId, ConnectionId, Key, Operation, Owner, Reply};
+use crate::protocol::lock::message::{
+    CallId, ClientId, ConnectionId, Key, Operation, Owner, Reply,
+};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::waiting::signal::Signal;
@@ -40,7 +42,8 @@ fn the_grant_that_completes_the_quorum_wakes_the_driver() {
 
         let mut heard = 0;
         while heard < 2 {
-            let deferrable = Some(DeferrableGrants { call: CallId(0), count: u8::from(heard == 0) });
+            let deferrable =
+                Some(DeferrableGrants { call: CallId(0), count: u8::from(heard == 0) });
             let answers = block_on(poll_fn(|cx| mailbox.poll_replies(cx, deferrable)));
             heard += answers.len();
         }
@@ -107,7 +110,8 @@ fn an_unconsumed_reply_wakes_the_driver() {
     });
 }
 
-/// A node gives its vote to a waiter while the waiter leaves. Either the waiter hears of it, or the vote is passed on.
+/// A node gives its vote to a waiter while the waiter leaves. Either the waiter hears of it, or the
+/// vote is passed on.
 #[test]
 fn a_reservation_for_a_leaving_waiter_is_either_delivered_or_passed_on() {
     crate::every_order(|| {
@@ -124,13 +128,15 @@ fn a_reservation_for_a_leaving_waiter_is_either_delivered_or_passed_on() {
 
         node.join().expect("no panic");
         drop(wakeups);
-        let heard = block_on(poll_fn(|cx| std::task::Poll::Ready(mailbox.poll_news(cx).is_ready())));
+        let heard =
+            block_on(poll_fn(|cx| std::task::Poll::Ready(mailbox.poll_news(cx).is_ready())));
         let passed_on = matches!(block_on(notices.recv()), Some(Notice::Cleanup(_)));
         assert!(heard != passed_on, "heard: {heard}, passed on: {passed_on}");
     });
 }
 
-/// An executor may poll a waiter as soon as it is woken, on the same thread. So a wake-up is delivered without the lock.
+/// An executor may poll a waiter as soon as it is woken, on the same thread. So a wake-up is
+/// delivered without the lock.
 #[test]
 fn a_waiter_may_be_polled_from_its_waker() {
     struct Back(Arc<Wakeups>);
@@ -153,7 +159,8 @@ fn a_waiter_may_be_polled_from_its_waker() {
     });
 }
 
-/// A waiter may have to wait for its turn to enter a queue. The task that gives the turns hears of that.
+/// A waiter may have to wait for its turn to enter a queue. The task that gives the turns hears of
+/// that.
 #[test]
 fn the_enqueue_pacer_is_notified_of_a_new_waiter() {
     crate::every_order(|| {
@@ -172,12 +179,13 @@ fn the_enqueue_pacer_is_notified_of_a_new_waiter() {
     });
 }
 
-/// A key is contended from a wait or a hand-over until a release finds no waiter. That holds while another thread
-/// changes another key, although both keys share the flag that skips the mutex.
+/// A key is contended from a wait or a hand-over until a release finds no waiter. That holds while
+/// another thread changes another key, although both keys share the flag that skips the mutex.
 #[test]
 fn contention_state_is_visible_to_all_threads() {
     fn released(keys: &WaiterHints, key: &Key, reply: &Reply) {
-        let release = Operation::Release { key: key.clone(), owner: Owner::from_bytes([1; 16]), asks: true };
+        let release =
+            Operation::Release { key: key.clone(), owner: Owner::from_bytes([1; 16]), asks: true };
         keys.handle_reply(NodeId::new(0), CallId(1), &release, reply, Instant::default());
     }
     // The threads take too many steps for an unbounded search.

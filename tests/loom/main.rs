@@ -1,7 +1,8 @@
 //! What several threads touch, in every order in which they can come.
 //!
-//! The files of the library are built here as they are, with one exchange: `crate::sync` is loom's. Loom runs each test
-//! once for every order of steps that can make a difference, and fails if a thread is left asleep.
+//! The files of the library are built here as they are, with one exchange: `crate::sync` is loom's.
+//! Loom runs each test once for every order of steps that can make a difference, and fails if a
+//! thread is left asleep.
 
 #![allow(dead_code, unexpected_cfgs, reason = "the library uses more of its files than the tests")]
 
@@ -40,7 +41,8 @@ fn every_order(test: impl Fn() + Send + Sync + 'static) {
     count(loom::model::Builder::new(), test);
 }
 
-/// The same for three threads, for all orders with at most [`INTERRUPTIONS`]. `LOOM_MAX_PREEMPTIONS` allows more.
+/// The same for three threads, for all orders with at most [`INTERRUPTIONS`].
+/// `LOOM_MAX_PREEMPTIONS` allows more.
 fn every_order_of_three(test: impl Fn() + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound.get_or_insert(INTERRUPTIONS);

@@ -1,5 +1,5 @@
-//! The handle of a node. Each admitted call is answered once, whenever the node's task ends. An open call is counted
-//! until it is settled.
+//! The handle of a node. Each admitted call is answered once, whenever the node's task ends. An
+//! open call is counted until it is settled.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,10 +20,18 @@ fn connected() -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Not
     connected_with(8)
 }
 
-fn connected_with(backlog: usize) -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Notice>) {
+fn connected_with(
+    backlog: usize,
+) -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Notice>) {
     let (cleanups, notices) = CleanupChannel::channel();
-    let (node, mut inbox) =
-        node(NodeId::new(0), "n1".into(), backlog, cleanups.clone(), Arc::default(), Arc::new(NodeTable));
+    let (node, mut inbox) = node(
+        NodeId::new(0),
+        "n1".into(),
+        backlog,
+        cleanups.clone(),
+        Arc::default(),
+        Arc::new(NodeTable),
+    );
     inbox.open(NodeName::of(b"n1"), false);
     (node, inbox, cleanups, notices)
 }
@@ -51,8 +59,8 @@ fn count_cleanups(mut notices: mpsc::UnboundedReceiver<Notice>) -> usize {
     std::iter::from_fn(next).filter(|notice| matches!(notice, Notice::Cleanup(_))).count()
 }
 
-/// A call is sent while the node's task takes its last calls and ends. It is refused, or answered once. Its cleanup is
-/// settled or queued, once. Nothing is left inside.
+/// A call is sent while the node's task takes its last calls and ends. It is refused, or answered
+/// once. Its cleanup is settled or queued, once. Nothing is left inside.
 #[test]
 fn each_call_gets_one_reply_when_its_node_stops() {
     crate::every_order(|| {
@@ -72,7 +80,10 @@ fn each_call_gets_one_reply_when_its_node_stops() {
 
         let settled = task.join().expect("no panic");
         assert_eq!(mailbox.take().len(), usize::from(admitted));
-        assert_eq!((settled, count_cleanups(notices)), (usize::from(admitted), usize::from(!admitted)));
+        assert_eq!(
+            (settled, count_cleanups(notices)),
+            (usize::from(admitted), usize::from(!admitted))
+        );
         assert!(node.is_idle());
     });
 }
@@ -94,14 +105,16 @@ fn each_call_gets_one_reply_when_its_node_is_dropped() {
     });
 }
 
-/// There is room for one call, and two callers come at once. One of them is let in, and the room is given back.
+/// There is room for one call, and two callers come at once. One of them is let in, and the room is
+/// given back.
 #[test]
 fn admission_never_exceeds_the_capacity() {
     crate::every_order(|| {
         let (node, mut inbox, _cleanups, _notices) = connected_with(1);
         let set = || {
             let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));
-            let operation = Operation::Set { key, owner, ttl: Ttl::unchecked(Duration::from_secs(9)) };
+            let operation =
+                Operation::Set { key, owner, ttl: Ttl::unchecked(Duration::from_secs(9)) };
             Outgoing {
                 operation,
                 overwrite_ttl: None,
@@ -124,7 +137,8 @@ fn admission_never_exceeds_the_capacity() {
     });
 }
 
-/// A release finds that a client waits, and its hand-over follows. A client that closes finds nothing idle in between.
+/// A release finds that a client waits, and its hand-over follows. A client that closes finds
+/// nothing idle in between.
 #[test]
 fn a_client_is_not_idle_between_release_and_hand_over() {
     crate::every_order(|| {
@@ -144,7 +158,10 @@ fn a_client_is_not_idle_between_release_and_hand_over() {
 
         let idle = node.is_idle();
 
-        assert!(!idle || handed_over.load(Ordering::SeqCst) == 1, "the hand-over is open, and does not show");
+        assert!(
+            !idle || handed_over.load(Ordering::SeqCst) == 1,
+            "the hand-over is open, and does not show"
+        );
         task.join().expect("no panic");
         assert!(node.is_idle());
     });
@@ -163,13 +180,15 @@ fn concurrent_calls_are_counted_correctly() {
             block_on(inbox.call()).expect("a call").finish(Reply::Granted, Instant::default());
         }
 
-        assert!(callers.map(|caller| caller.join().expect("no panic")).iter().all(|admitted| *admitted));
+        assert!(
+            callers.map(|caller| caller.join().expect("no panic")).iter().all(|admitted| *admitted)
+        );
         assert!(node.is_idle());
     });
 }
 
-/// A client that closes looks at calls, then at cleanups on their way, then at the cleanups that are kept. While a cleanup goes
-/// from one to the next, it never finds all of them idle.
+/// A client that closes looks at calls, then at cleanups on their way, then at the cleanups that
+/// are kept. While a cleanup goes from one to the next, it never finds all of them idle.
 #[test]
 fn a_client_is_not_idle_while_a_cleanup_moves_between_queues() {
     crate::every_order_of_three(|| {
@@ -201,7 +220,8 @@ fn a_client_is_not_idle_while_a_cleanup_moves_between_queues() {
     });
 }
 
-/// A node can be used while it is connected and speaks. The janitor hears of each time at which that begins.
+/// A node can be used while it is connected and speaks. The janitor hears of each time at which
+/// that begins.
 #[test]
 fn the_janitor_is_notified_whenever_a_node_recovers() {
     crate::every_order(|| {

@@ -1,8 +1,8 @@
 //! Takes the place of `src/sync.rs`: the same names, but loom sees every step.
 //!
-//! Locks, atomics and the waker are loom's own. Tokio checks its channels itself. The channels here have the same
-//! contract, and are made of loom's locks. They send in two steps as tokio's do: a message is admitted, and then
-//! stored. So a channel may be closed between the two.
+//! Locks, atomics and the waker are loom's own. Tokio checks its channels itself. The channels here
+//! have the same contract, and are made of loom's locks. They send in two steps as tokio's do: a
+//! message is admitted, and then stored. So a channel may be closed between the two.
 
 pub(crate) use loom::sync::MutexGuard;
 pub(crate) use loom::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -29,7 +29,11 @@ pub(crate) struct Condvar(loom::sync::Condvar);
 
 impl Condvar {
     /// Loom has no time, so only a notification ends the wait.
-    pub(crate) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>, _: Option<Duration>) -> MutexGuard<'a, T> {
+    pub(crate) fn wait<'a, T>(
+        &self,
+        guard: MutexGuard<'a, T>,
+        _: Option<Duration>,
+    ) -> MutexGuard<'a, T> {
         self.0.wait(guard).unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
@@ -225,7 +229,9 @@ pub(crate) mod mpsc {
             let mut state = self.0.state.lock();
             match state.messages.pop_front() {
                 Some(message) => Poll::Ready(Some(message)),
-                None if (state.closed || state.senders == 0) && state.coming == 0 => Poll::Ready(None),
+                None if (state.closed || state.senders == 0) && state.coming == 0 => {
+                    Poll::Ready(None)
+                }
                 None => Poll::Pending,
             }
         }
@@ -237,7 +243,11 @@ pub(crate) mod mpsc {
         pub(crate) fn try_recv(&mut self) -> Result<T, error::TryRecvError> {
             let mut state = self.0.state.lock();
             let is_over = (state.closed || state.senders == 0) && state.coming == 0;
-            let none = if is_over { error::TryRecvError::Disconnected } else { error::TryRecvError::Empty };
+            let none = if is_over {
+                error::TryRecvError::Disconnected
+            } else {
+                error::TryRecvError::Empty
+            };
             state.messages.pop_front().ok_or(none)
         }
 

@@ -1,7 +1,8 @@
-//! What each operation costs a server: its own processor time for a call, in each version that is here.
+//! What each operation costs a server: its own processor time for a call, in each version that is
+//! here.
 //!
-//! `make bench-scripts` prints it. Commands come as from a busy client, some together. The processor's time is measured and not
-//! the clock's, so other work on the machine changes little.
+//! `make bench-scripts` prints it. Commands come as from a busy client, some together. The
+//! processor's time is measured and not the clock's, so other work on the machine changes little.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -61,9 +62,16 @@ fn set() -> Deed {
 
 /// An advance to the time of a client that asks for the `number`-th time.
 fn fenced(number: u8) -> Deed {
-    let fence =
-        Fence::Advance { candidate: 1_700_000_000_000_000 + u64::from(number), retention: retention() };
-    script(move |key| Operation::Claim { key, owner: owner(number), ttl: ttl(), fence: Some(fence) })
+    let fence = Fence::Advance {
+        candidate: 1_700_000_000_000_000 + u64::from(number),
+        retention: retention(),
+    };
+    script(move |key| Operation::Claim {
+        key,
+        owner: owner(number),
+        ttl: ttl(),
+        fence: Some(fence),
+    })
 }
 
 fn retention() -> Retention {
@@ -121,11 +129,18 @@ fn cases(server: &Server) -> Vec<Case> {
             delete
         });
         cases.push(case("compare and delete, bare", vec![set()], delete));
-        cases.push(case("`EXISTS`, bare", vec![], command(|key| cmd("EXISTS").arg(key).to_owned())));
+        cases.push(case(
+            "`EXISTS`, bare",
+            vec![],
+            command(|key| cmd("EXISTS").arg(key).to_owned()),
+        ));
     }
-    let claim = |who| script(move |key| Operation::Claim { key, owner: owner(who), ttl: ttl(), fence: None });
-    let extend =
-        move |carry| script(move |key| Operation::Extend { key, owner: owner(1), ttl: ttl(), carry });
+    let claim = |who| {
+        script(move |key| Operation::Claim { key, owner: owner(who), ttl: ttl(), fence: None })
+    };
+    let extend = move |carry| {
+        script(move |key| Operation::Extend { key, owner: owner(1), ttl: ttl(), carry })
+    };
     let set_all = command(|key| {
         let mut set = cmd("MSET");
         for name in company(key) {
@@ -146,7 +161,11 @@ fn cases(server: &Server) -> Vec<Case> {
         case("claim of a held key", vec![set()], claim(2)),
         case("fenced claim of a new name", vec![], fenced(1)),
         case("fenced claim of a name met again", vec![fenced(1), delete()], fenced(2)),
-        case("raise", vec![fenced(1)], script(move |key| Operation::Raise { key, owner: owner(1), carry })),
+        case(
+            "raise",
+            vec![fenced(1)],
+            script(move |key| Operation::Raise { key, owner: owner(1), carry }),
+        ),
         case("extension", vec![set()], extend(None)),
         case("extension with a token", vec![fenced(1)], extend(Some(carry))),
         Case { keys: BATCH, ..case("extension among 64", vec![set_all], extend_all) },
@@ -196,9 +215,10 @@ impl Meter {
     }
 
     fn processor_time(&self) -> f64 {
-        let seconds = |field| self.server.info("cpu", field).and_then(|text| text.parse::<f64>().ok());
-        let used =
-            ["used_cpu_user", "used_cpu_sys"].map(|field| seconds(field).expect("a number of seconds"));
+        let seconds =
+            |field| self.server.info("cpu", field).and_then(|text| text.parse::<f64>().ok());
+        let used = ["used_cpu_user", "used_cpu_sys"]
+            .map(|field| seconds(field).expect("a number of seconds"));
         used.iter().sum::<f64>() * 1e6
     }
 
@@ -207,8 +227,9 @@ impl Meter {
         let count = KEYS / case.keys;
         let mut rounds: Vec<f64> = (0..=ROUNDS)
             .map(|round| {
-                let keys: Vec<_> =
-                    (0..count).map(|key| Key::new(format!("bench:{round}:{key}").into_bytes())).collect();
+                let keys: Vec<_> = (0..count)
+                    .map(|key| Key::new(format!("bench:{round}:{key}").into_bytes()))
+                    .collect();
                 for deed in &case.before {
                     self.run(deed, &keys);
                 }
@@ -223,12 +244,18 @@ impl Meter {
     }
 }
 
-/// The server programs that are here, by line. Without the list of `scripts/servers.sh matrix`, the usual one.
+/// The server programs that are here, by line. Without the list of `scripts/servers.sh matrix`, the
+/// usual one.
 fn programs() -> Vec<(String, PathBuf)> {
-    let list = std::fs::read_to_string(harness::top().join("target/servers/matrix.txt")).unwrap_or_default();
+    let list = std::fs::read_to_string(harness::top().join("target/servers/matrix.txt"))
+        .unwrap_or_default();
     let lines = list.lines().filter_map(|line| line.split_once(' '));
     let programs: Vec<_> = lines.map(|(name, path)| (name.to_owned(), path.into())).collect();
-    if programs.is_empty() { vec![("server".to_owned(), harness::server_binary())] } else { programs }
+    if programs.is_empty() {
+        vec![("server".to_owned(), harness::server_binary())]
+    } else {
+        programs
+    }
 }
 
 #[test]
@@ -239,10 +266,14 @@ fn operation_costs_are_measured_on_the_server() {
     let mut rows = BTreeMap::<&str, Vec<String>>::new();
     for (column, (_, program)) in programs.iter().enumerate() {
         let server = Server::builder().binary(program).start();
-        let connection = redis::Client::open(server.unix_url()).expect("an address").get_connection();
+        let connection =
+            redis::Client::open(server.unix_url()).expect("an address").get_connection();
         let cases = cases(&server);
-        let mut meter =
-            Meter { server, connection: connection.expect("a connection"), digests: BTreeMap::new() };
+        let mut meter = Meter {
+            server,
+            connection: connection.expect("a connection"),
+            digests: BTreeMap::new(),
+        };
         for case in &cases {
             if !names.contains(&case.name) {
                 names.push(case.name);

@@ -1,4 +1,5 @@
-//! What a crowd in the queue costs a real server: entries of dead clients, and looks of clients that left.
+//! What a crowd in the queue costs a real server: entries of dead clients, and looks of clients
+//! that left.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -109,7 +110,8 @@ struct Figures {
     ping: Duration,
 }
 
-/// Puts a waiter behind a dead crowd. Each of its looks passes over a bounded part of the crowd, until it has its turn.
+/// Puts a waiter behind a dead crowd. Each of its looks passes over a bounded part of the crowd,
+/// until it has its turn.
 fn pass_over(crowd: Crowd, size: u64) -> Figures {
     let server = Server::start();
     let mut connection = connect(&server);
@@ -128,7 +130,12 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
     };
     assert_eq!(u64::from(place.before), size);
     for [name, value] in [["slowlog-log-slower-than", "0"], ["slowlog-max-len", "10000"]] {
-        redis::cmd("CONFIG").arg("SET").arg(name).arg(value).exec(&mut connection).expect("a setting");
+        redis::cmd("CONFIG")
+            .arg("SET")
+            .arg(name)
+            .arg(value)
+            .exec(&mut connection)
+            .expect("a setting");
     }
     redis::cmd("SLOWLOG").arg("RESET").exec(&mut connection).expect("an empty log");
 
@@ -168,7 +175,8 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
     let log: Vec<Vec<Value>> =
         redis::cmd("SLOWLOG").arg("GET").arg(10_000).query(&mut connection).expect("the log");
     let script = |entry: &Vec<Value>| match (&entry[2], &entry[3]) {
-        (Value::Int(micros), Value::Array(words)) => (words[0] == Value::BulkString(b"EVALSHA".to_vec())
+        (Value::Int(micros), Value::Array(words)) => (words[0]
+            == Value::BulkString(b"EVALSHA".to_vec())
             || words[0] == Value::BulkString(b"EVAL".to_vec()))
         .then_some(*micros as u64),
         other => panic!("{other:?}"),
@@ -179,8 +187,8 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
     Figures { middle: of(50), longest: of(100), ping }
 }
 
-/// However many dead entries stand before a waiter, no script passes over more than [`MAX_SKIPPED_ENTRIES`] of them, and the waiter
-/// gets its turn.
+/// However many dead entries stand before a waiter, no script passes over more than
+/// [`MAX_SKIPPED_ENTRIES`] of them, and the waiter gets its turn.
 #[test]
 fn dead_waiters_are_skipped_in_bounded_batches() {
     for crowd in [Crowd::Silent, Crowd::Deaf] {
@@ -188,8 +196,8 @@ fn dead_waiters_are_skipped_in_bounded_batches() {
     }
 }
 
-/// The promised figures for the largest crowd that a queue takes. Half of the scripts take at most 1 ms, none takes more
-/// than 2 ms, and no `PING` takes more than 10 ms.
+/// The promised figures for the largest crowd that a queue takes. Half of the scripts take at most
+/// 1 ms, none takes more than 2 ms, and no `PING` takes more than 10 ms.
 #[test]
 #[ignore = "measures: make bench-scripts"]
 fn skipping_a_full_queue_of_dead_waiters_stays_fast() {
@@ -201,8 +209,8 @@ fn skipping_a_full_queue_of_dead_waiters_stays_fast() {
     }
 }
 
-/// Lets this number of clients wait for a key and leave again, some of them with the vote, while one always waits. Returns
-/// the number of looks that are left.
+/// Lets this number of clients wait for a key and leave again, some of them with the vote, while
+/// one always waits. Returns the number of looks that are left.
 fn looks_after(clients: u64) -> u64 {
     let server = Server::start();
     let mut connection = connect(&server);

@@ -28,7 +28,11 @@ pub const EQUIVALENT: [Equivalent; 11] = [
         why: "a malformed GETRANGE falls back to GET, like a forbidden one",
     },
     Equivalent { from: ", 1, ", to: &[", 0, "], why: "string.sub treats the start index 0 as 1" },
-    Equivalent { from: "for i = 1, n", to: &["for i = 0, n"], why: "index 0 is not part of the reply" },
+    Equivalent {
+        from: "for i = 1, n",
+        to: &["for i = 0, n"],
+        why: "index 0 is not part of the reply",
+    },
     Equivalent {
         from: "ahead > 0",
         to: &["ahead >= 0", "ahead > 1", "ahead > -1"],

@@ -1,7 +1,9 @@
-//! The scripts behave the same in Lua 5.4, which some Redis-compatible servers embed in place of 5.1.
+//! The scripts behave the same in Lua 5.4, which some Redis-compatible servers embed in place of
+//! 5.1.
 //!
-//! A real server runs each script and records its commands, their replies and its result. Lua 5.4 then runs the script against
-//! the recorded replies, and must issue the same commands and return the same result.
+//! A real server runs each script and records its commands, their replies and its result. Lua 5.4
+//! then runs the script against the recorded replies, and must issue the same commands and return
+//! the same result.
 
 use std::process::Command;
 
@@ -20,9 +22,12 @@ const INJECTED: usize = 9;
 
 #[test]
 fn scripts_behave_the_same_in_lua_5_4() {
-    let is_5_4 =
-        |name: &&str| Command::new(name).arg("-v").output().is_ok_and(|it| it.stdout.starts_with(b"Lua 5.4"));
-    let Some(lua) = ["lua5.4", "lua"].into_iter().find(is_5_4) else { return harness::skip("needs Lua 5.4") };
+    let is_5_4 = |name: &&str| {
+        Command::new(name).arg("-v").output().is_ok_and(|it| it.stdout.starts_with(b"Lua 5.4"))
+    };
+    let Some(lua) = ["lua5.4", "lua"].into_iter().find(is_5_4) else {
+        return harness::skip("needs Lua 5.4");
+    };
     let server = Server::start();
     let (mut program, mut runs) = (RECORDER.to_vec(), 0);
     let mut record = |mut words: Vec<Vec<u8>>| {
@@ -39,7 +44,9 @@ fn scripts_behave_the_same_in_lua_5_4() {
         server.command(&["FLUSHALL"]);
         for step in history::draw(seed, false).steps {
             match step.sent {
-                Sent::Foreign(commands) => commands.iter().for_each(|words| drop(server.command(words))),
+                Sent::Foreign(commands) => {
+                    commands.iter().for_each(|words| drop(server.command(words)))
+                }
                 Sent::Pass(_) => {}
                 Sent::Script { mut words, .. } => {
                     words.truncate(words.len() - INJECTED);

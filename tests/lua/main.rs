@@ -1,12 +1,14 @@
-//! Every small change of a Lua script is noticed. The scripts are compared with [`Store`](redquorum::node::store::Store)
-//! over many histories on a real server. A changed script must fail in one of them.
+//! Every small change of a Lua script is noticed. The scripts are compared with
+//! [`Store`](redquorum::node::store::Store) over many histories on a real server. A changed script
+//! must fail in one of them.
 //!
-//! Changed scripts are run as they are, so nothing is compiled for them. `make mutants-lua` runs all of them, and the normal
-//! tests a sample. `crowd.rs` looks at what they cost with many in the queue, and `costs.rs`
-//! measures what each costs.
+//! Changed scripts are run as they are, so nothing is compiled for them. `make mutants-lua` runs
+//! all of them, and the normal tests a sample. `crowd.rs` looks at what they cost with many in the
+//! queue, and `costs.rs` measures what each costs.
 //!
-//! The scripts are also replayed in Lua 5.4, which some Redis-compatible servers use. Those in `batch/` are tested only on real
-//! servers: they are neither changed nor replayed. Those in `primitives/` are compared with the store, but not changed.
+//! The scripts are also replayed in Lua 5.4, which some Redis-compatible servers use. Those in
+//! `batch/` are tested only on real servers: they are neither changed nor replayed. Those in
+//! `primitives/` are compared with the store, but not changed.
 
 #![cfg(unix)]
 
@@ -84,7 +86,8 @@ fn load(bench: &mut Bench, scripts: &BTreeSet<Vec<u8>>) -> Digests {
     each.collect()
 }
 
-/// In every history, the scripts' answers and the data on the server are those that `Store` computes.
+/// In every history, the scripts' answers and the data on the server are those that `Store`
+/// computes.
 #[test]
 fn scripts_match_the_in_memory_store() {
     let server = Server::start();
@@ -92,7 +95,9 @@ fn scripts_match_the_in_memory_store() {
     let histories = histories(&server, harness::repeats(300, HISTORIES));
     let scripts = scripts(&histories);
     for File { name, text } in files() {
-        let used = scripts.iter().any(|script| String::from_utf8_lossy(script).contains(&script_text(&text)));
+        let used = scripts
+            .iter()
+            .any(|script| String::from_utf8_lossy(script).contains(&script_text(&text)));
         assert!(used, "{name} is in no script that a history runs");
     }
     let digests = load(&mut bench, &scripts);
@@ -123,11 +128,14 @@ fn every_script_mutant_is_caught() {
     notice(100 / harness::soak_size::<usize>(100));
 }
 
-/// Tries one in `every` changes of the scripts. Fails if a change is missed that is not [`EQUIVALENT`].
+/// Tries one in `every` changes of the scripts. Fails if a change is missed that is not
+/// [`EQUIVALENT`].
 fn notice(every: usize) {
     let (started, server) = (Instant::now(), Server::start());
     if !compares(&server) {
-        return harness::skip_version("parts of the scripts do nothing on a server before Redis 7.0");
+        return harness::skip_version(
+            "parts of the scripts do nothing on a server before Redis 7.0",
+        );
     }
     let histories = histories(&server, HISTORIES);
     let scripts = scripts(&histories);
@@ -152,7 +160,8 @@ fn notice(every: usize) {
         number += 1;
         // An equivalent change runs all histories, and only the full run asserts anything about it.
         let is_wanted = every == 1 || !EQUIVALENT.iter().any(|entry| entry.is(change));
-        (number % every == 0 && is_wanted) || KNOWN.iter().any(|(name, to)| file == name && change.to == *to)
+        (number % every == 0 && is_wanted)
+            || KNOWN.iter().any(|(name, to)| file == name && change.to == *to)
     });
 
     let fates = fates(&histories, &scripts, &files, &all);
@@ -232,7 +241,13 @@ fn fates(
 }
 
 /// Puts `to` in place of the file `from` in all scripts, and runs the histories until one fails.
-fn fate(bench: &mut Bench, histories: &[History], as_they_are: &Digests, from: &str, to: &str) -> Fate {
+fn fate(
+    bench: &mut Bench,
+    histories: &[History],
+    as_they_are: &Digests,
+    from: &str,
+    to: &str,
+) -> Fate {
     let mut digests = as_they_are.clone();
     let mut changed = BTreeSet::new();
     for (script, digest) in &mut digests {
@@ -243,7 +258,8 @@ fn fate(bench: &mut Bench, histories: &[History], as_they_are: &Digests, from: &
             changed.insert(script.clone());
         }
     }
-    let mut concerned = histories.iter().enumerate().filter(|(_, it)| !it.scripts.is_disjoint(&changed));
+    let mut concerned =
+        histories.iter().enumerate().filter(|(_, it)| !it.scripts.is_disjoint(&changed));
     let noticed = concerned.find(|(_, history)| bench.play(history, &digests).is_err());
     noticed.map_or(Fate::Missed, |(history, _)| Fate::Noticed { history })
 }

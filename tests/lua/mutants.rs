@@ -1,7 +1,8 @@
-//! Every small change of a script: a number, a comparison, an operator, a condition, a text, an argument, a line.
+//! Every small change of a script: a number, a comparison, an operator, a condition, a text, an
+//! argument, a line.
 //!
-//! The code knows only the parts of Lua that the scripts use: tokens, blocks, calls and lists. It does not know what the
-//! scripts are for.
+//! The code knows only the parts of Lua that the scripts use: tokens, blocks, calls and lists. It
+//! does not know what the scripts are for.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -127,7 +128,8 @@ impl Changer<'_> {
         let Token { kind: Kind::Number, text, span } = &self.tokens[at] else { return };
         let mut span = span.clone();
         let mut number: f64 = text.parse().expect("a number");
-        let sign = at.checked_sub(1).and_then(|before| self.token(before)).filter(|before| before.is("-"));
+        let sign =
+            at.checked_sub(1).and_then(|before| self.token(before)).filter(|before| before.is("-"));
         let taken_away =
             at.checked_sub(2).and_then(|before| self.token(before)).is_some_and(Token::ends_value);
         if let (Some(sign), false) = (sign, taken_away) {
@@ -141,7 +143,8 @@ impl Changer<'_> {
 
     fn operator(&mut self, at: usize) {
         let token = self.tokens[at].clone();
-        let binary = at.checked_sub(1).and_then(|before| self.token(before)).is_some_and(Token::ends_value);
+        let binary =
+            at.checked_sub(1).and_then(|before| self.token(before)).is_some_and(Token::ends_value);
         let others: &[&str] = match token.text {
             _ if token.kind == Kind::Text => &[],
             "<" => &["<=", ">="],
@@ -197,7 +200,8 @@ impl Changer<'_> {
         })
     }
 
-    /// A list without one of its values. For a command: without an argument, or without an option and its value.
+    /// A list without one of its values. For a command: without an argument, or without an option
+    /// and its value.
     fn list(&mut self, at: usize) {
         let command = self.is_command(at);
         if !(command || self.tokens[at].is("{")) {
@@ -209,9 +213,11 @@ impl Changer<'_> {
             return;
         }
         let mut edges = vec![self.tokens[at].span.end];
-        edges.extend(self.outer(inside).filter(|token| token.is(",")).map(|comma| comma.span.start));
+        edges
+            .extend(self.outer(inside).filter(|token| token.is(",")).map(|comma| comma.span.start));
         edges.push(self.tokens[close].span.start);
-        let value = |index: usize| self.script[edges[index]..edges[index + 1]].trim_matches([',', ' ']);
+        let value =
+            |index: usize| self.script[edges[index]..edges[index + 1]].trim_matches([',', ' ']);
         let is_option = |index: usize| {
             let value = value(index).trim_matches('\'');
             value.len() > 1 && value.bytes().all(|byte| byte.is_ascii_uppercase())
@@ -234,8 +240,10 @@ impl Changer<'_> {
     /// Whether this bracket opens the arguments of a command.
     fn is_command(&self, at: usize) -> bool {
         let name = at.checked_sub(1).and_then(|before| self.token(before));
-        let defined =
-            at.checked_sub(2).and_then(|before| self.token(before)).is_some_and(|it| it.is("function"));
+        let defined = at
+            .checked_sub(2)
+            .and_then(|before| self.token(before))
+            .is_some_and(|it| it.is("function"));
         let is_call = name.is_some_and(|name| name.is("call") || name.is("pcall"));
         let a_command = self.token(at + 1).is_some_and(|first| first.kind == Kind::Text);
         self.tokens[at].is("(") && is_call && !defined && a_command
@@ -284,7 +292,9 @@ impl Changer<'_> {
             }
             // The lines between the branches, and the last line.
             let (mut depth, mut ways) = (0, Vec::new());
-            for (within, line) in lines.iter().enumerate().skip(number).filter(|(_, line)| !line.is_empty()) {
+            for (within, line) in
+                lines.iter().enumerate().skip(number).filter(|(_, line)| !line.is_empty())
+            {
                 if depth == 1 && is_way(line) {
                     ways.push(within);
                 }
@@ -308,7 +318,8 @@ fn the_mutator_produces_the_expected_small_changes() {
     let script = "-- no code: 1 < 2\nif a and b <= 3000 then\n    return call('SET', k, 'PX', -1)\nelse\n    f(x - 2)\nend\n";
     let changes = changes(script);
     let found = |from: &str, to: &str| {
-        let found = changes.iter().filter(|change| (&*change.from, &*change.to) == (from, to)).count();
+        let found =
+            changes.iter().filter(|change| (&*change.from, &*change.to) == (from, to)).count();
         assert_eq!(found, 1, "{from} -> {to}");
     };
     for to in [

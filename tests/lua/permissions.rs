@@ -1,5 +1,5 @@
-//! The expected result of an operation if the user lacks a right that it needs. These rules come on top of
-//! [`Store`](redquorum::node::store::Store), which knows only one right.
+//! The expected result of an operation if the user lacks a right that it needs. These rules come on
+//! top of [`Store`](redquorum::node::store::Store), which knows only one right.
 
 use std::time::Duration;
 
@@ -85,8 +85,8 @@ impl Denied {
 }
 
 impl Drawing {
-    /// The result of an operation if a command is answered with an error. `None` if the operation does not need the command,
-    /// or if it ends in the middle, for which there is no rule.
+    /// The result of an operation if a command is answered with an error. `None` if the operation
+    /// does not need the command, or if it ends in the middle, for which there is no rule.
     pub fn without(&mut self, denied: Denied, operation: &Operation) -> Option<Answer> {
         use Operation::{Claim, Extend, HandOver, Inspect, Queue, Raise, Release};
 
@@ -100,25 +100,34 @@ impl Drawing {
             return None;
         }
         let keeps_counter = self.keeps_counter(operation);
-        let release = operation.owner().map(|owner| Release { key: key.clone(), owner, asks: false });
+        let release =
+            operation.owner().map(|owner| Release { key: key.clone(), owner, asks: false });
         match (denied, operation) {
             // A claim of a free key need not read it.
             (Denied::ReadKey, Claim { fence: Some(_), .. }) if free || counter.is_none() => None,
             (Denied::ReadKey, _) => Some(Answer::Error(DENIED_ERROR)),
             // The script then reads the whole value.
             (Denied::ReadStart, _) => Some(self.with_all_rights(operation)),
-            (Denied::SetKey, Claim { .. }) if free && counter.is_some() => Some(Answer::Error(DENIED_ERROR)),
+            (Denied::SetKey, Claim { .. }) if free && counter.is_some() => {
+                Some(Answer::Error(DENIED_ERROR))
+            }
             (Denied::DeleteKey, Release { .. }) if ours => Some(Answer::Error(DENIED_ERROR)),
-            (Denied::DeleteKey, HandOver { .. }) if ours && !waiting => Some(Answer::Error(DENIED_ERROR)),
+            (Denied::DeleteKey, HandOver { .. }) if ours && !waiting => {
+                Some(Answer::Error(DENIED_ERROR))
+            }
 
-            // The key then goes to no waiter. The first live one is out of the queue, as are the silent ones before it.
+            // The key then goes to no waiter. The first live one is out of the queue, as are the
+            // silent ones before it.
             (Denied::SetKey, HandOver { owner, .. }) if ours && waiting => {
-                let QueueRecord { mut entries, polls, last, .. } = self.store.queue_record(key, now);
+                let QueueRecord { mut entries, polls, last, .. } =
+                    self.store.queue_record(key, now);
                 let stands_in_it = entries.iter().any(|entry| entry.0 == *owner);
                 entries.retain(|entry| entry.0 != *owner);
                 let lives = |client: ClientId| {
                     let poll = polls.iter().find(|poll| poll.client == client);
-                    poll.is_some_and(|poll| self.now / 1_000 <= poll.at + SILENT_AFTER.as_millis() as u64)
+                    poll.is_some_and(|poll| {
+                        self.now / 1_000 <= poll.at + SILENT_AFTER.as_millis() as u64
+                    })
                 };
                 let first = entries.iter().position(|(_, client, _)| lives(*client))?;
                 if first + 1 != entries.len() {
@@ -131,13 +140,19 @@ impl Drawing {
                     false => return None,
                 };
                 let (owner, client, _) = entries[first];
-                let leave =
-                    HandOver { key: key.clone(), owner, client, hand_over: Ttl::unchecked(Duration::ZERO) };
+                let leave = HandOver {
+                    key: key.clone(),
+                    owner,
+                    client,
+                    hand_over: Ttl::unchecked(Duration::ZERO),
+                };
                 self.store.execute(&leave, now);
                 Some(Answer::This(self.store.execute(&then, now)))
             }
 
-            (Denied::ReadCounter, Claim { fence: Some(_), .. }) => Some(Answer::Error(DENIED_ERROR)),
+            (Denied::ReadCounter, Claim { fence: Some(_), .. }) => {
+                Some(Answer::Error(DENIED_ERROR))
+            }
             (Denied::ReadCounter, Extend { carry: Some(_), .. } | Raise { .. }) if ours => {
                 Some(Answer::Error(DENIED_ERROR))
             }
@@ -164,14 +179,16 @@ impl Drawing {
             (Denied::LookForLine, HandOver { .. } | Release { asks: true, .. }) => {
                 Some(Answer::This(self.store.execute(&release?, now)))
             }
-            // Somebody else has the key: all that is left to do is to leave the line, and that is asked for again.
+            // Somebody else has the key: all that is left to do is to leave the line, and that is
+            // asked for again.
             (Denied::WriteLine(error), HandOver { .. }) if waiting && !free && !ours => {
                 Some(Answer::Error(error))
             }
             (Denied::UseLine | Denied::WriteLine(_), HandOver { .. }) if waiting => {
                 Some(Answer::This(self.store.execute(&release?, now)))
             }
-            // If the owner itself is in the queue, it is out of it before the script notices the missing right.
+            // If the owner itself is in the queue, it is out of it before the script notices the
+            // missing right.
             (Denied::ReadLooks, HandOver { owner, .. }) if waiting && (free || ours) => {
                 let QueueRecord { entries, .. } = self.store.queue_record(key, now);
                 let stands_in_it = entries.iter().any(|entry| entry.0 == *owner);

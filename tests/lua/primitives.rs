@@ -16,7 +16,8 @@ use redquorum::testing::{script_command, script_reply};
 
 use crate::runner::{BEFORE, PASS};
 
-/// Time passes in hours, and TTLs end at half hours. So the real duration of a test does not matter.
+/// Time passes in hours, and TTLs end at half hours. So the real duration of a test does not
+/// matter.
 const HOUR: u64 = 3_600;
 const READERS: &str = "{k}:redquorum:readers";
 
@@ -39,17 +40,23 @@ pub fn draw(random: &mut StdRng) -> Operation {
     let owner = Owner::from_bytes([byte; 16]);
     let either = if random.random() { key.clone() } else { gate.clone() };
     match random.random_range(0..16) {
-        0..4 => reader(byte, ReaderAction::Claim { ttl, gate: random.random::<bool>().then_some(gate) }),
+        0..4 => {
+            reader(byte, ReaderAction::Claim { ttl, gate: random.random::<bool>().then_some(gate) })
+        }
         4..6 => reader(byte, ReaderAction::Extend { ttl }),
         6..9 => reader(byte, ReaderAction::Release { asks: random.random() }),
         9..11 => Operation::Claim { key: either, owner, ttl, fence: None },
         11 => Operation::Release { key: either, owner, asks: false },
-        12 => Operation::Auxiliary { key: either, request: Auxiliary::Revoke(owner.to_hex().into()) },
+        12 => {
+            Operation::Auxiliary { key: either, request: Auxiliary::Revoke(owner.to_hex().into()) }
+        }
         13 if random.random() => {
             Operation::Auxiliary { key: either, request: Auxiliary::ClearTombstone(owner) }
         }
         13 => Operation::Auxiliary { key, request: Auxiliary::CountReaders },
-        14 => Operation::Auxiliary { key: key.clone(), request: Auxiliary::Probe([key, gate].into()) },
+        14 => {
+            Operation::Auxiliary { key: key.clone(), request: Auxiliary::Probe([key, gate].into()) }
+        }
         _ => {
             let request = Auxiliary::Scan { pattern: (*b"?").into(), cursor: 0, count: 100 };
             Operation::Auxiliary { key: Key::new([]), request }
@@ -62,7 +69,8 @@ fn execute(server: &Server, operation: &Operation, hour: u64, expiry: [&str; 2])
     let mut words = script_command(std::slice::from_ref(operation));
     words[1] = [BEFORE.as_bytes(), &words[1]].concat();
     words.extend(
-        [&(hour * HOUR).to_string(), "0", "", "", "", expiry[0], expiry[1], "0", "30"].map(Vec::from),
+        [&(hour * HOUR).to_string(), "0", "", "", "", expiry[0], expiry[1], "0", "30"]
+            .map(Vec::from),
     );
     in_hours(script_reply(operation, server.command(&words)))
 }
@@ -86,7 +94,8 @@ fn in_hours(mut reply: Reply) -> Reply {
 
 #[test]
 fn primitive_scripts_match_the_in_memory_store() {
-    let (server, mut store, mut random) = (Server::start(), Store::default(), StdRng::seed_from_u64(0));
+    let (server, mut store, mut random) =
+        (Server::start(), Store::default(), StdRng::seed_from_u64(0));
     let (key, mut hour) = (Key::new(*b"k"), 500_000);
     for step in 0..harness::repeats(2_000, 5_000) {
         match random.random_range(0..40) {
@@ -104,7 +113,11 @@ fn primitive_scripts_match_the_in_memory_store() {
         let now = Instant::default().after(Duration::from_secs(hour * HOUR));
         for operation in [draw(&mut random), Operation::Inspect { key: key.clone() }] {
             let expected = in_hours(store.execute(&operation, now));
-            assert_eq!(execute(&server, &operation, hour, [""; 2]), expected, "step {step}: {operation:?}");
+            assert_eq!(
+                execute(&server, &operation, hour, [""; 2]),
+                expected,
+                "step {step}: {operation:?}"
+            );
         }
         assert_ne!(server.command(&["PTTL", READERS]), Value::Int(-1));
     }
@@ -114,16 +127,25 @@ fn primitive_scripts_match_the_in_memory_store() {
 #[test]
 fn a_key_that_expires_during_a_script_is_not_confirmed() {
     let server = Server::start();
-    for action in [ReaderAction::Extend { ttl: ttl(2) }, ReaderAction::Claim { ttl: ttl(2), gate: None }] {
+    for action in
+        [ReaderAction::Extend { ttl: ttl(2) }, ReaderAction::Claim { ttl: ttl(2), gate: None }]
+    {
         for key in ["k", READERS] {
             server.command(&["FLUSHALL"]);
             assert_eq!(execute(&server, &claim(1), 1, [""; 2]), Reply::Granted);
-            assert!(execute(&server, &reader(1, action.clone()), 1, ["PEXPIRE", key]).denies_ownership());
+            assert!(
+                execute(&server, &reader(1, action.clone()), 1, ["PEXPIRE", key])
+                    .denies_ownership()
+            );
         }
     }
     server.command(&["SET", "k", "v", "EX", "1000"]);
-    let revoke = Operation::Auxiliary { key: Key::new(*b"k"), request: Auxiliary::Revoke((*b"v").into()) };
-    assert_eq!((execute(&server, &revoke, 1, ["SET", "k"]), server.get("k")), (Reply::Absent, None));
+    let revoke =
+        Operation::Auxiliary { key: Key::new(*b"k"), request: Auxiliary::Revoke((*b"v").into()) };
+    assert_eq!(
+        (execute(&server, &revoke, 1, ["SET", "k"]), server.get("k")),
+        (Reply::Absent, None)
+    );
 }
 
 #[test]
@@ -133,7 +155,11 @@ fn a_full_or_evicted_reader_set_admits_no_readers() {
     let fill = "for i = 2, tonumber(ARGV[1]) do redis.call('ZADD', KEYS[1], 3600000, i) end";
     server.command(&["EVAL", fill, "1", READERS, &MAX_READERS.to_string()]);
     assert!(matches!(execute(&server, &claim(2), 1, [""; 2]), Reply::Held(_)));
-    assert_eq!(execute(&server, &claim(2), 2, [""; 2]), Reply::Granted, "expired readers make room");
+    assert_eq!(
+        execute(&server, &claim(2), 2, [""; 2]),
+        Reply::Granted,
+        "expired readers make room"
+    );
     assert_eq!(server.command(&["ZCARD", READERS]), Value::Int(MAX_READERS as i64 - 7));
 
     server.command(&["DEL", READERS]);
@@ -152,7 +178,8 @@ fn raise_count_never_lowers_the_count_or_its_ttl() {
             .map(|read| store.execute(&call(read), Instant::default()));
         assert_eq!(
             stored,
-            [Data::Record(highest.as_bytes().into()), Data::Ttl(ttl(longest).duration())].map(Reply::Data)
+            [Data::Record(highest.as_bytes().into()), Data::Ttl(ttl(longest).duration())]
+                .map(Reply::Data)
         );
         assert_eq!(server.get("count").as_deref(), Some(highest));
         assert_eq!(server.pttl("count").unwrap().as_secs() / HOUR, longest);

@@ -1,9 +1,9 @@
 //! A real server that runs histories, with scripts of any text.
 //!
-//! Before each script the test puts some Lua code. It gives the script the history's time in place of the server's. If the
-//! history says so, it answers a command with an error, or ends the life of a key. It also ends a script that runs more
-//! commands than allowed. To let time pass, the test shortens the lives of all keys. So a history needs no real time, and is
-//! sent as a whole.
+//! Before each script the test puts some Lua code. It gives the script the history's time in place
+//! of the server's. If the history says so, it answers a command with an error, or ends the life of
+//! a key. It also ends a script that runs more commands than allowed. To let time pass, the test
+//! shortens the lives of all keys. So a history needs no real time, and is sent as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
@@ -16,8 +16,8 @@ use redquorum::testing::script_reply;
 use crate::history::{Answer, Data, History, KeepAlive, Kept, LISTENING, Sent, channel, client};
 use harness::Server;
 
-/// The code before everything in a history. The server stores each TTL a thousand times as long as the scripts see it, so that
-/// a history would have to take minutes before real time showed.
+/// The code before everything in a history. The server stores each TTL a thousand times as long as
+/// the scripts see it, so that a history would have to take minutes before real time showed.
 const STRETCH_TTLS: &str = r"
 local real = redis
 local function stretched(call, ...)
@@ -108,7 +108,8 @@ pub struct Bench {
 impl Bench {
     pub fn new(server: &Server) -> Self {
         let open = |protocol: &str| {
-            let client = redis::Client::open(format!("{}{protocol}", server.unix_url())).expect("an address");
+            let client = redis::Client::open(format!("{}{protocol}", server.unix_url()))
+                .expect("an address");
             client.get_connection().expect("a connection")
         };
         let (mut connection, mut ears) = (open(""), open("?protocol=resp3"));
@@ -121,7 +122,8 @@ impl Bench {
             let script = [STRETCH_TTLS, text].concat();
             redis::cmd("SCRIPT").arg("LOAD").arg(script).query(&mut connection).expect("valid Lua")
         };
-        let (pass, look, foreign) = (load(PASS), load(LOOK), load("return redis.call(unpack(ARGV))"));
+        let (pass, look, foreign) =
+            (load(PASS), load(LOOK), load("return redis.call(unpack(ARGV))"));
         Self { connection, ears, heard, pass, look, foreign }
     }
 
@@ -234,8 +236,8 @@ fn check_replies(expected: &[(Operation, Answer)], result: Value) -> Result<(), 
     Ok(())
 }
 
-/// The error in the form of an answer, if there is one. A life that is not known or has no end must be -1, and no value may
-/// be longer than 64 bytes.
+/// The error in the form of an answer, if there is one. A life that is not known or has no end must
+/// be -1, and no value may be longer than 64 bytes.
 fn malformed(operation: &Operation, answer: &Value) -> Option<&'static str> {
     let Value::Array(parts) = answer else { return None };
     let queue = matches!(operation, Operation::Queue { .. });
@@ -257,7 +259,9 @@ fn is_answer(answer: &Answer, reply: &Reply) -> bool {
         (Answer::This(expected), real) => same(expected, real),
         (
             Answer::Error(says),
-            Reply::Refused(message) | Reply::Forbidden(message) | Reply::Unknown(Unknown::Error(message)),
+            Reply::Refused(message)
+            | Reply::Forbidden(message)
+            | Reply::Unknown(Unknown::Error(message)),
         ) => message.contains(says),
         (Answer::Error(_), _) => false,
     }
@@ -268,13 +272,15 @@ fn same(expected: &Reply, real: &Reply) -> bool {
     match (expected, real) {
         (Reply::Held(expected), Reply::Held(real)) => holds(Some(expected), Some(real)),
         (Reply::Queued(expected), Reply::Queued(real)) => {
-            (expected.before, expected.ahead, expected.score) == (real.before, real.ahead, real.score)
+            (expected.before, expected.ahead, expected.score)
+                == (real.before, real.ahead, real.score)
                 && (expected.entered, expected.time, expected.unfinished, expected.was_in_use)
                     == (real.entered, real.time, real.unfinished, real.was_in_use)
                 && holds(expected.holder.as_ref(), real.holder.as_ref())
         }
         (Reply::Found(expected), Reply::Found(real)) => {
-            expected.waiting == real.waiting && holds(expected.holder.as_ref(), real.holder.as_ref())
+            expected.waiting == real.waiting
+                && holds(expected.holder.as_ref(), real.holder.as_ref())
         }
         (expected, real) => expected == real,
     }
@@ -284,7 +290,8 @@ fn holds(expected: Option<&Holder>, real: Option<&Holder>) -> bool {
     match (expected, real) {
         (Some(expected), Some(real)) => {
             let millis = |left: Option<Duration>| left.map(|left| left.as_millis() as u64);
-            expected.value == real.value && is_close(millis(expected.remaining), millis(real.remaining))
+            expected.value == real.value
+                && is_close(millis(expected.remaining), millis(real.remaining))
         }
         (expected, real) => expected.is_none() && real.is_none(),
     }
@@ -301,7 +308,9 @@ fn is_close(expected: Option<u64>, real: Option<u64>) -> bool {
 fn differing<'a>(expected: &'a KeepAlive, real: &'a KeepAlive) -> Option<&'a [u8]> {
     let mut names = expected.keys().chain(real.keys());
     let differs = |name: &&Vec<u8>| match (expected.get(*name), real.get(*name)) {
-        (Some(expected), Some(real)) => expected.data != real.data || !is_close(expected.left, real.left),
+        (Some(expected), Some(real)) => {
+            expected.data != real.data || !is_close(expected.left, real.left)
+        }
         (expected, real) => expected.is_some() || real.is_some(),
     };
     names.find(differs).map(Vec::as_slice)
@@ -313,9 +322,14 @@ fn kept(answer: Value) -> KeepAlive {
     let read = |entry: Value| {
         let Value::Array(parts) = entry else { panic!("no list: {entry:?}") };
         match <[Value; 4]>::try_from(parts) {
-            Ok([Value::BulkString(name), Value::BulkString(kind), Value::Array(data), Value::Int(left)]) => {
-                (name, Kept { data: read_data(&kind, data), left: u64::try_from(left).ok() })
-            }
+            Ok(
+                [
+                    Value::BulkString(name),
+                    Value::BulkString(kind),
+                    Value::Array(data),
+                    Value::Int(left),
+                ],
+            ) => (name, Kept { data: read_data(&kind, data), left: u64::try_from(left).ok() }),
             other => panic!("no entry: {other:?}"),
         }
     };
@@ -342,7 +356,9 @@ fn read_data(kind: &[u8], data: Vec<Value>) -> Data {
                 let text = String::from_utf8(text).expect("digits");
                 text.parse().unwrap_or_else(|_| text.parse::<f64>().expect("a number") as u64)
             };
-            Data::Ordered(pairs(texts).into_iter().map(|(member, text)| (member, score(text))).collect())
+            Data::Ordered(
+                pairs(texts).into_iter().map(|(member, text)| (member, score(text))).collect(),
+            )
         }
         b"hash" => Data::Fields(pairs(texts).into_iter().collect()),
         _ => Data::Other,

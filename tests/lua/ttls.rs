@@ -1,8 +1,10 @@
-//! The expected result of an operation if it cannot read or lengthen the life of its key, or if a life ends while its script
-//! runs. These rules come on top of [`Store`](redquorum::node::store::Store).
+//! The expected result of an operation if it cannot read or lengthen the life of its key, or if a
+//! life ends while its script runs. These rules come on top of
+//! [`Store`](redquorum::node::store::Store).
 //!
-//! A server that compares lives lengthens a key by `PEXPIRE … GT`, and one without an end by `PEXPIRE … NX`. Before Redis
-//! 7.0 both are errors. A script confirms a life only if the key really has it.
+//! A server that compares lives lengthens a key by `PEXPIRE … GT`, and one without an end by
+//! `PEXPIRE … NX`. Before Redis 7.0 both are errors. A script confirms a life only if the key
+//! really has it.
 
 use std::time::Duration;
 
@@ -65,8 +67,9 @@ pub fn natures() -> Vec<Nature> {
     const BOTH: [bool; 2] = [false, true];
     let ways = BOTH.into_iter().flat_map(|blind| BOTH.map(|mute| (blind, mute)));
     let ways = ways.flat_map(|(blind, mute)| BOTH.map(|old| (blind, mute, old)));
-    let all =
-        ways.flat_map(|(blind, mute, old)| ENDINGS.map(|ends| Nature { blind, mute, old, ends })).skip(1);
+    let all = ways
+        .flat_map(|(blind, mute, old)| ENDINGS.map(|ends| Nature { blind, mute, old, ends }))
+        .skip(1);
     all.collect()
 }
 
@@ -74,7 +77,8 @@ impl Nature {
     pub fn staging(self, operation: &Operation) -> Staging {
         let key = operation.key();
         let denied = [(self.blind, "PTTL"), (self.mute, "PEXPIRE")];
-        let denied = denied.into_iter().filter_map(|(is_denied, command)| is_denied.then_some(command));
+        let denied =
+            denied.into_iter().filter_map(|(is_denied, command)| is_denied.then_some(command));
         let own = || key.as_bytes().to_vec();
         let (ends_before, ending) = match self.ends {
             None => ("", Vec::new()),
@@ -107,8 +111,8 @@ impl Nature {
 }
 
 impl Drawing {
-    /// The result of an operation on such a server. `None` if the behaviour makes no difference to the operation, or if
-    /// there is no rule for it.
+    /// The result of an operation on such a server. `None` if the behaviour makes no difference to
+    /// the operation, or if there is no rule for it.
     pub fn under(&mut self, nature: Nature, operation: &Operation) -> Option<Answer> {
         let key = operation.key();
         let counts = match operation {
@@ -131,7 +135,11 @@ impl Drawing {
                 Some(self.with_all_rights(operation))
             }
             Some(Ending::CounterBeforeGet) => {
-                if !nature.only_ends() || spoiled || !counts || !(is_claim || self.is_ours(operation)) {
+                if !nature.only_ends()
+                    || spoiled
+                    || !counts
+                    || !(is_claim || self.is_ours(operation))
+                {
                     return None;
                 }
                 self.store.remove_counter(key);
@@ -143,7 +151,9 @@ impl Drawing {
                     Operation::Claim { fence: Some(Fence::Carry(_)), .. } => {
                         self.is_ours(operation) || self.store.holder(key, self.now()).is_none()
                     }
-                    Operation::Extend { .. } | Operation::Raise { .. } => counts && self.is_ours(operation),
+                    Operation::Extend { .. } | Operation::Raise { .. } => {
+                        counts && self.is_ours(operation)
+                    }
                     _ => false,
                 };
                 if !nature.only_ends() || spoiled || !lengthens || !self.keeps_counter(operation) {
@@ -151,15 +161,21 @@ impl Drawing {
                 }
                 Some(self.with_all_rights(operation))
             }
-            Some(Ending::QueueBeforeExpire) => nature.only_ends().then(|| self.enter_again(operation))?,
-            Some(Ending::KeyBeforePttl | Ending::KeyBeforePexpire) | None if lengthens && !exhausted => {
+            Some(Ending::QueueBeforeExpire) => {
+                nature.only_ends().then(|| self.enter_again(operation))?
+            }
+            Some(Ending::KeyBeforePttl | Ending::KeyBeforePexpire) | None
+                if lengthens && !exhausted =>
+            {
                 self.lengthen(nature, operation)
             }
             // The script does not tell the life of another owner's key.
-            None if nature == BLIND && self.tells_life(operation) => match self.with_all_rights(operation) {
-                Answer::This(reply) => Some(Answer::This(without_lives(reply))),
-                other => Some(other),
-            },
+            None if nature == BLIND && self.tells_life(operation) => {
+                match self.with_all_rights(operation) {
+                    Answer::This(reply) => Some(Answer::This(without_lives(reply))),
+                    other => Some(other),
+                }
+            }
             _ => None,
         }
     }
@@ -193,7 +209,8 @@ impl Drawing {
         let Holder { value, remaining } = self.store.holder(key, now)?;
         let is_short = remaining.is_none_or(|left| left < asked(operation));
         // If the two lives are that close, real time decides.
-        let is_close = remaining.is_some_and(|left| left.abs_diff(asked(operation)) < Duration::from_secs(1));
+        let is_close =
+            remaining.is_some_and(|left| left.abs_diff(asked(operation)) < Duration::from_secs(1));
         let Nature { blind, mute, old, ends } = nature;
         if is_close && !blind && (mute || ends == Some(Ending::KeyBeforePexpire)) {
             return None;
@@ -226,8 +243,8 @@ impl Drawing {
         match outcome {
             Outcome::Lengthened => Some(Answer::This(self.store.execute(operation, now))),
             Outcome::Gone => {
-                // If the queue has a noted hand-over, it counts as one to a client that hangs only if the key was free at
-                // first.
+                // If the queue has a noted hand-over, it counts as one to a client that hangs only
+                // if the key was free at first.
                 if is_queue && self.store.queue_record(key, now).last.is_some() {
                     return None;
                 }
@@ -255,7 +272,8 @@ impl Drawing {
         let now = self.now();
         let holder = self.store.holder(key, now)?.value;
         // If one of these holds the key, it gets the vote.
-        if [*owner].into_iter().chain(*rename_from).any(|owner| HolderValue::Owner(owner) == holder) {
+        if [*owner].into_iter().chain(*rename_from).any(|owner| HolderValue::Owner(owner) == holder)
+        {
             return None;
         }
         let Reply::Queued(place) = self.store.clone().execute(operation, now) else {

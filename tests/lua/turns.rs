@@ -1,4 +1,5 @@
-//! The scripts of a semaphore's queue and of a gate reply and publish as `Store` does, in random histories on a real server.
+//! The scripts of a semaphore's queue and of a gate reply and publish as `Store` does, in random
+//! histories on a real server.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +9,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::Store;
-use redquorum::protocol::lock::message::{Auxiliary, ClientId, Key, Operation, Owner, Position, Reply};
+use redquorum::protocol::lock::message::{
+    Auxiliary, ClientId, Key, Operation, Owner, Position, Reply,
+};
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
@@ -16,8 +19,8 @@ use redquorum::testing::{script_command, script_reply};
 
 use crate::runner::BEFORE;
 
-/// The scripts see a staged time, but keys expire in real time. So every TTL is in hours, and a history is shorter than the TTL of
-/// a queue.
+/// The scripts see a staged time, but keys expire in real time. So every TTL is in hours, and a
+/// history is shorter than the TTL of a queue.
 const HOUR: Duration = Duration::from_secs(3_600);
 const START: u64 = 1_800_000_000_000;
 const STEPS: usize = 60;
@@ -49,9 +52,15 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
     let (queue, key, kind) = match scene {
         Scene::Gate => {
             let gate = Key::new(*b"{k}:redquorum:gate");
-            (gate.clone(), gate, if number < 2 { OwnerKind::Writer } else { OwnerKind::QueuedReader })
+            (
+                gate.clone(),
+                gate,
+                if number < 2 { OwnerKind::Writer } else { OwnerKind::QueuedReader },
+            )
         }
-        Scene::MixedSemaphore if number < 2 => (semaphore.slot(0), semaphore.slot(0), OwnerKind::Plain),
+        Scene::MixedSemaphore if number < 2 => {
+            (semaphore.slot(0), semaphore.slot(0), OwnerKind::Plain)
+        }
         _ => (semaphore.queue().clone(), semaphore.slot(slot), semaphore.waiter_kind()),
     };
     let (owner, client, holder) =
@@ -62,7 +71,8 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
     match random.random_range(0..11) {
         0..5 => {
             let earlier = kind.owner([(number + 4) % 8; 16]);
-            let rename_from = (number < 8 && number != 5 && random.random_ratio(1, 4)).then_some(earlier);
+            let rename_from =
+                (number < 8 && number != 5 && random.random_ratio(1, 4)).then_some(earlier);
             Operation::Queue {
                 key: queue,
                 owner,
@@ -88,8 +98,12 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
         7 => Operation::HandOver { key, owner: holder, client, hand_over },
         8 => {
             // Before all entries, or among them.
-            let score = (START - 1 + random.random_range(0..2) * random.random_range(0..9_000)) * 1_000;
-            Operation::Auxiliary { key: queue, request: Auxiliary::DonateTurn { owner, client, score } }
+            let score =
+                (START - 1 + random.random_range(0..2) * random.random_range(0..9_000)) * 1_000;
+            Operation::Auxiliary {
+                key: queue,
+                request: Auxiliary::DonateTurn { owner, client, score },
+            }
         }
         _ => Operation::HandOver { key, owner, client, hand_over },
     }
@@ -98,18 +112,26 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
 /// What a try asks before it keeps the gate or this slot.
 fn probe(scene: Scene, slot: u8) -> Operation {
     if scene == Scene::Gate {
-        Operation::Auxiliary { key: Key::new(*b"{k}:redquorum:gate"), request: Auxiliary::ProbeQueue }
+        Operation::Auxiliary {
+            key: Key::new(*b"{k}:redquorum:gate"),
+            request: Auxiliary::ProbeQueue,
+        }
     } else {
-        Operation::Auxiliary { key: Semaphore::queue_key(b"s"), request: Auxiliary::ProbeOffer(slot) }
+        Operation::Auxiliary {
+            key: Semaphore::queue_key(b"s"),
+            request: Auxiliary::ProbeOffer(slot),
+        }
     }
 }
 
-/// Without the TTLs of keys. Among reservations and offers of the same length, either may be reported.
+/// Without the TTLs of keys. Among reservations and offers of the same length, either may be
+/// reported.
 fn comparable(mut reply: Reply, scene: Scene) -> Reply {
     if let Reply::Held(holder) | Reply::Queued(Position { holder: Some(holder), .. }) = &mut reply {
         holder.remaining = holder.remaining.filter(|left| *left < HOUR / 2);
     }
-    if let (Reply::Queued(Position { holder: Some(holder), .. }), Scene::MixedSemaphore) = (&mut reply, scene)
+    if let (Reply::Queued(Position { holder: Some(holder), .. }), Scene::MixedSemaphore) =
+        (&mut reply, scene)
     {
         holder.value = redquorum::protocol::lock::message::HolderValue::Unnamed;
     }
@@ -136,17 +158,23 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
         for step in 0..STEPS {
             millis += random.random_range(0..900) * u64::from(random.random_ratio(1, 2));
             let operation = draw(scene, &mut random);
-            let expected =
-                comparable(store.execute(&operation, Instant::from_nanos(millis * 1_000_000)), scene);
+            let expected = comparable(
+                store.execute(&operation, Instant::from_nanos(millis * 1_000_000)),
+                scene,
+            );
             let mut words = script_command(std::slice::from_ref(&operation));
             words[1] = [BEFORE.as_bytes(), &words[1]].concat();
-            let (seconds, micros) = ((millis / 1_000).to_string(), (millis % 1_000 * 1_000).to_string());
-            words.extend([&seconds, &micros, denied, "", "NOPERM", "", "", "0", "300"].map(Vec::from));
+            let (seconds, micros) =
+                ((millis / 1_000).to_string(), (millis % 1_000 * 1_000).to_string());
+            words.extend(
+                [&seconds, &micros, denied, "", "NOPERM", "", "", "0", "300"].map(Vec::from),
+            );
             let reply = comparable(script_reply(&operation, server.command(&words)), scene);
             assert_eq!(reply, expected, "seed {seed}, step {step}: {operation:?}");
 
             let probe = probe(scene, step as u8 % 3);
-            let probed = script_reply(&probe, server.command(&script_command(std::slice::from_ref(&probe))));
+            let probed =
+                script_reply(&probe, server.command(&script_command(std::slice::from_ref(&probe))));
             let expected = store.execute(&probe, Instant::from_nanos(millis * 1_000_000));
             assert_eq!(probed, expected, "seed {seed}, step {step}: {probe:?} after {operation:?}");
             probes.insert((scene == Scene::Gate, probed == Reply::Awaited));
@@ -155,11 +183,14 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
             let messages = std::iter::repeat_with(|| listener.get_message().unwrap());
             let published: Vec<_> = messages
                 .take_while(|message| message.get_channel_name() != "end")
-                .map(|message| (message.get_channel_name().to_owned(), message.get_payload_bytes().to_vec()))
+                .map(|message| {
+                    (message.get_channel_name().to_owned(), message.get_payload_bytes().to_vec())
+                })
                 .collect();
             let woken = store.take_wake_ups().into_iter();
-            let woken: Vec<_> =
-                woken.map(|to| (channel(to.client), [&to.owner.to_hex()[..], &to.key].concat())).collect();
+            let woken: Vec<_> = woken
+                .map(|to| (channel(to.client), [&to.owner.to_hex()[..], &to.key].concat()))
+                .collect();
             assert_eq!(published, woken, "seed {seed}, step {step}: {operation:?}");
 
             seen.extend(match reply {
@@ -197,7 +228,8 @@ fn a_free_permit_takes_as_many_commands_in_a_large_semaphore_as_in_a_small_one()
         };
 
         server.command(&["CONFIG", "RESETSTAT"]);
-        let reply = script_reply(&poll, server.command(&script_command(std::slice::from_ref(&poll))));
+        let reply =
+            script_reply(&poll, server.command(&script_command(std::slice::from_ref(&poll))));
         assert!(matches!(reply, Reply::Offered { slot: 5, .. }), "{reply:?}");
         server.info("stats", "total_commands_processed").unwrap()
     });

@@ -34,7 +34,10 @@ fn common_spellings_of_a_node_list_parse_identically() {
         ("[::1]:1,[::2]", "[::1]:1 [::2]:6379"),
         ("a:1/3?db=3", "a:1/3"),
         ("a:1?confirm=1,unix:///s?confirm=0", "a:1 unix:/s"),
-        ("redis+sentinel://u:p@A/Locks?addr=b&addr=[::1]:2&sentinel_pass=x", "sentinel://a:26379/Locks"),
+        (
+            "redis+sentinel://u:p@A/Locks?addr=b&addr=[::1]:2&sentinel_pass=x",
+            "sentinel://a:26379/Locks",
+        ),
         (
             "rediss+sentinel://a:1/m?db=3 valkey+sentinel://a:1/n/4",
             "sentinel+tls://a:1/m/3 sentinel://a:1/n/4",
@@ -125,7 +128,10 @@ fn a_list_in_the_form_of_a_sentinel_address_warns_of_the_nodes_that_differ() {
         text.contains("no TLS for b:2, c:3; no password for b:2, c:3; no database for a:1, b:2"),
         "{text}"
     );
-    assert!(text.contains(",rediss://:PASSWORD@HOST2:PORT/DATABASE") && !text.contains("Zebra"), "{text}");
+    assert!(
+        text.contains(",rediss://:PASSWORD@HOST2:PORT/DATABASE") && !text.contains("Zebra"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -141,7 +147,8 @@ fn seeds_may_be_separated_by_commas() {
 
 #[test]
 fn an_overlong_address_is_refused() {
-    let address = |length: usize| format!("redis://:{}@a", "x".repeat(length - "redis://:@a".len()));
+    let address =
+        |length: usize| format!("redis://:{}@a", "x".repeat(length - "redis://:@a".len()));
     assert_eq!(parsed(&address(16_384)).as_deref(), Ok("a:6379"));
     let seeds = format!("redis+sentinel://a{}/m", ",sentinel.example".repeat(1_000));
     for error in [

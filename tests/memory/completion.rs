@@ -1,4 +1,5 @@
-//! Work that `run_to_completion` has started runs to its end under its lock, whatever its caller does.
+//! Work that `run_to_completion` has started runs to its end under its lock, whatever its caller
+//! does.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -73,7 +74,10 @@ async fn the_result_is_returned_after_the_release() {
 
     assert_eq!(redlock.lock(KEY).run_to_completion(async |_| anyhow::Ok(7)).await.unwrap(), 7);
     assert_eq!(holders(&cluster), 0);
-    assert_eq!(redlock.lock(KEY).run_to_completion(fails).await.unwrap_err().to_string(), "a secret");
+    assert_eq!(
+        redlock.lock(KEY).run_to_completion(fails).await.unwrap_err().to_string(),
+        "a secret"
+    );
     assert_eq!(holders(&cluster), 0);
     assert!(!logs.text().contains(CALLER_LEFT));
 }
@@ -91,7 +95,10 @@ async fn a_call_with_a_boxed_error_needs_no_annotation_and_can_be_spawned() {
     }
     let (_cluster, [redlock]) = start(3).await;
 
-    assert_eq!(tokio::spawn(handler(redlock.lock(KEY), "abc".to_owned())).await.unwrap().unwrap(), 4);
+    assert_eq!(
+        tokio::spawn(handler(redlock.lock(KEY), "abc".to_owned())).await.unwrap().unwrap(),
+        4
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,7 +121,8 @@ async fn a_drop_at_any_await_leaves_all_of_the_work_or_none() {
         let (cluster, [redlock]) = start(5).await;
         Weather::Slow.set(&cluster);
         let work = Work::default();
-        // Wakes itself, so that the drop directly follows the last poll, and can precede the task's first.
+        // Wakes itself, so that the drop directly follows the last poll, and can precede the task's
+        // first.
         let mut call = Box::pin(work.under(redlock.lock(KEY)));
         let mut polled = 0;
         let counted = std::future::poll_fn(move |cx| {
@@ -170,7 +178,10 @@ async fn a_loss_is_reported_with_its_cause_after_the_work_has_ended() {
     cluster.majority().iter().for_each(MemoryNode::crash);
 
     let result = call.await.unwrap();
-    assert!(matches!(result, Err(Error::Lost { reason: Lost::Expired, cause: Some(_), .. })), "{result:?}");
+    assert!(
+        matches!(result, Err(Error::Lost { reason: Lost::Expired, cause: Some(_), .. })),
+        "{result:?}"
+    );
     assert_eq!(work.stage(), Stage::EndedAfterLoss);
 }
 
@@ -260,7 +271,12 @@ async fn a_clone_of_the_guard_keeps_the_lock_after_the_call() {
 async fn a_minimum_hold_outlasts_the_call() {
     let (cluster, [redlock]) = start(3).await;
 
-    redlock.lock(KEY).hold_at_least(3 * SECOND).run_to_completion(async |_| anyhow::Ok(())).await.unwrap();
+    redlock
+        .lock(KEY)
+        .hold_at_least(3 * SECOND)
+        .run_to_completion(async |_| anyhow::Ok(()))
+        .await
+        .unwrap();
 
     sleep(2 * SECOND).await;
     assert_eq!(holders(&cluster), 3);
@@ -289,7 +305,8 @@ async fn a_panic_frees_the_lock_and_reaches_the_caller() {
     let (logs, _capturing) = LogCapture::start();
     let (cluster, [redlock]) = start(3).await;
 
-    let panic = tokio::spawn(redlock.lock(KEY).run_to_completion(panics)).await.unwrap_err().into_panic();
+    let panic =
+        tokio::spawn(redlock.lock(KEY).run_to_completion(panics)).await.unwrap_err().into_panic();
 
     assert_eq!(panic.downcast_ref(), Some(&"a secret"));
     sleep(SECOND).await;

@@ -1,4 +1,5 @@
-//! A lock's key that holds an application's data counts as held, and the client says what it suspects.
+//! A lock's key that holds an application's data counts as held, and the client says what it
+//! suspects.
 
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ async fn client(cluster: &MemoryCluster) -> Redlock {
 async fn a_refusal_is_contention_with_a_hint() {
     let redlock = client(&nodes_with(DATA)).await;
 
-    for request in [redlock.lock("cache").without_waiting(), redlock.lock("cache").wait(5 * SECOND)] {
+    for request in [redlock.lock("cache").without_waiting(), redlock.lock("cache").wait(5 * SECOND)]
+    {
         let error = request.await.unwrap_err();
         assert!(error.is_contention() && error.to_string().matches(HINT).count() == 1, "{error}");
     }
@@ -52,7 +54,11 @@ async fn each_client_warns_once_and_without_the_data() {
     }
     assert!(!logs.text().lines().any(|line| line.contains(HINT) && line.contains("card")));
     for warning in logs.text().lines().filter(is_warning) {
-        assert!(warning.starts_with("WARN") && warning.ends_with("key=cache") && !warning.contains("card"));
+        assert!(
+            warning.starts_with("WARN")
+                && warning.ends_with("key=cache")
+                && !warning.contains("card")
+        );
     }
 }
 

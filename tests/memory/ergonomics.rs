@@ -46,7 +46,10 @@ async fn a_computed_ttl_is_rounded_down() -> Result<(), Error> {
     guard.extend(ttl).await?;
 
     let advice = redlock.lock("long").ttl(2 * ttl).await.unwrap_err().to_string();
-    assert!(advice.contains("work of any length") && advice.contains("builder's `ttl`"), "{advice}");
+    assert!(
+        advice.contains("work of any length") && advice.contains("builder's `ttl`"),
+        "{advice}"
+    );
     assert!(advice.find("keep_alive").unwrap() < advice.find("max_ttl").unwrap(), "{advice}");
     Ok(guard.release().await?)
 }
@@ -66,8 +69,12 @@ fn settings_configure_the_builder() {
         assert_eq!(format!("{:?}", settings.builder()), format!("{expected:?}"));
         assert!(!format!("{settings:?}").contains("Zebra"));
     }
-    for wrong in [json!({ "tll": 1 }), json!({ "ttl": -1 }), json!({ "nodes": "redis://:Zebra/@a" })] {
-        assert!(!serde_json::from_value::<Settings>(wrong).unwrap_err().to_string().contains("Zebra"));
+    for wrong in
+        [json!({ "tll": 1 }), json!({ "ttl": -1 }), json!({ "nodes": "redis://:Zebra/@a" })]
+    {
+        assert!(
+            !serde_json::from_value::<Settings>(wrong).unwrap_err().to_string().contains("Zebra")
+        );
     }
 }
 
@@ -75,15 +82,27 @@ fn settings_configure_the_builder() {
 #[test]
 #[expect(deprecated, reason = "released calls keep working")]
 fn settings_accept_numbers_and_switches_as_text() {
-    let builder = |written| format!("{:?}", serde_json::from_value::<Settings>(written).unwrap().builder());
-    let switches = |value| json!({ "keep_alive": value, "lazy": value, "without_restart_delay": value });
+    let builder =
+        |written| format!("{:?}", serde_json::from_value::<Settings>(written).unwrap().builder());
+    let switches =
+        |value| json!({ "keep_alive": value, "lazy": value, "without_restart_delay": value });
 
     let expected = Redlock::builder().max_in_flight(1024).wait_forever();
-    assert_eq!(builder(json!({ "max_in_flight": "1024", "wait": "forever" })), format!("{expected:?}"));
+    assert_eq!(
+        builder(json!({ "max_in_flight": "1024", "wait": "forever" })),
+        format!("{expected:?}")
+    );
     assert_eq!(builder(json!({ "max_in_flight": null, "wait": null })), builder(json!({})));
     let all_on = Redlock::builder().keep_alive().lazy().without_restart_delay();
-    for on in [json!(true), json!("true"), json!(" True\r"), json!("yes"), json!("on"), json!("1"), json!(1)]
-    {
+    for on in [
+        json!(true),
+        json!("true"),
+        json!(" True\r"),
+        json!("yes"),
+        json!("on"),
+        json!("1"),
+        json!(1),
+    ] {
         assert_eq!(builder(switches(on)), format!("{all_on:?}"));
     }
     for off in [json!(false), json!("false"), json!("NO"), json!("off"), json!("0"), json!(0)] {
@@ -111,9 +130,18 @@ fn a_retention_with_a_capital_m_is_read_as_minutes() {
 
 #[test]
 fn common_duration_formats_are_parsed() {
-    for text in
-        ["90", "90s", "1m30s", "1m 30s", "1.5m", "1.5M", " 90 seconds\r", ".025h", "90000ms", "90000000µs"]
-    {
+    for text in [
+        "90",
+        "90s",
+        "1m30s",
+        "1m 30s",
+        "1.5m",
+        "1.5M",
+        " 90 seconds\r",
+        ".025h",
+        "90000ms",
+        "90000000µs",
+    ] {
         assert_eq!(Settings::parse_duration(text), Some(Duration::from_secs(90)), "{text}");
     }
     for text in [
@@ -147,7 +175,8 @@ fn keys_are_readable_and_cannot_control_a_terminal() {
     assert_eq!(Key::new(*b"a\xff").to_string(), r"a\xff");
 }
 
-/// The documented recipe: the thread owns the guard, so a cancelled handler releases nothing before the work has ended.
+/// The documented recipe: the thread owns the guard, so a cancelled handler releases nothing before
+/// the work has ended.
 #[tokio::test]
 async fn blocking_work_that_owns_its_guard_outlives_a_cancelled_handler() {
     let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
@@ -177,7 +206,8 @@ async fn blocking_work_that_owns_its_guard_outlives_a_cancelled_handler() {
 async fn without_a_restart_delay_only_max_ttl_limits_a_ttl() {
     let cluster = MemoryCluster::new(3);
     let long = Duration::from_secs(600);
-    let settings: Settings = serde_json::from_value(json!({ "without_restart_delay": true })).unwrap();
+    let settings: Settings =
+        serde_json::from_value(json!({ "without_restart_delay": true })).unwrap();
     for builder in [Redlock::builder().without_restart_delay(), settings.builder()] {
         let redlock = builder.clone().nodes(cluster.nodes()).build().await.unwrap();
         let mut guard = redlock.lock("k").ttl(long).without_waiting().await.unwrap();
@@ -199,7 +229,10 @@ async fn max_in_flight_comes_from_the_settings_and_must_be_positive() {
     build(1).await.unwrap();
     for limit in [0, u32::MAX] {
         let error = format!("{:#}", build(limit).await.unwrap_err());
-        assert!(error.contains(&format!("max_in_flight is {limit}: it must be from 1 to")), "{error}");
+        assert!(
+            error.contains(&format!("max_in_flight is {limit}: it must be from 1 to")),
+            "{error}"
+        );
     }
 }
 
@@ -207,7 +240,9 @@ async fn max_in_flight_comes_from_the_settings_and_must_be_positive() {
 async fn a_prefix_with_stray_characters_is_used_with_a_warning() {
     let stray = ["\"app:\"", "app: ", "app:\r", "\u{feff}app:", "app: # comment", "${APP}:"]
         .map(|prefix| (prefix, 2));
-    for (prefix, warnings) in [("app:", 0), ("it's mine:", 0), ("{locks}:", 0)].into_iter().chain(stray) {
+    for (prefix, warnings) in
+        [("app:", 0), ("it's mine:", 0), ("{locks}:", 0)].into_iter().chain(stray)
+    {
         let (logs, _listening) = harness::LogCapture::start();
         let cluster = MemoryCluster::new(1);
         let settings: Settings = serde_json::from_value(json!({ "prefix": prefix })).unwrap();
@@ -230,12 +265,14 @@ async fn errors_that_a_test_meets_on_new_nodes_name_the_way_out() {
     let too_long = in_memory.lock("k").ttl(Duration::from_secs(600)).await.unwrap_err();
     let delayed = Redlock::builder().nodes(cluster.nodes()).build().await.unwrap();
     let too_young = delayed.try_acquire("k").await.unwrap_err();
-    let timed_out = AcquireError::TimedOut { waited: Duration::ZERO, last: Box::new(too_young.clone()) };
+    let timed_out =
+        AcquireError::TimedOut { waited: Duration::ZERO, last: Box::new(too_young.clone()) };
 
     for shown_to_callers in [too_young.to_string(), timed_out.to_string()] {
         assert!(!shown_to_callers.contains("without_restart_delay"), "{shown_to_callers}");
     }
-    let through_anyhow = format!("{:#}", anyhow::Error::from(redquorum::Error::from(timed_out.clone())));
+    let through_anyhow =
+        format!("{:#}", anyhow::Error::from(redquorum::Error::from(timed_out.clone())));
     assert_eq!(through_anyhow, format!("{timed_out:#}"));
     for error in [too_long.to_string(), format!("{too_young:#}"), through_anyhow] {
         assert!(error.contains("tests") && error.contains("`without_restart_delay`"), "{error}");

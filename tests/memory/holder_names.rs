@@ -60,7 +60,10 @@ async fn added_commands(work: impl AsyncFn(&Redlock)) -> u64 {
     count(|builder| builder.holder_name(NAME)).await - count(|builder| builder).await
 }
 
-async fn hold<G>(request: impl IntoFuture<Output = Result<G, redquorum::AcquireError>>, time: Duration) {
+async fn hold<G>(
+    request: impl IntoFuture<Output = Result<G, redquorum::AcquireError>>,
+    time: Duration,
+) {
     let _guard = request.await.unwrap();
     sleep(time).await;
 }
@@ -69,13 +72,15 @@ async fn hold<G>(request: impl IntoFuture<Output = Result<G, redquorum::AcquireE
 async fn a_name_adds_no_command_to_a_short_lock_and_one_to_a_renewal() {
     for (time, added) in [(Duration::from_secs(2), 0), (ONE_RENEWAL, 1)] {
         let plain = added_commands(async |it| hold(it.lock("k"), time).await).await;
-        let permit = added_commands(async |it| hold(it.semaphore("k", 2).acquire(), time).await).await;
+        let permit =
+            added_commands(async |it| hold(it.semaphore("k", 2).acquire(), time).await).await;
         let writer = added_commands(async |it| hold(it.rw_lock("k").write(), time).await).await;
         let two_keys = added_commands(async |it| hold(it.lock_all(["a", "b"]), time).await).await;
         assert_eq!([plain, permit, writer, two_keys], [added, added, added, 2 * added]);
 
         let reader = added_commands(async |it| hold(it.rw_lock("k").read(), time).await).await;
-        let described = added_commands(async |it| hold(it.lock("k").metadata("m"), time).await).await;
+        let described =
+            added_commands(async |it| hold(it.lock("k").metadata("m"), time).await).await;
         assert_eq!([reader, described], [0, 0]);
     }
 }
@@ -143,7 +148,8 @@ async fn a_transfer_passes_metadata_on_but_never_the_givers_name() {
     sleep(ONE_RENEWAL).await;
 
     let _plain = taker.resume(plain.into_parts().await.unwrap()).keep_metadata().await.unwrap();
-    let _described = taker.resume(described.into_parts().await.unwrap()).keep_metadata().await.unwrap();
+    let _described =
+        taker.resume(described.into_parts().await.unwrap()).keep_metadata().await.unwrap();
     assert_eq!(shown(&taker, "plain").await, None);
 
     sleep(ONE_RENEWAL).await;

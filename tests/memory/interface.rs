@@ -129,7 +129,8 @@ fn futures_keep_their_released_auto_traits() {
     };
 }
 
-/// Every error can go through channels, boxes and threads, can be stored, and is small enough to be returned by value.
+/// Every error can go through channels, boxes and threads, can be stored, and is small enough to be
+/// returned by value.
 #[test]
 fn errors_are_thread_safe_and_small() {
     fn check<T: Error + Send + Sync + Unpin + Clone + Display + 'static>() -> usize {

@@ -1,5 +1,5 @@
-//! Tests of the public interface on nodes in memory, most of them under tokio's paused clock. The tests of
-//! `runtime::executors` need a server.
+//! Tests of the public interface on nodes in memory, most of them under tokio's paused clock. The
+//! tests of `runtime::executors` need a server.
 
 mod addresses;
 mod completion;

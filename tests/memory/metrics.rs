@@ -11,7 +11,8 @@ const PAGE: &str = include_str!("../../docs/metrics.md");
 /// Every name in the table of docs/metrics.md, without the suffixes that an exporter adds.
 fn documented() -> Vec<String> {
     let names = PAGE.split('`').filter(|text| text.starts_with("redquorum_"));
-    let mut names: Vec<_> = names.map(|name| name.split('{').next().unwrap_or(name).to_owned()).collect();
+    let mut names: Vec<_> =
+        names.map(|name| name.split('{').next().unwrap_or(name).to_owned()).collect();
     names.sort_unstable();
     names.dedup();
     names
@@ -23,8 +24,8 @@ fn shown(text: &str) -> Vec<String> {
     kinds.filter_map(|kind| Some(kind.split_whitespace().next()?.to_owned())).collect()
 }
 
-/// Triggers each counted event: contention, a wait in the queue, a loss, a lost reply and a node in its
-/// restart delay. The recorded metrics must match the documented ones.
+/// Triggers each counted event: contention, a wait in the queue, a loss, a lost reply and a node in
+/// its restart delay. The recorded metrics must match the documented ones.
 #[tokio::test(start_paused = true)]
 async fn metrics_are_recorded_under_their_documented_names() {
     let recorder = PrometheusBuilder::new().build_recorder();
@@ -122,8 +123,8 @@ async fn metrics_are_recorded_under_their_documented_names() {
     assert_eq!(shown, documented);
 }
 
-/// The gauge is shared by all clients of the process, so a dropped client must subtract the cleanups that it
-/// leaves to the TTL.
+/// The gauge is shared by all clients of the process, so a dropped client must subtract the
+/// cleanups that it leaves to the TTL.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_client_leaves_no_pending_cleanups_in_the_gauge() {
     let recorder = PrometheusBuilder::new().build_recorder();
@@ -169,7 +170,8 @@ async fn the_kind_label_is_kept_from_acquire_to_release() {
     assert!(!text.contains("customer"), "{text}");
 }
 
-/// What the alerts rely on: failure counters exist before the first failure, and a removed node is no longer listed.
+/// What the alerts rely on: failure counters exist before the first failure, and a removed node is
+/// no longer listed.
 #[tokio::test(start_paused = true)]
 async fn metrics_used_by_alerts_exist_from_the_start() {
     let recorder = PrometheusBuilder::new().build_recorder();
@@ -177,7 +179,14 @@ async fn metrics_used_by_alerts_exist_from_the_start() {
     let cluster = MemoryCluster::new(4);
     let (old, new) = (&cluster.nodes()[..3], &cluster.nodes()[1..]);
     let redlock = redquorum::Redlock::builder().nodes(old).build().await.expect("nodes");
-    redlock.lock("k").metrics_kind("baseline").await.expect("free").release().await.expect("released");
+    redlock
+        .lock("k")
+        .metrics_kind("baseline")
+        .await
+        .expect("free")
+        .release()
+        .await
+        .expect("released");
 
     redlock.change_nodes(old, new).await.expect("both lists");
     redlock.change_nodes(new, &new[..0]).await.expect("the new list");
@@ -204,14 +213,16 @@ async fn a_backlog_is_measured_and_its_failures_are_named() {
     let redlock = cluster.builder().build().await.expect("nodes");
     cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(40)));
 
-    let request = |key| redlock.lock(format!("k{key}")).wait(Duration::from_millis(20)).into_future();
+    let request =
+        |key| redlock.lock(format!("k{key}")).wait(Duration::from_millis(20)).into_future();
     let calls: Vec<_> = (0..600).map(|key| tokio::spawn(request(key))).collect();
     tokio::time::sleep(Duration::from_millis(10)).await;
     assert!(recorder.handle().render().contains("redquorum_backlog 88"));
 
     futures::future::join_all(calls).await;
     let text = recorder.handle().render();
-    for expected in ["redquorum_backlog 0", r#"redquorum_acquires_total{outcome="overloaded"} 88"#] {
+    for expected in ["redquorum_backlog 0", r#"redquorum_acquires_total{outcome="overloaded"} 88"#]
+    {
         assert!(text.contains(expected), "{expected} is not in\n{text}");
     }
 }

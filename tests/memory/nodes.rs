@@ -20,7 +20,8 @@ async fn a_client_of_a_node_subset_shares_the_cluster_clock() {
     assert!(cluster.node(0).holder("k").is_none());
 }
 
-/// A fencing token is as long as one from real nodes. A column that is too narrow for it fails in tests already.
+/// A fencing token is as long as one from real nodes. A column that is too narrow for it fails in
+/// tests already.
 #[tokio::test(start_paused = true)]
 async fn in_memory_tokens_have_as_many_digits_as_real_ones() {
     let cluster = MemoryCluster::new(3);

@@ -1,5 +1,5 @@
-//! Per-node client rules, tested without a real server. The test controls what one node replies, and when.
-//! The other node is in memory.
+//! Per-node client rules, tested without a real server. The test controls what one node replies,
+//! and when. The other node is in memory.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, watch};
 /// Enough even on a very busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A mock server that withholds its replies to a set and all later commands until the test resumes it. It
-/// then refuses the set, as servers before 7.0 refuse `SET … NX GET`.
+/// A mock server that withholds its replies to a set and all later commands until the test resumes
+/// it. It then refuses the set, as servers before 7.0 refuse `SET … NX GET`.
 struct Refusing {
     url: String,
     /// The names of the commands received.
@@ -105,11 +105,13 @@ fn command(input: &[u8]) -> Option<(String, usize)> {
     (at <= input.len()).then_some((name?, at))
 }
 
-/// Rule 2: if a set was refused in one form, it is not sent in the other form after its own release.
+/// Rule 2: if a set was refused in one form, it is not sent in the other form after its own
+/// release.
 #[tokio::test]
 async fn a_refused_set_is_not_retried_after_its_release() {
     let mut server = Refusing::start().await;
-    let builder = Redlock::builder().node(server.url.as_str()).without_restart_delay().without_wait_queue();
+    let builder =
+        Redlock::builder().node(server.url.as_str()).without_restart_delay().without_wait_queue();
     let redlock = builder.build().await.expect("a node");
     {
         let mut acquire = std::pin::pin!(redlock.try_acquire("k"));
@@ -129,8 +131,8 @@ async fn a_refused_set_is_not_retried_after_its_release() {
     assert_eq!(sets, 1, "{came:?}");
 }
 
-/// An unresponsive in-memory node becomes suspect before its connection is closed. It is used again once it
-/// replies.
+/// An unresponsive in-memory node becomes suspect before its connection is closed. It is used again
+/// once it replies.
 #[tokio::test(start_paused = true)]
 async fn unresponsive_in_memory_nodes_become_suspect() {
     let reply_timeout = Duration::from_millis(200);
@@ -154,12 +156,13 @@ async fn unresponsive_in_memory_nodes_become_suspect() {
     assert!(matches!(health(), Health::Down(_)), "{:?}", health());
 }
 
-/// A hung in-memory node executes nothing, whatever other fault it has. It executes the queued requests when
-/// it resumes.
+/// A hung in-memory node executes nothing, whatever other fault it has. It executes the queued
+/// requests when it resumes.
 #[tokio::test(start_paused = true)]
 async fn a_hung_node_executes_nothing() {
     let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().reply_timeout(Duration::from_millis(200)).build().await.expect("nodes");
+    let redlock =
+        cluster.builder().reply_timeout(Duration::from_millis(200)).build().await.expect("nodes");
     let node = cluster.node(0);
     node.hang();
     drop(redlock.acquire("k").await.expect("two nodes grant"));

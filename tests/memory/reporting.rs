@@ -56,7 +56,12 @@ async fn a_lock_lost_during_scoped_work_is_logged_once() {
         };
         redlock.with_lock("report", work).await.unwrap_err();
         sleep(TTL).await;
-        assert_eq!((warnings(&logs, "lock lost"), warnings(&logs, "keep_alive")), (1, 0), "{}", logs.text());
+        assert_eq!(
+            (warnings(&logs, "lock lost"), warnings(&logs, "keep_alive")),
+            (1, 0),
+            "{}",
+            logs.text()
+        );
     }
 }
 
@@ -78,7 +83,9 @@ async fn every_loss_in_an_outage_is_logged_with_its_cause() {
         for run in runs {
             let error = run.await.unwrap().unwrap_err().to_string();
             assert!(
-                error.ends_with("the lock expired (only 1 of 3 nodes replies: no reply from n2, n3)"),
+                error.ends_with(
+                    "the lock expired (only 1 of 3 nodes replies: no reply from n2, n3)"
+                ),
                 "{error}"
             );
         }
@@ -94,7 +101,8 @@ async fn every_loss_in_an_outage_is_logged_with_its_cause() {
 #[tokio::test]
 async fn a_loss_is_logged_even_if_no_renewal_was_sent() {
     let clock = ManualClock::new();
-    let redlock = MemoryCluster::with_clock(3, clock.clone()).builder().keep_alive().build().await.unwrap();
+    let redlock =
+        MemoryCluster::with_clock(3, clock.clone()).builder().keep_alive().build().await.unwrap();
     let (logs, _listening) = LogCapture::start();
     let (dropped, released) = tokio::try_join!(redlock.acquire("a"), redlock.acquire("b")).unwrap();
 
@@ -128,8 +136,9 @@ async fn a_renewal_that_was_sent_too_late_does_not_blame_the_nodes() {
 async fn revoke_reaches_a_lock_on_the_old_nodes_during_reconfiguration() {
     let cluster = MemoryCluster::new(6);
     let (old, new) = cluster.nodes().split_at(3);
-    let build =
-        |next: &[MemoryNode]| Redlock::builder().without_restart_delay().nodes(old).next_nodes(next).build();
+    let build = |next: &[MemoryNode]| {
+        Redlock::builder().without_restart_delay().nodes(old).next_nodes(next).build()
+    };
     let (holder, operator) = (build(&[]).await.unwrap(), build(new).await.unwrap());
     let mut guard = holder.acquire("report").await.unwrap();
 
@@ -158,7 +167,10 @@ async fn errors_name_the_nodes_that_are_missing() {
     cluster.nodes()[1..].iter().for_each(MemoryNode::crash);
     sleep(TTL).await;
     let refused = redlock.try_acquire("k").await.unwrap_err().to_string();
-    assert_eq!(refused, "no quorum for lock \"k\": need 2 of 3 nodes, but n2 and n3 are not connected");
+    assert_eq!(
+        refused,
+        "no quorum for lock \"k\": need 2 of 3 nodes, but n2 and n3 are not connected"
+    );
 
     let errors: [Error; 4] = [
         redlock.election("k").leader().await.unwrap_err().into(),
@@ -199,7 +211,12 @@ async fn the_builder_parses_node_lists_from_strings() {
         format!("{text:?}"),
         format!("{:?}", Redlock::builder().nodes(["a:1", "b:2"]).next_nodes(["c:3"]))
     );
-    let error = Redlock::builder().node_list("a:1,redis://:Zebra@b:x").build().await.unwrap_err().to_string();
+    let error = Redlock::builder()
+        .node_list("a:1,redis://:Zebra@b:x")
+        .build()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.matches("node 2").count() == 1 && !error.contains("Zebra"), "{error}");
 }
 
@@ -212,5 +229,8 @@ async fn metadata_is_shown_verbatim_and_survives_a_resume() {
         sleep(TTL / 2).await;
         parts = redlock.resume(parts).keep_metadata().await.unwrap().into_parts().await.unwrap();
     }
-    assert_eq!(redlock.inspect("k").await.unwrap().holder_info().unwrap().to_string(), "नमस्ते \"é\"\\u{202e}");
+    assert_eq!(
+        redlock.inspect("k").await.unwrap().holder_info().unwrap().to_string(),
+        "नमस्ते \"é\"\\u{202e}"
+    );
 }

@@ -23,7 +23,10 @@ fn assert_story(logs: &LogCapture, fields: &[&str], messages: &[&str]) {
     let text = logs.text();
     let mut lines = text.lines().filter(|line| fields.iter().all(|field| line.contains(field)));
     for message in messages {
-        assert!(lines.any(|line| line.contains(&format!("message={message} "))), "{message}:\n{text}");
+        assert!(
+            lines.any(|line| line.contains(&format!("message={message} "))),
+            "{message}:\n{text}"
+        );
     }
 }
 
@@ -86,7 +89,8 @@ async fn a_renewals_votes_are_in_the_span_extend() -> io::Result<()> {
     // Keeps other tests' threads from disabling the log's callsites.
     drop(LogCapture::default());
     let file = tempfile::NamedTempFile::new()?;
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_max_level(tracing::Level::DEBUG);
+    let subscriber =
+        tracing_subscriber::fmt().with_ansi(false).with_max_level(tracing::Level::DEBUG);
     let subscriber = subscriber.with_writer(Arc::new(file.reopen()?)).finish();
     let _listening = tracing::subscriber::set_default(subscriber);
     let (cluster, redlock) = start().await;

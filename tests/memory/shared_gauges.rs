@@ -1,4 +1,5 @@
-//! All clients of a process write to the same gauges. None may hide another's fault, or leave a trace when it ends.
+//! All clients of a process write to the same gauges. None may hide another's fault, or leave a
+//! trace when it ends.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +25,8 @@ async fn gauges(recorder: &PrometheusRecorder) -> BTreeSet<String> {
 /// The gauges of one idle client of the first three nodes.
 fn one_healthy_client() -> BTreeSet<String> {
     let of_node = |node| {
-        ["up", "votes", "listed"].map(|name| format!(r#"redquorum_node_{name}{{node="memory-{node}"}} 1"#))
+        ["up", "votes", "listed"]
+            .map(|name| format!(r#"redquorum_node_{name}{{node="memory-{node}"}} 1"#))
     };
     (1..=3).flat_map(of_node).collect()
 }
@@ -126,7 +128,9 @@ fn a_client_whose_runtime_has_ended_shows_its_nodes_as_down_until_it_is_dropped(
 
     let redlock = runtime().block_on(async {
         let redlock = client(MemoryCluster::new(1).nodes()).await;
-        tokio::spawn(redlock.lock("k").run(async |_| std::future::pending::<anyhow::Result<()>>().await));
+        tokio::spawn(
+            redlock.lock("k").run(async |_| std::future::pending::<anyhow::Result<()>>().await),
+        );
         assert!(gauges(&recorder).await.contains("redquorum_locks_held 1"));
         redlock
     });

@@ -1,4 +1,5 @@
-//! `try_run` and `try_run_to_completion` skip their work if their own lock is held, and for no other reason.
+//! `try_run` and `try_run_to_completion` skip their work if their own lock is held, and for no
+//! other reason.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ async fn must_not_run<G>(_guard: &G) -> Result<(), Error> {
 }
 
 async fn is_skipped<G: Guard>(request: LockRequest<G>) -> Result<bool, Error> {
-    let finished = request.clone().try_run_to_completion(async |guard| must_not_run(&guard).await).await?;
+    let finished =
+        request.clone().try_run_to_completion(async |guard| must_not_run(&guard).await).await?;
     Ok(finished.is_none() && request.try_run(must_not_run).await?.is_none())
 }
 
@@ -119,7 +121,8 @@ async fn finishing_work_reports_inner_contention_a_loss_and_an_outage() -> Resul
     let cluster = MemoryCluster::new(1);
     let redlock = cluster.builder().build().await?;
     let inner = redlock.lock("k");
-    let nested = redlock.lock("k").try_run_to_completion(async |_| inner.await.map_err(Error::from));
+    let nested =
+        redlock.lock("k").try_run_to_completion(async |_| inner.await.map_err(Error::from));
     assert!(nested.await.unwrap_err().is_contention());
 
     let node = cluster.node(0).clone();
@@ -154,6 +157,9 @@ fn the_blocking_client_skips_only_for_its_own_held_lock() -> Result<(), Error> {
     assert!(matches!(lost, Err(Error::Lost { .. })), "{lost:?}");
 
     cluster.node(0).crash();
-    assert!(matches!(redlock.try_run("other", work), Err(Error::Acquire(AcquireError::NoQuorum { .. }))));
+    assert!(matches!(
+        redlock.try_run("other", work),
+        Err(Error::Acquire(AcquireError::NoQuorum { .. }))
+    ));
     Ok(())
 }

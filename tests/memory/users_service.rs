@@ -1,7 +1,8 @@
 //! A small service, and its tests on nodes in memory. Use them as a template for tests of your own.
 //!
-//! The service numbers invoices: each number is used once, and none is left out. The service itself decides what to do if it
-//! does not get the lock, or loses it in the middle. These tests check that.
+//! The service numbers invoices: each number is used once, and none is left out. The service itself
+//! decides what to do if it does not get the lock, or loses it in the middle. These tests check
+//! that.
 
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ mod service {
         pub async fn number(&self) -> Result<u64, NotNumbered> {
             let request = self.redlock.lock("invoices").wait(MAX_WAIT);
             let invoices = self.clone();
-            let printed = request.run_to_completion(async move |guard| invoices.print(&guard).await).await;
+            let printed =
+                request.run_to_completion(async move |guard| invoices.print(&guard).await).await;
             printed.map_err(|error| match error {
                 Error::Acquire(error) if error.is_contention() => NotNumbered::Busy,
                 Error::Lost { .. } => NotNumbered::Interrupted,
@@ -107,8 +109,8 @@ async fn a_hung_minority_does_not_affect_the_service() {
     assert!(started.elapsed() < PRINTING + Duration::from_millis(10), "{:?}", started.elapsed());
 }
 
-/// Without a majority of nodes, customers get an error within their maximum wait, whatever the fault. When it
-/// is over, the service works again.
+/// Without a majority of nodes, customers get an error within their maximum wait, whatever the
+/// fault. When it is over, the service works again.
 #[tokio::test(start_paused = true)]
 async fn the_service_is_unavailable_without_a_majority() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
@@ -141,8 +143,8 @@ async fn contention_is_reported_as_busy() {
     assert_eq!(invoices.number().await, Ok(1));
 }
 
-/// If the lock is lost in the middle of a long print, nothing is written, and the customer gets an error in
-/// time.
+/// If the lock is lost in the middle of a long print, nothing is written, and the customer gets an
+/// error in time.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_written_without_the_lock() {
     let cluster = MemoryCluster::new(3);
@@ -160,7 +162,8 @@ async fn nothing_is_written_without_the_lock() {
     assert!((600..610).contains(&told), "within a TTL: {told} s");
 }
 
-/// If a node loses its data in the middle of the work, no other client gets the lock, and the work continues.
+/// If a node loses its data in the middle of the work, no other client gets the lock, and the work
+/// continues.
 #[tokio::test(start_paused = true)]
 async fn a_wiped_node_allows_no_second_holder() {
     let cluster = MemoryCluster::new(3);
@@ -212,5 +215,8 @@ async fn no_key_remains_after_any_fault() {
     cluster.heal();
     sleep(Duration::from_secs(1)).await;
 
-    assert!(cluster.nodes().iter().all(|node| node.holder("invoices").is_none()), "long before the TTL");
+    assert!(
+        cluster.nodes().iter().all(|node| node.holder("invoices").is_none()),
+        "long before the TTL"
+    );
 }

@@ -6,7 +6,8 @@ use std::{env, fs};
 fn main() {
     println!("cargo::rerun-if-changed=../../README.md");
     let readme = fs::read_to_string("../../README.md").expect("the README");
-    let block = readme.split("```").find(|block| block.starts_with("rust") && block.contains("fn main"));
+    let block =
+        readme.split("```").find(|block| block.starts_with("rust") && block.contains("fn main"));
     let (_language, program) =
         block.and_then(|block| block.split_once('\n')).expect("a program in the README");
 

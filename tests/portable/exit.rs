@@ -1,4 +1,5 @@
-//! `portable-exit async|blocking KEY` fails while it holds a lock, and returns from `main` without `release` or `close`.
+//! `portable-exit async|blocking KEY` fails while it holds a lock, and returns from `main` without
+//! `release` or `close`.
 
 use std::env;
 use std::error::Error;

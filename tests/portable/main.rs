@@ -1,7 +1,8 @@
-//! The main job on the nodes in `REDQUORUM_TEST_NODES`, using nothing that is specific to one platform.
+//! The main job on the nodes in `REDQUORUM_TEST_NODES`, using nothing that is specific to one
+//! platform.
 //!
-//! `scripts/portable.sh` starts the nodes and runs these tests. Under an emulator, `REDQUORUM_TEST_RUNNER` is the command that
-//! starts a child process.
+//! `scripts/portable.sh` starts the nodes and runs these tests. Under an emulator,
+//! `REDQUORUM_TEST_RUNNER` is the command that starts a child process.
 
 use std::error::Error;
 use std::process::{Command, Output};
@@ -14,7 +15,8 @@ use tokio::time::sleep;
 
 type TestResult = Result<(), Box<dyn Error>>;
 
-/// Half of the default TTL. A lock that becomes free within this time was released, and has not expired.
+/// Half of the default TTL. A lock that becomes free within this time was released, and has not
+/// expired.
 const BEFORE_EXPIRY: Duration = Duration::from_secs(5);
 
 fn nodes() -> String {
@@ -24,8 +26,10 @@ fn nodes() -> String {
 /// A client with the default options, once the restart delay of new servers is over.
 async fn client() -> Redlock {
     let redlock = Redlock::connect(nodes()).await.expect("a quorum");
-    eventually("all nodes vote", async || redlock.nodes().iter().all(|node| node.vote == NodeVote::Counts))
-        .await;
+    eventually("all nodes vote", async || {
+        redlock.nodes().iter().all(|node| node.vote == NodeVote::Counts)
+    })
+    .await;
     redlock
 }
 
@@ -77,10 +81,15 @@ async fn a_waiter_gets_the_lock_after_its_release() -> TestResult {
     let key = "portable:waiting";
     let (holder, waiter) = tokio::join!(client(), client());
     let guard = holder.lock(key).keep_alive().await?;
-    eventually("all nodes have the lock", async || guard.report().granted() == holder.nodes().len()).await;
+    eventually("all nodes have the lock", async || {
+        guard.report().granted() == holder.nodes().len()
+    })
+    .await;
     let waiting = tokio::spawn(waiter.lock(key).into_future());
-    eventually("the waiter is queued", async || holder.inspect(key).await.expect("a key").waiting() > 0)
-        .await;
+    eventually("the waiter is queued", async || {
+        holder.inspect(key).await.expect("a key").waiting() > 0
+    })
+    .await;
     assert!(!waiting.is_finished(), "two holders");
 
     guard.release().await?;

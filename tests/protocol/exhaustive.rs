@@ -1,8 +1,9 @@
-//! Every vote, in every order, with the timeout at every point: checks what a round decides, and when.
+//! Every vote, in every order, with the timeout at every point: checks what a round decides, and
+//! when.
 //!
-//! Trying all cases is cheaper than random ones: four outcomes and the timeout make 4⁵ × 6! = 737 280 rounds of five
-//! nodes. The expected verdict is not computed by counting votes, as the round does. Instead the test tries all
-//! possible results of the missing replies.
+//! Trying all cases is cheaper than random ones: four outcomes and the timeout make 4⁵ × 6! = 737
+//! 280 rounds of five nodes. The expected verdict is not computed by counting votes, as the round
+//! does. Instead the test tries all possible results of the missing replies.
 
 use std::time::Duration;
 
@@ -30,8 +31,8 @@ enum VoteState {
     Open,
 }
 
-/// The definition: a round is reached when every way the open votes could turn out has a majority of yes in each list,
-/// out of reach when none has, and pending in between.
+/// The definition: a round is reached when every way the open votes could turn out has a majority
+/// of yes in each list, out of reach when none has, and pending in between.
 fn verdict_by_definition(known: &[VoteState], lists: &[&[usize]]) -> Verdict {
     let has_majority = |case: usize| {
         let yes = |node: &&usize| match known[**node] {
@@ -51,12 +52,14 @@ fn verdict_by_definition(known: &[VoteState], lists: &[&[usize]]) -> Verdict {
     }
 }
 
-/// The verdict by definition for every combination of votes, indexed by the nodes' states as base-3 digits.
+/// The verdict by definition for every combination of votes, indexed by the nodes' states as base-3
+/// digits.
 fn verdicts(nodes: usize, lists: &[&[usize]]) -> Vec<Verdict> {
     let states = [VoteState::Yes, VoteState::NotYes, VoteState::Open];
     (0..3_usize.pow(nodes as u32))
         .map(|code| {
-            let known: Vec<_> = (0..nodes).map(|node| states[code / 3_usize.pow(node as u32) % 3]).collect();
+            let known: Vec<_> =
+                (0..nodes).map(|node| states[code / 3_usize.pow(node as u32) % 3]).collect();
             verdict_by_definition(&known, lists)
         })
         .collect()
@@ -81,8 +84,8 @@ fn for_each_order(count: usize, mut visit: impl FnMut(&[usize])) {
     exchange(count, &mut order, &mut visit);
 }
 
-/// The effect of an arrival. The number `nodes` is the timeout, after which a silent node is not a yes. A node replies
-/// once.
+/// The effect of an arrival. The number `nodes` is the timeout, after which a silent node is not a
+/// yes. A node replies once.
 fn learn(known: &mut [VoteState], votes: &[usize], arrival: usize) {
     match known.get_mut(arrival) {
         Some(open @ VoteState::Open) => {
@@ -107,11 +110,16 @@ fn play(quorum: Quorum, verdicts: &[Verdict], votes: &[usize], order: &[usize]) 
     for arrival in order.iter().copied() {
         deferrable = round.deferrable_votes().unwrap_or(0).max(deferrable);
         let brought = match votes.get(arrival) {
-            Some(outcome) => round.record(NodeId::new(arrival), reply(*outcome), Instant::default()),
+            Some(outcome) => {
+                round.record(NodeId::new(arrival), reply(*outcome), Instant::default())
+            }
             None => round.expire(Instant::default()),
         };
 
-        assert!(!brought || deferrable == 0 || arrival == nodes, "slept through: {votes:?}, order {order:?}");
+        assert!(
+            !brought || deferrable == 0 || arrival == nodes,
+            "slept through: {votes:?}, order {order:?}"
+        );
         deferrable = deferrable.saturating_sub(1);
         learn(&mut known[..nodes], votes, arrival);
         let before = expected;
@@ -121,7 +129,11 @@ fn play(quorum: Quorum, verdicts: &[Verdict], votes: &[usize], order: &[usize]) 
         assert_eq!(round.verdict(), expected, "votes {votes:?}, order {order:?}, at {arrival}");
         assert_eq!(brought, expected != before, "votes {votes:?}, order {order:?}, at {arrival}");
     }
-    assert_ne!(round.verdict(), Verdict::Pending, "undecided in the end: votes {votes:?}, order {order:?}");
+    assert_ne!(
+        round.verdict(),
+        Verdict::Pending,
+        "undecided in the end: votes {votes:?}, order {order:?}"
+    );
 }
 
 /// Plays every combination of votes in every order; returns how many rounds that were.
@@ -141,8 +153,8 @@ fn play_all(nodes: usize, quorum: Quorum, lists: &[&[usize]]) -> usize {
     played
 }
 
-/// Rules 5 and 6: a round is decided as soon as no missing reply can change the result, never later, and never twice.
-/// Unknown is never a yes.
+/// Rules 5 and 6: a round is decided as soon as no missing reply can change the result, never
+/// later, and never twice. Unknown is never a yes.
 #[test]
 fn every_round_is_decided_at_the_earliest_moment() {
     let all = [0, 1, 2, 3, 4];
@@ -153,8 +165,8 @@ fn every_round_is_decided_at_the_earliest_moment() {
     assert_eq!(played, [8, 96, 1_536, 30_720, 737_280]);
 }
 
-/// The same for every pair of lists with up to four nodes in total: a majority of each decides, and a node in both is
-/// asked once and counts in each.
+/// The same for every pair of lists with up to four nodes in total: a majority of each decides, and
+/// a node in both is asked once and counts in each.
 #[test]
 fn rounds_during_a_reconfiguration_are_decided_at_the_earliest_moment() {
     let mut played = 0;
@@ -162,7 +174,8 @@ fn rounds_during_a_reconfiguration_are_decided_at_the_earliest_moment() {
         let all = (1 << nodes) - 1;
         let pairs = (1..=all).flat_map(|one| (one..=all).map(move |other| (one, other)));
         for (one, other) in pairs.filter(|(one, other)| one | other == all) {
-            let list = |bits: usize| (0..nodes).filter(|node| bits & (1 << node) != 0).collect::<Vec<_>>();
+            let list =
+                |bits: usize| (0..nodes).filter(|node| bits & (1 << node) != 0).collect::<Vec<_>>();
             let set = |list: &[usize]| list.iter().copied().map(NodeId::new).collect::<NodeSet>();
             let (one, other) = (list(one), list(other));
             let quorum = Quorum::joint(set(&one), set(&other)).expect("two lists");

@@ -1,4 +1,5 @@
-//! The features that the simulation and the torture run combine, and how often each pair acts on the same key.
+//! The features that the simulation and the torture run combine, and how often each pair acts on
+//! the same key.
 
 /// A way of using a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +71,11 @@ impl Meetings {
     }
 
     pub fn merge(&mut self, other: &Self) {
-        self.0.iter_mut().flatten().zip(other.0.iter().flatten()).for_each(|(total, more)| *total += more);
+        self.0
+            .iter_mut()
+            .flatten()
+            .zip(other.0.iter().flatten())
+            .for_each(|(total, more)| *total += more);
     }
 
     fn count(&self, (one, other): Pair) -> u64 {
@@ -80,7 +85,9 @@ impl Meetings {
     /// One line for each pair, with its count.
     pub fn table(&self) -> String {
         pairs()
-            .map(|pair| format!("{:>12}  keys with {:?} and {:?}\n", self.count(pair), pair.0, pair.1))
+            .map(|pair| {
+                format!("{:>12}  keys with {:?} and {:?}\n", self.count(pair), pair.0, pair.1)
+            })
             .collect()
     }
 

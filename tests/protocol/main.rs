@@ -11,6 +11,7 @@ mod simulation;
 
 /// The share of `full` states that `make soak PERCENT=…` searches.
 fn soak_size(full: usize) -> usize {
-    full * std::env::var("REDQUORUM_SOAK_PERCENT").map_or(100, |text| text.parse().expect("a percentage"))
+    full * std::env::var("REDQUORUM_SOAK_PERCENT")
+        .map_or(100, |text| text.parse().expect("a percentage"))
         / 100
 }

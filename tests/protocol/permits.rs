@@ -1,5 +1,5 @@
-//! Waiters for a permit against the store of their queue node: a slot that is withheld after a failed claim is offered
-//! again without waiting for a regular poll.
+//! Waiters for a permit against the store of their queue node: a slot that is withheld after a
+//! failed claim is offered again without waiting for a regular poll.
 
 use std::time::Duration;
 
@@ -54,12 +54,17 @@ impl Scene {
 
     fn take(&mut self, slot: u8) {
         let (key, ttl) = (self.semaphore.slot(slot), Ttl::unchecked(Duration::from_secs(10)));
-        assert!(self.store.execute(&Operation::Set { key, owner: HOLDER, ttl }, self.now).is_granted());
+        assert!(
+            self.store.execute(&Operation::Set { key, owner: HOLDER, ttl }, self.now).is_granted()
+        );
     }
 
     fn release(&mut self, slot: u8) {
         let (key, hand_over) = (self.semaphore.slot(slot), Ttl::unchecked(OFFER));
-        self.store.execute(&Operation::HandOver { key, owner: HOLDER, client: CLIENT, hand_over }, self.now);
+        self.store.execute(
+            &Operation::HandOver { key, owner: HOLDER, client: CLIENT, hand_over },
+            self.now,
+        );
         self.deliver_wake_ups();
     }
 
@@ -91,7 +96,8 @@ impl Scene {
         for wake_up in self.store.take_wake_ups() {
             let mut signals = Signals::default();
             signals.add(Signal::Offered(Semaphore::of_slot(&wake_up.key).unwrap().1));
-            let waiter = self.waiters.iter_mut().find(|waiter| waiter.owner() == wake_up.owner).unwrap();
+            let waiter =
+                self.waiters.iter_mut().find(|waiter| waiter.owner() == wake_up.owner).unwrap();
             waiter.handle_signals(&signals, self.now);
         }
     }
@@ -137,7 +143,10 @@ fn a_waiter_that_gets_another_permit_passes_its_withheld_slot_on() {
 fn a_waiter_polls_when_its_withheld_slot_is_due_even_if_another_polls_for_its_client() {
     let mut scene = Scene::new();
     (0..2).for_each(|slot| scene.release(slot));
-    assert_eq!([scene.claims(0), scene.claims(1)], [0, 1].map(|slot| Some(scene.semaphore.slot(slot))));
+    assert_eq!(
+        [scene.claims(0), scene.claims(1)],
+        [0, 1].map(|slot| Some(scene.semaphore.slot(slot)))
+    );
     scene.take(0);
     scene.fail_claim(0);
     scene.fail_claim(1);

@@ -39,11 +39,13 @@ impl Hasher for Mix {
     }
 }
 
-/// The states to expand, nearest first, and the shortest path to each. States with the same key `K` count as one.
+/// The states to expand, nearest first, and the shortest path to each. States with the same key `K`
+/// count as one.
 pub struct Frontier<S, K, E> {
     pub seen: Set<K>,
     open: VecDeque<S>,
-    /// For each state but the first, in the order of their discovery: its predecessor's number, and the event between.
+    /// For each state but the first, in the order of their discovery: its predecessor's number, and
+    /// the event between.
     steps: Vec<(u32, E)>,
     /// The number of states that [`Frontier::pop`] has returned.
     pub expanded: usize,
@@ -51,7 +53,12 @@ pub struct Frontier<S, K, E> {
 
 impl<S, K: Eq + Hash, E: Copy> Frontier<S, K, E> {
     pub fn new(first: S, key: K) -> Self {
-        Self { seen: HashSet::from_iter([key]), open: [first].into(), steps: Vec::new(), expanded: 0 }
+        Self {
+            seen: HashSet::from_iter([key]),
+            open: [first].into(),
+            steps: Vec::new(),
+            expanded: 0,
+        }
     }
 
     /// The next state to expand.
@@ -59,7 +66,8 @@ impl<S, K: Eq + Hash, E: Copy> Frontier<S, K, E> {
         self.open.pop_front().inspect(|_| self.expanded += 1)
     }
 
-    /// Adds a successor of the state that is being expanded, unless its key is known. Returns whether it was new.
+    /// Adds a successor of the state that is being expanded, unless its key is known. Returns
+    /// whether it was new.
     pub fn push(&mut self, event: E, state: S, key: K) -> bool {
         let is_new = self.seen.insert(key);
         if is_new {
@@ -72,8 +80,9 @@ impl<S, K: Eq + Hash, E: Copy> Frontier<S, K, E> {
     /// The events that lead to the state that is being expanded.
     pub fn path(&self) -> Vec<E> {
         let step_to = |number: usize| number.checked_sub(1).map(|index| self.steps[index]);
-        let steps =
-            std::iter::successors(step_to(self.expanded - 1), |(before, _)| step_to(*before as usize));
+        let steps = std::iter::successors(step_to(self.expanded - 1), |(before, _)| {
+            step_to(*before as usize)
+        });
         let mut path: Vec<_> = steps.map(|(_, event)| event).collect();
         path.reverse();
         path

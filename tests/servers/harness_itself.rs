@@ -1,4 +1,5 @@
-//! Tests of the harness itself: each fault does what its name says, to a real server, as a plain client sees it.
+//! Tests of the harness itself: each fault does what its name says, to a real server, as a plain
+//! client sees it.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -30,7 +31,8 @@ fn ping(connection: &mut redis::Connection) -> RedisResult<String> {
     redis::cmd("PING").query(connection)
 }
 
-/// A connection for plain bytes. Some tests need to know when they come, and how the connection ends.
+/// A connection for plain bytes. Some tests need to know when they come, and how the connection
+/// ends.
 fn dial(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).expect("connect");
     stream.set_read_timeout(Some(SOON)).expect("set a timeout");
@@ -75,7 +77,8 @@ fn expect_closed(stream: &mut TcpStream) {
 }
 
 fn is_refused(port: u16) -> bool {
-    TcpStream::connect(("127.0.0.1", port)).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    TcpStream::connect(("127.0.0.1", port))
+        .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
 fn is_timeout<T>(answer: &RedisResult<T>) -> bool {
@@ -197,15 +200,16 @@ fn the_port_of_a_server_that_is_down_stays_reserved() {
 
     let others: Vec<_> =
         (0..200).map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("bind")).collect();
-    let taken = others.iter().any(|other| other.local_addr().expect("an address").port() == server.port());
+    let taken =
+        others.iter().any(|other| other.local_addr().expect("an address").port() == server.port());
 
     assert!(!taken);
     server.restart();
     ping(&mut connect(&server.url())).expect("ping");
 }
 
-/// A command that reached a frozen server is executed after the thaw, although its client has long given up and closed the
-/// connection.
+/// A command that reached a frozen server is executed after the thaw, although its client has long
+/// given up and closed the connection.
 #[tokio::test]
 async fn a_frozen_server_executes_commands_after_it_resumes() {
     let server = Server::builder().just_started().start();
@@ -326,7 +330,8 @@ async fn no_key_helper_waits_for_deletion_and_shows_leftover_values() {
 
 // The proxy.
 
-/// A copy of a server's directory brings the older state back, even if the server was writing during the copy.
+/// A copy of a server's directory brings the older state back, even if the server was writing
+/// during the copy.
 #[test]
 fn restoring_a_copy_rolls_the_data_back() {
     let server = Server::builder().just_started().aof().start();
@@ -371,8 +376,10 @@ async fn a_proxy_forwards_and_counts_bytes() {
     assert_eq!((traffic.requests.received, traffic.requests.forwarded), (12, 12));
     assert_eq!((traffic.replies.received, traffic.replies.forwarded), (14, 14));
     drop(client);
-    eventually(SOON, "closed on both sides", || server.connected_clients() == 0 && proxy.traffic().open == 0)
-        .await;
+    eventually(SOON, "closed on both sides", || {
+        server.connected_clients() == 0 && proxy.traffic().open == 0
+    })
+    .await;
 }
 
 /// Megabytes pass unchanged in both directions, also with a delay.
@@ -461,7 +468,8 @@ fn dropped_requests_are_not_executed() {
     ask(&mut other, "EXISTS lost\r\n", ":0\r\n");
 }
 
-/// If replies are dropped, their commands are executed all the same, and the connection carries no later reply.
+/// If replies are dropped, their commands are executed all the same, and the connection carries no
+/// later reply.
 #[tokio::test]
 async fn commands_execute_although_the_proxy_drops_their_replies() {
     let server = Server::builder().just_started().start();
@@ -481,8 +489,8 @@ async fn commands_execute_although_the_proxy_drops_their_replies() {
     ping(&mut connect(&proxy.url())).expect("a new connection works");
 }
 
-/// A black hole accepts connections and does not reply, on old connections and on new ones. When it ends, all
-/// held bytes arrive.
+/// A black hole accepts connections and does not reply, on old connections and on new ones. When it
+/// ends, all held bytes arrive.
 #[tokio::test]
 async fn a_black_hole_proxy_buffers_traffic_until_it_is_lifted() {
     let server = Server::builder().just_started().start();
@@ -504,7 +512,8 @@ async fn a_black_hole_proxy_buffers_traffic_until_it_is_lifted() {
     proxy.pass();
     expect(&mut old, "+OK\r\n");
     expect(&mut new, "+OK\r\n");
-    eventually(SOON, "the command of the closed connection is executed", || server.exists("gone")).await;
+    eventually(SOON, "the command of the closed connection is executed", || server.exists("gone"))
+        .await;
 }
 
 #[tokio::test]
@@ -717,7 +726,8 @@ fn the_framer_tolerates_garbage() {
 fn a_test_server_reports_a_day_of_uptime_until_it_restarts() {
     let (server, day) = (Server::start(), Duration::from_secs(86_400));
     assert!(server.uptime() >= day && server.exists("redquorum:node"));
-    let (seconds, _): (u64, u64) = redis::from_redis_value(server.command(&["TIME"])).expect("a time");
+    let (seconds, _): (u64, u64) =
+        redis::from_redis_value(server.command(&["TIME"])).expect("a time");
     let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
     assert!(now.abs_diff(seconds) < 60, "{seconds} at {now}");
 
@@ -725,7 +735,8 @@ fn a_test_server_reports_a_day_of_uptime_until_it_restarts() {
     assert!(server.uptime() < day && server.dbsize() == 0);
 }
 
-/// Valkey 7.2 does not print its name. Debian's `redis-server` is a link to a program that acts by the name it is called.
+/// Valkey 7.2 does not print its name. Debian's `redis-server` is a link to a program that acts by
+/// the name it is called.
 #[test]
 fn the_set_up_accepts_valkey_7_2_and_keeps_the_name_of_a_link() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -734,7 +745,8 @@ fn the_set_up_accepts_valkey_7_2_and_keeps_the_name_of_a_link() {
         REDQUORUM_REDIS_SERVER=$PWD/server "$0/scripts/servers.sh" default
     "#;
 
-    let output = Command::new("sh").args(["-c", script]).arg(harness::top()).current_dir(&folder).output();
+    let output =
+        Command::new("sh").args(["-c", script]).arg(harness::top()).current_dir(&folder).output();
 
     let output = output.expect("a shell");
     assert!(output.status.success() && output.stdout.ends_with(b"/server\n"), "{output:?}");

@@ -8,8 +8,8 @@ use super::time::Nanos;
 
 const MS: Nanos = 1_000_000;
 
-/// How long a node does not vote after it may have forgotten something: the longest TTL, the drift allowance, and the time
-/// of a look at it.
+/// How long a node does not vote after it may have forgotten something: the longest TTL, the drift
+/// allowance, and the time of a look at it.
 const GUARD: Nanos = 2_100 * MS;
 
 /// The time that a client may need to notice that a node is well again, and to connect.
@@ -18,7 +18,8 @@ const NOTICE: Nanos = 1_000 * MS;
 /// This long after a fault, nothing of it is left.
 const CALM: Nanos = 6_000 * MS;
 
-/// If a contended lock is not granted for this long, a node or a waiter hangs, even if no fault was injected.
+/// If a contended lock is not granted for this long, a node or a waiter hangs, even if no fault was
+/// injected.
 const STALL: Nanos = super::REPLY_TIMEOUT.as_nanos() as Nanos;
 
 /// The longest time from a grant that a node has refused to the extension that heals it.
@@ -37,11 +38,11 @@ pub struct Findings {
     pub overtakings: Vec<String>,
     /// The number of pairs of waiters whose order was checked.
     pub in_order: usize,
-    /// The number of requests for free locks during which a quorum was always well, and those of them that were not granted
-    /// within a second.
+    /// The number of requests for free locks during which a quorum was always well, and those of
+    /// them that were not granted within a second.
     pub available: (usize, Vec<Request>),
-    /// For each time that a majority was away: from its return to each client's next grant of a free lock, with the
-    /// granted request. The slowest is last.
+    /// For each time that a majority was away: from its return to each client's next grant of a
+    /// free lock, with the granted request. The slowest is last.
     pub healing: Vec<(Nanos, Request)>,
     /// The longest wait of a request that was granted, by lock.
     pub longest: BTreeMap<String, Nanos>,
@@ -86,12 +87,15 @@ impl Lives {
     }
 }
 
-/// The nodes of each list that clients use. If there are several, the clients go from one to another.
+/// The nodes of each list that clients use. If there are several, the clients go from one to
+/// another.
 type Lists<'a> = &'a [&'a [usize]];
 
 /// Whether a majority of each list is left without these nodes.
 fn is_quorum_without(lists: Lists<'_>, away: &HashSet<usize>) -> bool {
-    lists.iter().all(|list| 2 * list.iter().filter(|node| !away.contains(node)).count() > list.len())
+    lists
+        .iter()
+        .all(|list| 2 * list.iter().filter(|node| !away.contains(node)).count() > list.len())
 }
 
 /// Checks everything.
@@ -136,7 +140,10 @@ fn granted(request: &Request) -> Nanos {
 }
 
 fn said(request: &Request, hold: &Hold) -> String {
-    format!("process {} task {} held from {} to {}", request.process, request.task, hold.granted, hold.ended)
+    format!(
+        "process {} task {} held from {} to {}",
+        request.process, request.task, hold.granted, hold.ended
+    )
 }
 
 fn overlaps(key: &str, holds: &[&Request], found: &mut Vec<String>) {
@@ -161,14 +168,18 @@ fn inversions(key: &str, holds: &[&Request], found: &mut Vec<String>) {
     for request in holds {
         let Some(hold) = request.hold().filter(|hold| hold.token > 0) else { continue };
         if hold.token <= greatest {
-            found.push(format!("{key}: token {} after {greatest}, {}", hold.token, said(request, hold)));
+            found.push(format!(
+                "{key}: token {} after {greatest}, {}",
+                hold.token,
+                said(request, hold)
+            ));
         }
         greatest = greatest.max(hold.token);
     }
 }
 
-/// Whether some request used another node's queue while this one waited. Around a failover two queues compete, and a
-/// waiter whose claim fails in the fallback queue gives up its turn.
+/// Whether some request used another node's queue while this one waited. Around a failover two
+/// queues compete, and a waiter whose claim fails in the fallback queue gives up its turn.
 fn saw_failover(holds: &[&Request], waiter: &Request, node: &str) -> bool {
     let longest_wait = super::TTL.as_nanos() as Nanos;
     holds[holds.partition_point(|other| granted(other) < waiter.asked)..]
@@ -177,20 +188,23 @@ fn saw_failover(holds: &[&Request], waiter: &Request, node: &str) -> bool {
         .any(|other| other.asked < granted(waiter) && other.queued.iter().any(|(_, at)| at != node))
 }
 
-/// Waiters in the queue of one node are served in the order of their arrival, unless the node or a waiter hangs.
+/// Waiters in the queue of one node are served in the order of their arrival, unless the node or a
+/// waiter hangs.
 ///
-/// The start of a request says little about its arrival: a slow node delays it, or sends it to another queue. So one waiter
-/// precedes another only if it was confirmed before the other began.
+/// The start of a request says little about its arrival: a slow node delays it, or sends it to
+/// another queue. So one waiter precedes another only if it was confirmed before the other began.
 fn order(holds: &[&Request], faults: &[Fault], findings: &mut Findings) {
     let gaps = holds.windows(2).map(|pair| (granted(pair[0]), granted(pair[1])));
     let stalls = gaps.filter(|(from, to)| to - from >= STALL);
-    let disturbed: Vec<_> = faults.iter().map(|fault| (fault.from, fault.to + CALM)).chain(stalls).collect();
+    let disturbed: Vec<_> =
+        faults.iter().map(|fault| (fault.from, fault.to + CALM)).chain(stalls).collect();
     for (index, second) in holds.iter().enumerate() {
         let Some(&(since, ref node)) = second.queued.first() else { continue };
         if saw_failover(holds, second, node) {
             continue;
         }
-        let served_meanwhile = holds[..index].iter().rev().take_while(|first| granted(first) > since);
+        let served_meanwhile =
+            holds[..index].iter().rev().take_while(|first| granted(first) > since);
         for first in served_meanwhile {
             if first.queued.is_empty()
                 || disturbed.iter().any(|(from, to)| *from < granted(first) && second.asked <= *to)
@@ -241,24 +255,29 @@ fn unwell(faults: &[Fault], from: Nanos, to: Nanos) -> HashSet<usize> {
     hit.filter_map(node).collect()
 }
 
-/// Whether a renewed lock had to survive until `at`: for the last two TTLs the same majority was well, and no client was
-/// stopped, since the keys of a stopped rival keep nodes from being free.
+/// Whether a renewed lock had to survive until `at`: for the last two TTLs the same majority was
+/// well, and no client was stopped, since the keys of a stopped rival keep nodes from being free.
 pub fn must_survive(faults: &[Fault], lists: Lists<'_>, at: Nanos) -> bool {
     let from = at.saturating_sub(2 * super::TTL.as_nanos() as Nanos);
     let stops_client = |fault: &Fault| node(fault).is_none() && fault.kind != Kind::SteppedClock;
-    let is_disturbed = faults.iter().any(|fault| stops_client(fault) && fault.from <= at && from <= fault.to);
+    let is_disturbed =
+        faults.iter().any(|fault| stops_client(fault) && fault.from <= at && from <= fault.to);
     !is_disturbed && is_quorum_without(lists, &unwell(faults, from, at))
 }
 
-/// Whether a node restarted before the holder could heal the lock that was lost `at` this time. The lock may then have been on a
-/// bare quorum (`docs/safety.md`). A node that was away at the grant is healed only by the first renewal.
+/// Whether a node restarted before the holder could heal the lock that was lost `at` this time. The
+/// lock may then have been on a bare quorum (`docs/safety.md`). A node that was away at the grant
+/// is healed only by the first renewal.
 pub fn met_early_restart(requests: &[Request], faults: &[Fault], at: Nanos) -> bool {
     let grants = requests.iter().filter(|request| request.key == "kept").map(granted);
     let Some(granted) = grants.filter(|granted| *granted <= at).max() else { return false };
     let were_all_well = unwell(faults, granted - STALL, granted + FIRST_HEAL).is_empty();
-    let first_extension = if were_all_well { FIRST_HEAL } else { super::TTL.as_nanos() as Nanos / 3 };
+    let first_extension =
+        if were_all_well { FIRST_HEAL } else { super::TTL.as_nanos() as Nanos / 3 };
     let exposed = granted - STALL..granted + first_extension + STALL;
-    faults.iter().any(|it| matches!(it.kind, Kind::Crashed | Kind::Wiped) && exposed.contains(&it.from))
+    faults
+        .iter()
+        .any(|it| matches!(it.kind, Kind::Crashed | Kind::Wiped) && exposed.contains(&it.from))
 }
 
 /// The node that a fault hit.
@@ -285,8 +304,10 @@ fn availability(
                 && fault.from <= to
                 && from <= fault.to + lingers(fault.kind)
         });
-        let alive =
-            lives.0.iter().any(|life| life.1 == request.process && life.2 + 2 * second < from && to < life.3);
+        let alive = lives
+            .0
+            .iter()
+            .any(|life| life.1 == request.process && life.2 + 2 * second < from && to < life.3);
         let given_up = matches!(&request.end, End::Failed { why, .. } if why == "dropped");
         if disturbed || !alive || given_up || !is_quorum_without(lists, &unwell(faults, from, to)) {
             continue;
@@ -298,48 +319,68 @@ fn availability(
     }
 }
 
-/// The time from the moment at which a majority can vote again to each client's first grant of a free lock.
-fn healing(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists<'_>, findings: &mut Findings) {
+/// The time from the moment at which a majority can vote again to each client's first grant of a
+/// free lock.
+fn healing(
+    requests: &[Request],
+    faults: &[Fault],
+    lives: &Lives,
+    lists: Lists<'_>,
+    findings: &mut Findings,
+) {
     // Faults after which a node remembers everything: it votes as soon as it answers.
-    let passing =
-        |kind| matches!(kind, Kind::Frozen | Kind::BlackHole | Kind::Disconnected | Kind::LostReplies);
+    let passing = |kind| {
+        matches!(kind, Kind::Frozen | Kind::BlackHole | Kind::Disconnected | Kind::LostReplies)
+    };
     let places: HashSet<usize> = lives.0.iter().map(|life| life.0).collect();
     let mut ends: Vec<Nanos> =
         faults.iter().filter(|fault| passing(fault.kind)).map(|fault| fault.to).collect();
     ends.sort_unstable();
     ends.dedup_by(|later, earlier| *later - *earlier < 50 * MS);
     for healed in ends {
-        let before = faults.iter().filter(|fault| keeps_from_voting(fault.kind) && passing(fault.kind));
-        let away = before.filter(|fault| fault.from < healed && fault.to + 50 * MS > healed).filter_map(node);
+        let before =
+            faults.iter().filter(|fault| keeps_from_voting(fault.kind) && passing(fault.kind));
+        let away = before
+            .filter(|fault| fault.from < healed && fault.to + 50 * MS > healed)
+            .filter_map(node);
         let others = faults.iter().any(|fault| {
             !passing(fault.kind)
                 && fault.from <= healed + 2_000 * MS
                 && healed <= fault.to + lingers(fault.kind) + GUARD
         });
-        let again = faults.iter().any(|fault| fault.from > healed && fault.from < healed + 2_000 * MS);
+        let again =
+            faults.iter().any(|fault| fault.from > healed && fault.from < healed + 2_000 * MS);
         if is_quorum_without(lists, &away.collect()) || others || again {
             continue;
         }
         for place in &places {
             let first = requests
                 .iter()
-                .filter(|request| kind_of(&request.key) == "free" && lives.place(request.process) == *place)
+                .filter(|request| {
+                    kind_of(&request.key) == "free" && lives.place(request.process) == *place
+                })
                 .filter(|request| request.hold().is_some_and(|hold| hold.granted > healed))
                 .min_by_key(|request| granted(request));
-            findings.healing.extend(first.map(|request| (granted(request) - healed, request.clone())));
+            findings
+                .healing
+                .extend(first.map(|request| (granted(request) - healed, request.clone())));
         }
     }
     findings.healing.sort_by_key(|(took, _)| *took);
 }
 
-/// The acquisitions per second while no fault has an effect: what this machine can do. `None` without such a second.
+/// The acquisitions per second while no fault has an effect: what this machine can do. `None`
+/// without such a second.
 pub fn calm_rate(requests: &[Request], faults: &[Fault], torture: Range<Nanos>) -> Option<f64> {
     let second = 1_000 * MS;
     let is_calm = |start: &Nanos| {
-        faults.iter().all(|fault| start + second <= fault.from || fault.to + GUARD + NOTICE <= *start)
+        faults
+            .iter()
+            .all(|fault| start + second <= fault.from || fault.to + GUARD + NOTICE <= *start)
     };
     // The clients start during the first second.
-    let starts = (1..(torture.end - torture.start) / second).map(|index| torture.start + index * second);
+    let starts =
+        (1..(torture.end - torture.start) / second).map(|index| torture.start + index * second);
     let calm: Vec<_> = starts.filter(is_calm).collect();
     let is_counted = |at: &Nanos| calm.iter().any(|start| (*start..start + second).contains(at));
     let grants = requests.iter().map(granted).filter(is_counted).count();
@@ -373,8 +414,10 @@ mod tests {
     #[test]
     fn consecutive_holds_violate_no_invariant() {
         let asked = 10_000 * MS;
-        let findings =
-            found(&[held(asked, asked + 10, asked + 20, 7), held(asked + 5, asked + 20, asked + 30, 8)]);
+        let findings = found(&[
+            held(asked, asked + 10, asked + 20, 7),
+            held(asked + 5, asked + 20, asked + 30, 8),
+        ]);
         assert_eq!(findings.broken(), [""; 0]);
         assert_eq!((findings.acquisitions, findings.in_order), (2, 1));
     }
@@ -383,21 +426,31 @@ mod tests {
     #[test]
     fn overlapping_holds_are_detected() {
         assert_eq!(found(&[held(0, 10, 20, 0), held(0, 19, 30, 0)]).overlaps.len(), 1);
-        assert_eq!(found(&[held(0, 10, 90, 0), held(0, 11, 12, 0), held(0, 80, 95, 0)]).overlaps.len(), 2);
+        assert_eq!(
+            found(&[held(0, 10, 90, 0), held(0, 11, 12, 0), held(0, 80, 95, 0)]).overlaps.len(),
+            2
+        );
     }
 
     #[test]
     fn readers_may_overlap_only_with_readers() {
         let read = |granted, ended| Request { task: READER, ..held(0, granted, ended, 0) };
         assert_eq!(found(&[read(10, 90), read(11, 12)]).overlaps.len(), 0);
-        assert_eq!(found(&[read(10, 90), read(11, 12), held(0, 80, 95, 0), read(94, 99)]).overlaps.len(), 2);
+        assert_eq!(
+            found(&[read(10, 90), read(11, 12), held(0, 80, 95, 0), read(94, 99)]).overlaps.len(),
+            2
+        );
     }
 
-    /// A token that is equal or smaller than an earlier one is found, also if others came in between.
+    /// A token that is equal or smaller than an earlier one is found, also if others came in
+    /// between.
     #[test]
     fn decreasing_fencing_tokens_are_detected() {
         assert_eq!(found(&[held(0, 10, 20, 7), held(0, 30, 40, 7)]).inversions.len(), 1);
-        assert_eq!(found(&[held(0, 10, 20, 7), held(0, 30, 40, 0), held(0, 50, 60, 6)]).inversions.len(), 1);
+        assert_eq!(
+            found(&[held(0, 10, 20, 7), held(0, 30, 40, 0), held(0, 50, 60, 6)]).inversions.len(),
+            1
+        );
     }
 
     #[test]
@@ -407,7 +460,9 @@ mod tests {
             ..request
         };
         let overtakings = |late, early| {
-            found(&[queued(held(20, 30, 40, 0), late), queued(held(10, 50, 60, 0), early)]).overtakings.len()
+            found(&[queued(held(20, 30, 40, 0), late), queued(held(10, 50, 60, 0), early)])
+                .overtakings
+                .len()
         };
         assert_eq!(overtakings(&[(21, "n1")], &[(11, "n1")]), 1);
         assert_eq!(overtakings(&[(21, "n1")], &[(22, "n1")]), 0, "either may have arrived first");
@@ -418,35 +473,51 @@ mod tests {
 
     #[test]
     fn a_renewed_lock_must_survive_a_minority_only() {
-        let frozen = |node| Fault { kind: Kind::Frozen, target: Target::Node(node), from: 0, to: 9_000 * MS };
+        let frozen = |node| Fault {
+            kind: Kind::Frozen,
+            target: Target::Node(node),
+            from: 0,
+            to: 9_000 * MS,
+        };
         let faults = [0, 1, 2].map(frozen);
-        assert!(must_survive(&faults[..2], ALL, 10_000 * MS) && must_survive(&faults, ALL, 20_000 * MS));
+        assert!(
+            must_survive(&faults[..2], ALL, 10_000 * MS) && must_survive(&faults, ALL, 20_000 * MS)
+        );
         assert!(!must_survive(&faults, ALL, 10_000 * MS));
     }
 
     #[test]
     fn a_hung_waiter_may_be_overtaken() {
         for (gap, expected) in [(STALL - 1, 1), (STALL, 0)] {
-            let holds = [held(0, 5, 6, 0), held(20, gap + 5, gap + 6, 0), held(10, gap + 7, gap + 8, 0)];
+            let holds =
+                [held(0, 5, 6, 0), held(20, gap + 5, gap + 6, 0), held(10, gap + 7, gap + 8, 0)];
             assert_eq!(found(&holds).overtakings.len(), expected);
         }
     }
 
     #[test]
     fn the_calm_rate_leaves_out_the_start_the_faults_and_their_effects() {
-        let requests = [500, 1_100, 1_900, 2_100, 5_900, 6_100, 7_100].map(|at| held(0, at * MS, at * MS, 0));
-        let faults =
-            [Fault { kind: Kind::Frozen, target: Target::Node(0), from: 2_500 * MS, to: 2_600 * MS }];
+        let requests =
+            [500, 1_100, 1_900, 2_100, 5_900, 6_100, 7_100].map(|at| held(0, at * MS, at * MS, 0));
+        let faults = [Fault {
+            kind: Kind::Frozen,
+            target: Target::Node(0),
+            from: 2_500 * MS,
+            to: 2_600 * MS,
+        }];
         assert_eq!(calm_rate(&requests, &faults, 0..7_000 * MS), Some(1.5));
         assert_eq!(calm_rate(&requests, &faults, 2_000 * MS..6_000 * MS), None);
     }
 
-    /// A free lock that is not granted within a second while a quorum is well is counted; with a majority away it is not.
+    /// A free lock that is not granted within a second while a quorum is well is counted; with a
+    /// majority away it is not.
     #[test]
     fn a_late_grant_is_a_violation_only_while_a_quorum_is_healthy() {
         let asked = 10_000 * MS;
-        let slow =
-            Request { key: "free-1".to_owned(), ..held(asked, asked + 1_500 * MS, asked + 1_600 * MS, 0) };
+        let slow = Request {
+            key: "free-1".to_owned(),
+            ..held(asked, asked + 1_500 * MS, asked + 1_600 * MS, 0)
+        };
         let lives = Lives(vec![(0, 1, 0, Nanos::MAX)]);
         let away = |node| Fault {
             kind: Kind::Frozen,
@@ -459,7 +530,8 @@ mod tests {
         let late = |faults: &[Fault]| check(&requests, faults, &lives, ALL).available.1.len();
         assert_eq!((late(&[]), late(&faults[..2]), late(&faults)), (1, 1, 0));
         let findings = check(&requests, &faults, &lives, ALL);
-        let healing: Vec<_> = findings.healing.iter().map(|(took, request)| (*took, request.asked)).collect();
+        let healing: Vec<_> =
+            findings.healing.iter().map(|(took, request)| (*took, request.asked)).collect();
         assert_eq!(healing, [(100 * MS, asked)]);
     }
 }

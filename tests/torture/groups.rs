@@ -1,8 +1,9 @@
 //! The run's clients on Sentinel groups that fail over again and again.
 //!
-//! Two clients ask the Sentinels. The others have plain addresses: one behind a proxy that leads to the old primary
-//! until the fault is over, and one behind a proxy that switches at once. `REDQUORUM_TORTURE_CONFIRM=0` turns
-//! confirmation off, and the checker should then find two holders.
+//! Two clients ask the Sentinels. The others have plain addresses: one behind a proxy that leads to
+//! the old primary until the fault is over, and one behind a proxy that switches at once.
+//! `REDQUORUM_TORTURE_CONFIRM=0` turns confirmation off, and the checker should then find two
+//! holders.
 
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
@@ -60,9 +61,11 @@ fn torture(nodes: usize, length: Duration) {
     let confirm = settings::text("CONFIRM").unwrap_or_else(|| "1".to_owned());
     let folder = tempfile::tempdir().expect("a folder");
     let groups: Vec<_> = (0..nodes).map(|_| Group::start(3, 3)).collect();
-    let proxies: Vec<_> = groups.iter().map(|group| [(); 2].map(|()| Proxy::start(&group[0]))).collect();
-    let plain =
-        |kind: usize| proxies.iter().map(|pair| format!("{}?confirm={confirm}", pair[kind].url())).collect();
+    let proxies: Vec<_> =
+        groups.iter().map(|group| [(); 2].map(|()| Proxy::start(&group[0]))).collect();
+    let plain = |kind: usize| {
+        proxies.iter().map(|pair| format!("{}?confirm={confirm}", pair[kind].url())).collect()
+    };
     let urls: [Vec<_>; 3] = [
         groups.iter().map(|group| format!("{}&confirm={confirm}", group.url())).collect(),
         plain(0),
@@ -85,10 +88,19 @@ fn torture(nodes: usize, length: Duration) {
     let faults: usize = thread::scope(|scope| {
         let tortures = groups.iter().zip(&proxies).zip(0_u64..).map(|((group, proxies), index)| {
             scope.spawn(move || {
-                fail_repeatedly(group, proxies, StdRng::seed_from_u64(u64::wrapping_add(seed, index)), until)
+                fail_repeatedly(
+                    group,
+                    proxies,
+                    StdRng::seed_from_u64(u64::wrapping_add(seed, index)),
+                    until,
+                )
             })
         });
-        tortures.collect::<Vec<_>>().into_iter().map(|torture| torture.join().expect("no panic")).sum()
+        tortures
+            .collect::<Vec<_>>()
+            .into_iter()
+            .map(|torture| torture.join().expect("no panic"))
+            .sum()
     });
     let calm_from = super::time::Time::of(folder.path()).now();
     thread::sleep(5 * TTL);
@@ -100,7 +112,8 @@ fn torture(nodes: usize, length: Duration) {
         < CLIENTS;
 
     let requests = history::read(folder.path());
-    // Queue order and availability are not promised across failovers, so only exclusion and tokens are judged.
+    // Queue order and availability are not promised across failovers, so only exclusion and tokens
+    // are judged.
     let findings = check(&requests, &[], &Lives(Vec::new()), &[&(0..nodes).collect::<Vec<_>>()]);
     let has_recovered =
         requests.iter().any(|request| request.hold().is_some_and(|hold| hold.granted > calm_from));
@@ -139,9 +152,11 @@ fn fail_repeatedly(
             Fault::Crash => group[primary].kill9(),
             Fault::ReplicaRestart => group[replica].kill9(),
         }
-        // The first fault is a long partition. Later, a client without confirmation takes returning primaries for a load
-        // balancer and stops voting, which would hide the overlaps that `confirm=0` is meant to show.
-        let length = if count == 0 { LONGEST_FAULT } else { random.random_range(200..LONGEST_FAULT) };
+        // The first fault is a long partition. Later, a client without confirmation takes returning
+        // primaries for a load balancer and stops voting, which would hide the overlaps that
+        // `confirm=0` is meant to show.
+        let length =
+            if count == 0 { LONGEST_FAULT } else { random.random_range(200..LONGEST_FAULT) };
         let (end, mut named) = (Instant::now() + ms(length), primary);
         while Instant::now() < end {
             if std::mem::replace(&mut named, group.primary()) != named {

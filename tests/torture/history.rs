@@ -1,6 +1,8 @@
-//! The notes of a run: one line for each event, written by the clients and by the process that makes the faults.
+//! The notes of a run: one line for each event, written by the clients and by the process that
+//! makes the faults.
 //!
-//! A line is written in one piece and never buffered, so that a client killed with SIGKILL leaves all its notes.
+//! A line is written in one piece and never buffered, so that a client killed with SIGKILL leaves
+//! all its notes.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -23,7 +25,11 @@ impl Pen {
     /// Opens the file of this process.
     pub fn new(folder: &Path, time: Time) -> Self {
         let file = folder.join(format!("{}.history", std::process::id()));
-        let file = OpenOptions::new().append(true).create(true).open(file).expect("a file for the history");
+        let file = OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(file)
+            .expect("a file for the history");
         Self(Arc::new(file), time)
     }
 
@@ -126,19 +132,24 @@ impl Request {
 
 /// Each client process and its notes.
 fn histories(folder: &Path) -> impl Iterator<Item = (u32, String)> {
-    let paths = fs::read_dir(folder).expect("the folder of histories").flatten().map(|entry| entry.path());
-    paths.filter(|path| path.extension().is_some_and(|extension| extension == "history")).map(|path| {
-        let process = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("a process");
-        let mut text = fs::read_to_string(&path).expect("a history");
-        // A process that was killed may have left half a line.
-        text.truncate(text.rfind('\n').unwrap_or(0));
-        (process, text)
-    })
+    let paths =
+        fs::read_dir(folder).expect("the folder of histories").flatten().map(|entry| entry.path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "history")).map(
+        |path| {
+            let process =
+                path.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("a process");
+            let mut text = fs::read_to_string(&path).expect("a history");
+            // A process that was killed may have left half a line.
+            text.truncate(text.rfind('\n').unwrap_or(0));
+            (process, text)
+        },
+    )
 }
 
 /// Reads what all clients wrote, in the order in which they asked.
 pub fn read(folder: &Path) -> Vec<Request> {
-    let mut requests: Vec<_> = histories(folder).flat_map(|(process, text)| parse(process, &text)).collect();
+    let mut requests: Vec<_> =
+        histories(folder).flat_map(|(process, text)| parse(process, &text)).collect();
     requests.sort_by_key(|request| request.asked);
     requests
 }
@@ -147,7 +158,9 @@ pub fn read(folder: &Path) -> Vec<Request> {
 pub fn meetings(folder: &Path) -> Meetings {
     let mut keys: HashMap<String, Features> = HashMap::new();
     for (_, text) in histories(folder) {
-        for (feature, key) in text.lines().filter_map(|line| line.strip_prefix("#used ")?.split_once(' ')) {
+        for (feature, key) in
+            text.lines().filter_map(|line| line.strip_prefix("#used ")?.split_once(' '))
+        {
             keys.entry(key.to_owned())
                 .or_default()
                 .insert(Feature::ALL[feature.parse::<usize>().expect("a feature")]);

@@ -1,12 +1,15 @@
-//! Torture: several client processes use five real servers, with faults of all kinds between them. An independent checker
-//! then reads the clients' notes. `settings.rs` lists the environment variables that change a run.
+//! Torture: several client processes use five real servers, with faults of all kinds between them.
+//! An independent checker then reads the clients' notes. `settings.rs` lists the environment
+//! variables that change a run.
 //!
-//! A second test changes the nodes throughout. A third, `web_service`, holds renewed locks in two axum services with blocked
-//! workers, bursts and cancelled handlers, while two servers fail. `make soak` also runs the clients on one and on three
-//! Sentinel groups. Its runs of ten minutes or more must meet `Limits::SOAK` and `LEAST_SHARE`.
+//! A second test changes the nodes throughout. A third, `web_service`, holds renewed locks in two
+//! axum services with blocked workers, bursts and cancelled handlers, while two servers fail.
+//! `make soak` also runs the clients on one and on three Sentinel groups. Its runs of ten minutes
+//! or more must meet `Limits::SOAK` and `LEAST_SHARE`.
 //!
-//! Overtaking counts only between waiters in the same queue, and not during a fault, a failover, or a stall longer than the
-//! reply timeout. Outside `make soak`, the clients limit their rate, to leave CPU time for the servers.
+//! Overtaking counts only between waiters in the same queue, and not during a fault, a failover, or
+//! a stall longer than the reply timeout. Outside `make soak`, the clients limit their rate, to
+//! leave CPU time for the servers.
 
 #![cfg(target_os = "linux")]
 
@@ -49,8 +52,8 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// With all kinds of faults: never two holders, tokens that rise, order in the queue while all is well, no key left, no
-/// panic.
+/// With all kinds of faults: never two holders, tokens that rise, order in the queue while all is
+/// well, no key left, no panic.
 #[test]
 fn invariants_hold_in_a_short_torture_run() {
     torture(Nodes::servers(), Duration::from_secs(22), "short");
@@ -63,12 +66,13 @@ fn invariants_hold_in_a_long_torture_run() {
     torture(Nodes::servers(), seconds(3_600), "long");
 }
 
-/// The same on the five nodes of docker-compose.yml, which are paused, killed and cut off their network.
-/// `make soak` starts them first.
+/// The same on the five nodes of docker-compose.yml, which are paused, killed and cut off their
+/// network. `make soak` starts them first.
 #[test]
 #[ignore = "needs the nodes of docker-compose.yml"]
 fn invariants_hold_on_containers() {
-    let project = std::env::var("REDQUORUM_PROJECT").expect("REDQUORUM_PROJECT names the project that is up");
+    let project =
+        std::env::var("REDQUORUM_PROJECT").expect("REDQUORUM_PROJECT names the project that is up");
     torture(Nodes::containers(&project), seconds(60), "containers");
 }
 
@@ -96,7 +100,8 @@ fn child_process_runs_a_torture_client() {
 
 /// Only a long run on an otherwise idle machine says something about rates.
 fn torture(nodes: Nodes, length: Duration, name: &str) {
-    // In less time, chance does not bring every kind of fault. A shortened long run is run and judged as a short one.
+    // In less time, chance does not bring every kind of fault. A shortened long run is run and
+    // judged as a short one.
     let has_time = length >= LONG_RUN;
     let (long, changing) = (name == "long" && has_time, name == "changing");
     settings::validate(if changing { &["KINDS", "HASTY"] } else { &["KINDS"] });
@@ -106,7 +111,8 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
     if name == "short" {
         std::fs::write(folder.path().join(worker::PACED), "").expect("a file");
     }
-    // A short run begins with the faults that are rarest by chance. A long one has all of them sooner or later.
+    // A short run begins with the faults that are rarest by chance. A long one has all of them
+    // sooner or later.
     let mut planned = run::plan(&nodes, changing);
     let first = Kind::SHIFTING.into_iter().chain(Kind::NOTICED);
     let first: Vec<_> = first.filter(|kind| !long && planned.contains(kind)).collect();
@@ -119,9 +125,17 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
     let lists: &[&[usize]] = if changing { &reconfiguration::LISTS } else { &[&[0, 1, 2, 3, 4]] };
     let findings = check(&requests, &record.faults, &record.lives, lists);
 
-    let mut figures =
-        figures(&record, &requests, &findings, &history::meetings(folder.path()), &planned, length, long);
-    let processes: std::collections::BTreeSet<_> = requests.iter().map(|request| request.process).collect();
+    let mut figures = figures(
+        &record,
+        &requests,
+        &findings,
+        &history::meetings(folder.path()),
+        &planned,
+        length,
+        long,
+    );
+    let processes: std::collections::BTreeSet<_> =
+        requests.iter().map(|request| request.process).collect();
     let remarks: Vec<_> = processes
         .into_iter()
         .flat_map(|process| history::remarks(folder.path(), process, 0, u64::MAX))
@@ -171,7 +185,9 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
 const AROUND: u64 = 4_000_000_000;
 
 fn print_faults(record: &RunRecord, event: u64) {
-    for fault in record.faults.iter().filter(|it| it.to + AROUND >= event && it.from <= event + AROUND / 2) {
+    for fault in
+        record.faults.iter().filter(|it| it.to + AROUND >= event && it.from <= event + AROUND / 2)
+    {
         let [from, to] = [fault.from, fault.to].map(|at| (at as f64 - event as f64) / 1e9);
         println!("    {from:+.3} to {to:+.3} s: {:?} {:?}", fault.target, fault.kind);
     }
@@ -185,7 +201,11 @@ fn explain(what: &str, request: &Request, record: &RunRecord, folder: &std::path
         history::End::Failed { at, why } => format!("{why} {:.3} s later", ago(*at)),
         history::End::Open => "without an end".to_owned(),
     };
-    println!("{what}: {} at {:.3} s, {ended}", request.key, (request.asked - record.from) as f64 / 1e9);
+    println!(
+        "{what}: {} at {:.3} s, {ended}",
+        request.key,
+        (request.asked - record.from) as f64 / 1e9
+    );
     print_faults(record, request.asked);
     let (from, to) = (request.asked.saturating_sub(AROUND), request.asked + AROUND);
     for (at, what) in history::remarks(folder, request.process, from, to) {
@@ -206,8 +226,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// The rate is just below that of two slow, idle cores in a debug build. A frozen server can take 300 ms to reply
-    /// once it resumes, and a client may then be in a backoff of up to 250 ms.
+    /// The rate is just below that of two slow, idle cores in a debug build. A frozen server can
+    /// take 300 ms to reply once it resumes, and a client may then be in a backoff of up to 250 ms.
     const SOAK: Self = Self { rate: 250.0, availability: 99.99, recovery: ms(550), pairs: 300 };
 
     /// For a run of ten minutes in which the nodes change.
@@ -240,8 +260,9 @@ fn figures(
 ) -> Vec<Figure> {
     let hours = length.as_secs_f64() / 3_600.0;
     let mut figures = Vec::new();
-    let mut figure =
-        |what, value: String, bar: &str, met| figures.push(Figure { what, value, bar: bar.to_owned(), met });
+    let mut figure = |what, value: String, bar: &str, met| {
+        figures.push(Figure { what, value, bar: bar.to_owned(), met })
+    };
     let none = |found: usize| (found.to_string(), "0", found == 0);
     for (what, found) in [
         ("two valid holds of one lock at a time", findings.overlaps.len()),
@@ -272,7 +293,8 @@ fn figures(
         );
     }
     let pool = requests.iter().filter(|request| request.key.starts_with("pool"));
-    let (reads, others): (Vec<_>, Vec<_>) = pool.partition(|request| request.task == history::READER);
+    let (reads, others): (Vec<_>, Vec<_>) =
+        pool.partition(|request| request.task == history::READER);
     let value = format!("{}, {}", reads.len(), others.len());
     figure(
         "holds of mixed primitives: shared, exclusive",
@@ -324,8 +346,11 @@ fn figures(
         );
     }
     // Groups have runs of their own.
-    let apart =
-        meetings.missing().into_iter().filter(|(_, other)| *other != Feature::ReplicatedGroup).count();
+    let apart = meetings
+        .missing()
+        .into_iter()
+        .filter(|(_, other)| *other != Feature::ReplicatedGroup)
+        .count();
     figure(
         "pairs of features that never acted on one key",
         apart.to_string(),
@@ -355,8 +380,9 @@ fn figures(
 
 /// A renewed lock survives while a majority works, unless the machine has stalled a client.
 ///
-/// A shared machine can also starve the servers and proxies, while it still wakes a sleeping thread promptly. Replies then miss
-/// the fixed timeout of these clients, which shows in the free locks too.
+/// A shared machine can also starve the servers and proxies, while it still wakes a sleeping thread
+/// promptly. Replies then miss the fixed timeout of these clients, which shows in the free locks
+/// too.
 fn lost_locks(
     remarks: &[(u64, String)],
     requests: &[Request],
@@ -370,10 +396,11 @@ fn lost_locks(
         let is_near = |start, within: Duration| {
             remarked(start).any(|(other, _)| at.abs_diff(*other) <= within.as_nanos() as u64)
         };
-        let is_starved =
-            is_near(worker::STARVED, 2 * TTL) || !has_machine && is_near(worker::LATE_FREE_LOCK, TTL);
+        let is_starved = is_near(worker::STARVED, 2 * TTL)
+            || !has_machine && is_near(worker::LATE_FREE_LOCK, TTL);
         let has_expired = what.contains(&redquorum::Lost::Expired.to_string());
-        let was_forgotten = !has_expired && checker::met_early_restart(requests, &record.faults, *at);
+        let was_forgotten =
+            !has_expired && checker::met_early_restart(requests, &record.faults, *at);
         if checker::must_survive(&record.faults, lists, *at) && !is_starved && !was_forgotten {
             println!("{at}: {what}");
             print_faults(record, *at);
@@ -384,12 +411,16 @@ fn lost_locks(
     Figure { what, value: format!("{losses:?}"), bar: "none".to_owned(), met: losses.is_empty() }
 }
 
-/// Only one kind of fault changes the replies. At all other times, a client must understand each one.
+/// Only one kind of fault changes the replies. At all other times, a client must understand each
+/// one.
 fn misread_replies(remarks: &[(u64, String)], record: &RunRecord) -> Figure {
     let miscounts = || record.faults.iter().filter(|fault| fault.kind == Kind::MiscountedReply);
-    let is_explained = |at: u64| miscounts().any(|fault| (fault.from..fault.to + AROUND / 2).contains(&at));
-    let count =
-        remarks.iter().filter(|(at, what)| what.contains("out of sync") && !is_explained(*at)).count();
+    let is_explained =
+        |at: u64| miscounts().any(|fault| (fault.from..fault.to + AROUND / 2).contains(&at));
+    let count = remarks
+        .iter()
+        .filter(|(at, what)| what.contains("out of sync") && !is_explained(*at))
+        .count();
     let what = "connections given up for a reply that was not understood";
     Figure { what, value: count.to_string(), bar: "0".to_owned(), met: count == 0 }
 }

@@ -1,8 +1,9 @@
-//! What each client knows of its nodes. Each writes it down every 50 ms, for the process that makes the faults.
+//! What each client knows of its nodes. Each writes it down every 50 ms, for the process that makes
+//! the faults.
 //!
-//! Some faults are noticed only by clients that knew the node before, and docs/safety.md promises no more. So before such a
-//! fault, the run reads what the clients know. After it, it waits until they have noticed the fault. The checks of the
-//! laws do not use this.
+//! Some faults are noticed only by clients that knew the node before, and docs/safety.md promises
+//! no more. So before such a fault, the run reads what the clients know. After it, it waits until
+//! they have noticed the fault. The checks of the laws do not use this.
 
 use std::fmt::Write;
 use std::fs;
@@ -16,12 +17,13 @@ use super::time::{Nanos, Time};
 /// What a client knows of one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeView {
-    /// The time since which the client has been connected, with a look that is recent enough to count. Zero if it is not
-    /// connected.
+    /// The time since which the client has been connected, with a look that is recent enough to
+    /// count. Zero if it is not connected.
     pub since: Nanos,
     /// Whether the node's grants count.
     pub counts: bool,
-    /// When the node was last in a restart delay, even while silent. That may be over before the run reads it.
+    /// When the node was last in a restart delay, even while silent. That may be over before the
+    /// run reads it.
     pub barred: Nanos,
     /// The id of the server's run. Empty until the client has seen one.
     pub run: String,
@@ -62,8 +64,11 @@ impl Notebook {
             if seen && !counts {
                 *barred = now;
             }
-            let _ =
-                writeln!(text, "{since} {counts} {barred} {}", node.run_id.as_deref().unwrap_or_default());
+            let _ = writeln!(
+                text,
+                "{since} {counts} {barred} {}",
+                node.run_id.as_deref().unwrap_or_default()
+            );
         }
         // The file has to be whole at any moment, since it is read while it is written.
         let next = self.file.with_extension("next");

@@ -1,8 +1,10 @@
-//! The nodes of a run: five server processes of this machine, or the five containers of docker-compose.yml.
+//! The nodes of a run: five server processes of this machine, or the five containers of
+//! docker-compose.yml.
 //!
-//! Some faults are made on processes only: they are wiped, filled, kept from saving, put back to an older state, replaced,
-//! and have their clocks set or their password changed. Only containers are cut off their network. All other faults are made on both, and both stand
-//! behind the same proxies.
+//! Some faults are made on processes only: they are wiped, filled, kept from saving, put back to an
+//! older state, replaced, and have their clocks set or their password changed. Only containers are
+//! cut off their network. All other faults are made on both, and both stand behind the same
+//! proxies.
 
 use std::process::Command;
 use std::thread;
@@ -40,8 +42,12 @@ impl Nodes {
 
     /// The containers of a project that runs.
     pub fn containers(project: &str) -> Self {
-        let list =
-            docker(&["ps", "--quiet", "--filter", &format!("label=com.docker.compose.project={project}")]);
+        let list = docker(&[
+            "ps",
+            "--quiet",
+            "--filter",
+            &format!("label=com.docker.compose.project={project}"),
+        ]);
         let mut containers: Vec<Container> = list.lines().map(Container::find).collect();
         containers.sort_by_key(|container| container.port);
         assert_eq!(containers.len(), NODES, "the nodes of docker-compose.yml as project {project}");
@@ -82,14 +88,16 @@ impl Nodes {
             let seconds = info.lines().find_map(|line| line.strip_prefix("uptime_in_seconds:"))?;
             seconds.trim().parse::<u64>().ok()
         };
-        self.each(|url| ask::<String>(url, &["INFO", "server"]))
-            .iter()
-            .all(|info| info.as_deref().and_then(server).is_some_and(|seconds| seconds > age.as_secs()))
+        self.each(|url| ask::<String>(url, &["INFO", "server"])).iter().all(|info| {
+            info.as_deref().and_then(server).is_some_and(|seconds| seconds > age.as_secs())
+        })
     }
 
     /// Whether the servers can set several keys with a TTL in one command.
     pub fn have_multi_set(&self) -> bool {
-        self.each(|url| ask::<u8>(url, &["MSETEX", "1", "absent", "", "XX"])).iter().all(Option::is_some)
+        self.each(|url| ask::<u8>(url, &["MSETEX", "1", "absent", "", "XX"]))
+            .iter()
+            .all(Option::is_some)
     }
 
     /// The keys of locks that the nodes have.
@@ -115,7 +123,9 @@ impl Nodes {
     fn each<T>(&self, ask: impl Fn(&str) -> T) -> Vec<T> {
         match self {
             Self::Servers(servers) => servers.iter().map(|server| ask(&server.url())).collect(),
-            Self::Containers(containers) => containers.iter().map(|container| ask(&container.url)).collect(),
+            Self::Containers(containers) => {
+                containers.iter().map(|container| ask(&container.url)).collect()
+            }
         }
     }
 

@@ -1,4 +1,5 @@
-//! The clients' login, and its rotation. A server starts with both passwords, so a restart forgets neither.
+//! The clients' login, and its rotation. A server starts with both passwords, so a restart forgets
+//! neither.
 
 use std::fs;
 use std::path::Path;
@@ -41,16 +42,22 @@ pub fn log_in(builder: RedlockBuilder, folder: &Path) -> RedlockBuilder {
         return builder;
     }
     builder.credentials_interval(ms(200)).credentials_provider(move |_| {
-        std::future::ready(fs::read_to_string(&file).map(|password| Credentials::new(USER, password)))
+        std::future::ready(
+            fs::read_to_string(&file).map(|password| Credentials::new(USER, password)),
+        )
     })
 }
 
 impl Torture {
-    /// Gives the clients a password that the servers refuse for a while. Returns the number of nodes that this keeps from voting.
+    /// Gives the clients a password that the servers refuse for a while. Returns the number of
+    /// nodes that this keeps from voting.
     pub fn rotate_password(&mut self) -> usize {
-        let Nodes::Servers(servers) = &self.nodes else { unreachable!("containers have no password") };
+        let Nodes::Servers(servers) = &self.nodes else {
+            unreachable!("containers have no password")
+        };
         let current = fs::read_to_string(self.folder.join(FILE)).expect("a password");
-        let next = PASSWORDS.into_iter().find(|password| *password != current).expect("another one");
+        let next =
+            PASSWORDS.into_iter().find(|password| *password != current).expect("another one");
         let from = self.time.now();
         for server in servers.iter() {
             server.command(&["ACL", "SETUSER", USER, &format!("<{next}")]);

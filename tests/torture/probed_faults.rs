@@ -1,6 +1,8 @@
-//! Faults that clients have to notice by looks at their nodes: lost memory, a server in the place of another, wrong clocks.
+//! Faults that clients have to notice by looks at their nodes: lost memory, a server in the place
+//! of another, wrong clocks.
 //!
-//! docs/safety.md says which faults are not noticed. This run leaves them out, as the simulation does:
+//! docs/safety.md says which faults are not noticed. This run leaves them out, as the simulation
+//! does:
 //!
 //! | left out | how |
 //! | --- | --- |
@@ -40,8 +42,9 @@ const DELAY: Duration = Duration::from_millis(2_500);
 /// Without faults, every client is connected to every node within this time.
 const SOON: Duration = Duration::from_secs(15);
 
-/// Clients go at the pace of the majority, so on a busy machine one server can fall seconds behind, and stay too slow to
-/// connect to. If a wait for the clients takes this long, they rest until it ends.
+/// Clients go at the pace of the majority, so on a busy machine one server can fall seconds behind,
+/// and stay too slow to connect to. If a wait for the clients takes this long, they rest until it
+/// ends.
 const BACKLOGGED: Duration = Duration::from_secs(4);
 
 fn nanos(duration: Duration) -> Nanos {
@@ -69,7 +72,9 @@ impl Torture {
 
     /// Every node forgets at the same moment. One client may stand still meanwhile.
     fn flush_all(&mut self) -> Option<usize> {
-        self.until_all("that there are nodes", |known| known.iter().all(|node| !node.run.is_empty()));
+        self.until_all("that there are nodes", |known| {
+            known.iter().all(|node| !node.run.is_empty())
+        });
         let delays: Vec<_> = (0..NODES).map(|_| ms(self.random.random_range(0..8))).collect();
         let command = *["FLUSHALL", "FLUSHDB"].choose(&mut self.random).expect("a command");
         let paused = self.random.random_bool(0.3).then(|| self.random.random_range(0..CLIENTS));
@@ -100,7 +105,8 @@ impl Torture {
         }
     }
 
-    /// A durable node goes back to an older state of itself. If there is none that is old enough, one is made for later.
+    /// A durable node goes back to an older state of itself. If there is none that is old enough,
+    /// one is made for later.
     fn restore(&mut self) -> Option<usize> {
         let node = self.random.random_range(0..DURABLE);
         let Some(copied) = self.copied[node] else {
@@ -109,7 +115,8 @@ impl Torture {
             return None;
         };
         thread::sleep(ms(300));
-        // A regular look must have come after the copy, and with it the count that each look raises.
+        // A regular look must have come after the copy, and with it the count that each look
+        // raises.
         if self.time.now() < copied + nanos(LOOK + ms(1_000)) {
             return None;
         }
@@ -126,7 +133,8 @@ impl Torture {
         Some(1)
     }
 
-    /// A replica takes the primary's place behind the same address. It lacks the primary's last writes.
+    /// A replica takes the primary's place behind the same address. It lacks the primary's last
+    /// writes.
     fn promote(&mut self) -> Option<usize> {
         let node = self.random.random_range(0..DURABLE);
         self.until_seen(node);
@@ -157,12 +165,16 @@ impl Torture {
             let away = if nodes.len() == 1 { self.cut_off_two(nodes[0]) } else { Vec::new() };
             let from = self.time.now();
             let links = |torture: &Self, act: fn(&Proxy)| {
-                torture.proxies.iter().for_each(|row| nodes.iter().for_each(|node| act(&row[*node])));
+                torture
+                    .proxies
+                    .iter()
+                    .for_each(|row| nodes.iter().for_each(|node| act(&row[*node])));
             };
             links(self, Proxy::refuse);
             links(self, Proxy::reset);
             for node in &nodes {
-                // No two clocks are wrong by nearly the same time, nor by the time that a client's clock misses.
+                // No two clocks are wrong by nearly the same time, nor by the time that a client's
+                // clock misses.
                 let step = 5.0 + 6.0 * *node as f64 + self.random.random_range(0.0..1.0);
                 let wrong = if self.random.random_bool(0.5) { step } else { -step };
                 self.servers()?.set_clock(*node, if back { 0.0 } else { wrong });
@@ -170,7 +182,9 @@ impl Torture {
             let stepped = self.time.now();
             links(self, Proxy::accept);
             self.come_back(away);
-            self.until_all("a set clock", |known| nodes.iter().all(|node| known[*node].barred > stepped));
+            self.until_all("a set clock", |known| {
+                nodes.iter().all(|node| known[*node].barred > stepped)
+            });
             for node in &nodes {
                 self.note(Kind::SteppedNode, Target::Node(*node), from);
             }
@@ -184,8 +198,8 @@ impl Torture {
         Some(nodes.len())
     }
 
-    /// All clients stand still, and the machine's clock with them, as in a virtual machine that is paused. The wall clock is
-    /// right again at once, or some seconds later.
+    /// All clients stand still, and the machine's clock with them, as in a virtual machine that is
+    /// paused. The wall clock is right again at once, or some seconds later.
     fn stand_still(&mut self) -> Option<usize> {
         self.until_all("its nodes", |known| known.iter().all(|node| node.since > 0));
         let by = ms(self.random.random_range(1_500..3_000));
@@ -212,8 +226,8 @@ impl Torture {
         Some(CLIENTS)
     }
 
-    /// In most cases, cuts off two other nodes for a moment. Locks that are taken now are then only on this node and on two
-    /// more.
+    /// In most cases, cuts off two other nodes for a moment. Locks that are taken now are then only
+    /// on this node and on two more.
     fn cut_off_two(&mut self, node: usize) -> Vec<(usize, Nanos)> {
         if self.random.random_bool(0.2) {
             return Vec::new();
@@ -248,7 +262,8 @@ impl Torture {
 
     // Waiting for what the clients know.
 
-    /// Waits until each client has noted, from now on, that it knows this. A client that does not has failed.
+    /// Waits until each client has noted, from now on, that it knows this. A client that does not
+    /// has failed.
     fn until_all(&mut self, what: &str, wanted: impl Fn(&[NodeView]) -> bool) {
         self.until_all_at(what, |_, known| wanted(known));
     }
@@ -267,7 +282,8 @@ impl Torture {
                     fs::write(&rest, "").expect("a file");
                 }
                 if began.elapsed() > SOON {
-                    let remarks = history::remarks(&self.folder, client.child.id(), asked, self.time.now());
+                    let remarks =
+                        history::remarks(&self.folder, client.child.id(), asked, self.time.now());
                     let last = &remarks[remarks.len().saturating_sub(20)..];
                     self.failed.push(format!(
                         "client {place} did not notice {what} within {SOON:?}: {told:?}, after {last:#?}"

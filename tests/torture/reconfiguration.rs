@@ -1,7 +1,9 @@
-//! A change of nodes in a run: all clients go from three nodes over five to three others, and back, again and again.
+//! A change of nodes in a run: all clients go from three nodes over five to three others, and back,
+//! again and again.
 //!
-//! The run names the step in a file, and waits until every client has taken it. A client that is started again begins
-//! with this step. With `REDQUORUM_TORTURE_HASTY=1`, the run does not wait, and the checker should find broken laws.
+//! The run names the step in a file, and waits until every client has taken it. A client that is
+//! started again begins with this step. With `REDQUORUM_TORTURE_HASTY=1`, the run does not wait,
+//! and the checker should find broken laws.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,8 +22,16 @@ use super::{TTL, ms};
 pub const LISTS: [&[usize]; 3] = [&[0, 1, 2], &[0, 1, 2, 3, 4], &[2, 3, 4]];
 
 /// The present list and the next one in each step. The last step leads to the first.
-const STEPS: [(usize, Option<usize>); 8] =
-    [(0, None), (0, Some(1)), (1, None), (1, Some(2)), (2, None), (2, Some(1)), (1, None), (1, Some(0))];
+const STEPS: [(usize, Option<usize>); 8] = [
+    (0, None),
+    (0, Some(1)),
+    (1, None),
+    (1, Some(2)),
+    (2, None),
+    (2, Some(1)),
+    (1, None),
+    (1, Some(0)),
+];
 
 /// The present list and the next one in a step.
 pub fn lists(step: usize, nodes: &[String]) -> (Vec<String>, Vec<String>) {
@@ -94,7 +104,8 @@ impl Changes {
         let naming = thread::spawn(move || {
             let mut step = 0;
             loop {
-                while !hasty && (0..CLIENTS).any(|place| read(&taken(&folder, place)) < Some(step)) {
+                while !hasty && (0..CLIENTS).any(|place| read(&taken(&folder, place)) < Some(step))
+                {
                     if stop.load(Ordering::Relaxed) {
                         return step;
                     }

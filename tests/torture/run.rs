@@ -23,8 +23,8 @@ use harness::{Miscount, Mode, Proxy, faketime, set_clock, with_clock_in};
 
 pub const CLIENTS: usize = 4;
 
-/// Wall clocks differ by less than the restart delay, even between two clients whose clocks were stepped. With a larger
-/// difference, tokens need not rise after nodes forgot.
+/// Wall clocks differ by less than the restart delay, even between two clients whose clocks were
+/// stepped. With a larger difference, tokens need not rise after nodes forgot.
 const STEP: i64 = 800;
 
 /// A pause between two faults, in milliseconds, that outlasts all effects of the first.
@@ -79,7 +79,8 @@ pub struct Torture {
     due: Vec<Kind>,
     /// When each durable node's directory was copied.
     pub copied: Vec<Option<Nanos>>,
-    /// No client starts before this time. It could not notice the last fault, since it did not know the nodes before.
+    /// No client starts before this time. It could not notice the last fault, since it did not know
+    /// the nodes before.
     pub newcomers_from: Nanos,
     /// How far the clients' wall clocks are ahead of this machine's, in seconds.
     pub wall: f64,
@@ -92,8 +93,8 @@ pub struct Client {
     step: f64,
 }
 
-/// Executes a run of this length on these nodes. The faults of `first` come before all others. If `changing`, the clients
-/// change their nodes meanwhile.
+/// Executes a run of this length on these nodes. The faults of `first` come before all others. If
+/// `changing`, the clients change their nodes meanwhile.
 pub fn execute(
     nodes: Nodes,
     length: Duration,
@@ -114,7 +115,8 @@ pub fn execute(
     let memory = watch_memory(torture.clients[0].child.id());
     let from = torture.time.now();
     let until = Instant::now() + length;
-    // There is a calm time at the beginning, and at times later: order in the queue is promised only then.
+    // There is a calm time at the beginning, and at times later: order in the queue is promised
+    // only then.
     thread::sleep(ms(1_000));
     if !changing {
         torture.begin_copies();
@@ -125,14 +127,17 @@ pub fn execute(
     let has_outages = !changing && plan(&torture.nodes, changing).contains(&Kind::Frozen);
     while (Instant::now() < until || first.len() > 0) && torture.all_clients_run() {
         let hit = match first.next() {
-            Some(kind) => torture.hit(kind).unwrap_or_else(|| panic!("{} was not possible", kind.name())),
+            Some(kind) => {
+                torture.hit(kind).unwrap_or_else(|| panic!("{} was not possible", kind.name()))
+            }
             // Chance alone hardly ever brings an outage whose end no other fault overlaps.
             None if is_calm && has_outages => torture.outage(),
             None => torture.squall(),
         };
         let calm = match torture.random.random_range(0..30) {
             0 if first.len() == 0 => LONG_CALM,
-            // The time until a client has a lock again can be measured only if no other fault comes in between.
+            // The time until a client has a lock again can be measured only if no other fault comes
+            // in between.
             _ if hit > NODES / 2 => 2_500,
             _ => torture.random.random_range(50..600),
         };
@@ -147,7 +152,8 @@ impl Torture {
     fn new(nodes: Nodes, folder: &Path, seed: u64, changing: bool) -> Self {
         let proxies = [nodes.proxies(), nodes.proxies()];
         let random = StdRng::seed_from_u64(seed);
-        let (clients, ended, failed, faults, due, copied, newcomers_from, wall) = Default::default();
+        let (clients, ended, failed, faults, due, copied, newcomers_from, wall) =
+            Default::default();
         let (folder, time) = (folder.to_owned(), Time::of(folder));
         Self {
             nodes,
@@ -180,10 +186,15 @@ impl Torture {
         command
             .args(["--exact", "child_process_runs_a_torture_client", "--ignored", "--nocapture"])
             .stdout(Stdio::null());
-        command.env("REDQUORUM_CHILD_NODES", urls.join(",")).env("REDQUORUM_CHILD_FOLDER", &self.folder);
+        command
+            .env("REDQUORUM_CHILD_NODES", urls.join(","))
+            .env("REDQUORUM_CHILD_FOLDER", &self.folder);
         command.env("REDQUORUM_CHILD_PLACE", place.to_string());
-        let errors =
-            File::options().append(true).create(true).open(self.folder.join("errors")).expect("a file");
+        let errors = File::options()
+            .append(true)
+            .create(true)
+            .open(self.folder.join("errors"))
+            .expect("a file");
         command.stderr(errors);
         if let Some(library) = faketime() {
             let clock = self.clock(place);
@@ -199,9 +210,11 @@ impl Torture {
         }
     }
 
-    /// A client that has exited by itself ends the run, before a [`Kind::Killed`] fault replaces it and hides that.
+    /// A client that has exited by itself ends the run, before a [`Kind::Killed`] fault replaces it
+    /// and hides that.
     fn all_clients_run(&mut self) -> bool {
-        let exited = self.clients.iter_mut().find_map(|client| client.child.try_wait().expect("a client"));
+        let exited =
+            self.clients.iter_mut().find_map(|client| client.child.try_wait().expect("a client"));
         // `end` reports every other status.
         if exited.is_some_and(|status| status.success()) {
             self.failed.push("a client exited before the run was over".to_owned());
@@ -238,8 +251,8 @@ impl Torture {
         }
     }
 
-    /// Nodes in random order: in most cases a minority, at times a majority. After a majority was away, work must go on at
-    /// once.
+    /// Nodes in random order: in most cases a minority, at times a majority. After a majority was
+    /// away, work must go on at once.
     pub fn some_nodes(&mut self) -> Vec<usize> {
         let mut places: Vec<usize> = (0..NODES).collect();
         places.shuffle(&mut self.random);
@@ -252,8 +265,8 @@ impl Torture {
         places
     }
 
-    /// Makes a fault of this kind on one or more targets at a time, and ends it. Returns the number of targets. `None`
-    /// if it is not possible now.
+    /// Makes a fault of this kind on one or more targets at a time, and ends it. Returns the number
+    /// of targets. `None` if it is not possible now.
     fn hit(&mut self, kind: Kind) -> Option<usize> {
         match kind {
             _ if Kind::NOTICED.contains(&kind) => return self.hit_noticed(kind),
@@ -338,14 +351,18 @@ impl Torture {
         let delay = ms(self.random.random_range(1..20));
         match kind {
             Kind::BlackHole => self.links(node).into_iter().for_each(Proxy::black_hole),
-            Kind::LostReplies => self.links(node).into_iter().for_each(|link| link.replies(Mode::Hold)),
+            Kind::LostReplies => {
+                self.links(node).into_iter().for_each(|link| link.replies(Mode::Hold))
+            }
             Kind::MiscountedReply => {
                 let miscount = if self.random.random() { Miscount::Omit } else { Miscount::Repeat };
                 let after = self.random.random_range(0..8);
                 self.links(node).into_iter().for_each(|link| link.miscount(miscount, after));
             }
             Kind::Reset => self.links(node).into_iter().for_each(Proxy::reset),
-            Kind::Slow => self.links(node).into_iter().for_each(|link| link.requests(Mode::Delay(delay))),
+            Kind::Slow => {
+                self.links(node).into_iter().for_each(|link| link.requests(Mode::Delay(delay)))
+            }
             _ => {}
         }
         self.nodes.begin(kind, node);
@@ -353,7 +370,9 @@ impl Torture {
 
     fn finish(&mut self, kind: Kind, target: Target) {
         match (kind, target) {
-            (Kind::Paused, Target::Client(place)) => signal(&self.clients[place].child, Signal::CONT),
+            (Kind::Paused, Target::Client(place)) => {
+                signal(&self.clients[place].child, Signal::CONT)
+            }
             (
                 Kind::BlackHole | Kind::LostReplies | Kind::MiscountedReply | Kind::Slow,
                 Target::Node(node),
@@ -389,7 +408,8 @@ impl Torture {
             }
             self.ended.push((place, client.child.id(), client.born, self.time.now()));
         }
-        // The keys of killed clients end with their TTL, on a clock that may have been set back since.
+        // The keys of killed clients end with their TTL, on a clock that may have been set back
+        // since.
         let deadline = Instant::now() + 2 * TTL + probed_faults::FARTHEST;
         let leftovers = loop {
             let left = self.nodes.lock_keys();
@@ -399,7 +419,8 @@ impl Torture {
             thread::sleep(ms(20));
         };
         let errors = fs::read_to_string(self.folder.join("errors")).unwrap_or_default();
-        self.failed.extend(errors.lines().filter(|line| line.contains("panicked")).map(str::to_owned));
+        self.failed
+            .extend(errors.lines().filter(|line| line.contains("panicked")).map(str::to_owned));
         RunRecord {
             faults: std::mem::take(&mut self.faults),
             lives: Lives(std::mem::take(&mut self.ended)),
@@ -421,12 +442,15 @@ impl Drop for Torture {
     }
 }
 
-/// All kinds of faults that are possible with these nodes, or the kinds that the environment names. Clients whose nodes
-/// change do not know all nodes all the time. So faults that they would have to notice are left out.
+/// All kinds of faults that are possible with these nodes, or the kinds that the environment names.
+/// Clients whose nodes change do not know all nodes all the time. So faults that they would have to
+/// notice are left out.
 pub fn plan(nodes: &Nodes, changing: bool) -> Vec<Kind> {
     let named = |name: &str| {
         let kind = Kind::ALL.into_iter().find(|kind| format!("{kind:?}") == name);
-        kind.unwrap_or_else(|| panic!("REDQUORUM_TORTURE_KINDS: {name:?} is none of {:?}", Kind::ALL))
+        kind.unwrap_or_else(|| {
+            panic!("REDQUORUM_TORTURE_KINDS: {name:?} is none of {:?}", Kind::ALL)
+        })
     };
     let is_possible = |kind: &Kind| {
         nodes.suffers(*kind)

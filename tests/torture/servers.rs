@@ -1,7 +1,8 @@
-//! The server processes of a run, with a spare one that takes the place of another, and the faults of these processes.
+//! The server processes of a run, with a spare one that takes the place of another, and the faults
+//! of these processes.
 //!
-//! Each has a clock of its own, if libfaketime is installed and the server starts with it. The clock shows the true time,
-//! plus the error of its node's clock.
+//! Each has a clock of its own, if libfaketime is installed and the server starts with it. The
+//! clock shows the true time, plus the error of its node's clock.
 
 use std::collections::HashMap;
 use std::fs;
@@ -56,9 +57,14 @@ impl Servers {
             tried.is_ok()
         });
         let build = |place: usize| {
-            let server = Server::builder().args(["--dbfilename", DUMP]).args(passwords::server_arguments());
             let server =
-                server.args(["--auto-aof-rewrite-min-size", "16mb", "--repl-diskless-sync-delay", "0"]);
+                Server::builder().args(["--dbfilename", DUMP]).args(passwords::server_arguments());
+            let server = server.args([
+                "--auto-aof-rewrite-min-size",
+                "16mb",
+                "--repl-diskless-sync-delay",
+                "0",
+            ]);
             let server = match &library {
                 Some(library) => server.clock_in(library, clock(place)),
                 None => server,
@@ -72,7 +78,14 @@ impl Servers {
             .collect();
         let spare = nodes.pop().expect("the spare one");
         let copies = (0..DURABLE).map(|node| folder.path().join(format!("copy{node}"))).collect();
-        Self { nodes, spare, missed: Duration::ZERO, copies, clocks: library.is_some(), _folder: folder }
+        Self {
+            nodes,
+            spare,
+            missed: Duration::ZERO,
+            copies,
+            clocks: library.is_some(),
+            _folder: folder,
+        }
     }
 
     /// The faults that are possible with these servers.
@@ -93,7 +106,8 @@ impl Servers {
         self.nodes[node].server.info("server", "run_id").expect("a run")
     }
 
-    /// Copies the data of a durable node. If the node has just lost its data, waits until a client has marked it again.
+    /// Copies the data of a durable node. If the node has just lost its data, waits until a client
+    /// has marked it again.
     pub fn back_up(&self, node: usize) {
         let server = &self.nodes[node].server;
         assert!(
@@ -110,7 +124,8 @@ impl Servers {
         assert!(server.exists(MARKER), "the copy has the marker of a node");
     }
 
-    /// Makes the spare server a replica of a node, and waits until it has all data. Returns whether it has.
+    /// Makes the spare server a replica of a node, and waits until it has all data. Returns whether
+    /// it has.
     pub fn replicate(&self, node: usize) -> bool {
         let (primary, replica) = (&self.nodes[node].server, &self.spare.server);
         self.show(&self.spare, self.nodes[node].wrong);
@@ -134,8 +149,8 @@ impl Servers {
         true
     }
 
-    /// Promotes the replica. The primary does not learn of it, and the replica lacks all that the primary writes from now
-    /// on.
+    /// Promotes the replica. The primary does not learn of it, and the replica lacks all that the
+    /// primary writes from now on.
     pub fn promote(&self) {
         self.spare.server.command(&["REPLICAOF", "NO", "ONE"]);
     }
@@ -187,7 +202,8 @@ impl Servers {
     fn ahead(&self, node: usize) -> f64 {
         let shown: (u64, u64) =
             redis::from_redis_value(self.nodes[node].server.command(&["TIME"])).expect("a time");
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
+        let now =
+            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
         shown.0 as f64 + shown.1 as f64 / 1e6 - now.as_secs_f64()
     }
 
@@ -240,8 +256,12 @@ fn finish(kind: Kind, server: &Server) {
 
 /// Waits until no save is under way.
 fn saved(server: &Server) {
-    let is_idle = || server.info("persistence", "rdb_bgsave_in_progress").is_none_or(|saves| saves == "0");
-    assert!(Poller::new(ms(60_000)).block_until(is_idle), "the server's background save does not end");
+    let is_idle =
+        || server.info("persistence", "rdb_bgsave_in_progress").is_none_or(|saves| saves == "0");
+    assert!(
+        Poller::new(ms(60_000)).block_until(is_idle),
+        "the server's background save does not end"
+    );
 }
 
 /// The file that a server would save to.

@@ -24,10 +24,13 @@ const COMMON: [&str; 3] = ["SECONDS", "SEED", "UNGUARDED"];
 /// The settings that take 0 or 1.
 const SWITCHES: [&str; 3] = ["CONFIRM", "HASTY", "UNGUARDED"];
 
-/// Fails on a variable that this run would ignore or misread. `specific` names what it reads besides [`COMMON`].
+/// Fails on a variable that this run would ignore or misread. `specific` names what it reads
+/// besides [`COMMON`].
 pub fn validate(specific: &[&str]) {
     for (variable, value) in env::vars_os() {
-        if let Some(error) = error_in(&variable.to_string_lossy(), &value.to_string_lossy(), specific) {
+        if let Some(error) =
+            error_in(&variable.to_string_lossy(), &value.to_string_lossy(), specific)
+        {
             panic!("{error}");
         }
     }
@@ -60,7 +63,9 @@ pub fn seconds(default: u32) -> Duration {
 }
 
 fn number<T: FromStr<Err: std::fmt::Display>>(name: &str) -> Option<T> {
-    text(name).map(|value| value.parse().unwrap_or_else(|error| panic!("{PREFIX}{name}: {value:?}: {error}")))
+    text(name).map(|value| {
+        value.parse().unwrap_or_else(|error| panic!("{PREFIX}{name}: {value:?}: {error}"))
+    })
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Two instances of a web service hold renewed locks on five servers. Their workers block for longer than the TTL, requests
-//! come in bursts, callers hang up, and a minority of the servers fails, all at once. No lock may be lost.
+//! Two instances of a web service hold renewed locks on five servers. Their workers block for
+//! longer than the TTL, requests come in bursts, callers hang up, and a minority of the servers
+//! fails, all at once. No lock may be lost.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -66,7 +67,8 @@ struct Witness {
     renewed: AtomicU64,
 }
 
-/// One piece of work under a lock. It checks that it is alone when it begins, and that it has the lock when it ends.
+/// One piece of work under a lock. It checks that it is alone when it begins, and that it has the
+/// lock when it ends.
 struct Work<'a> {
     service: &'a Service,
     guard: &'a LockGuard,
@@ -95,7 +97,8 @@ impl Drop for Work<'_> {
         if !guard.is_valid() {
             service.report(format!("{} was lost: {:?}", guard.key(), guard.extension_failure()));
         }
-        if self.is_finished { &witness.finished } else { &witness.cancelled }.fetch_add(1, Ordering::Relaxed);
+        if self.is_finished { &witness.finished } else { &witness.cancelled }
+            .fetch_add(1, Ordering::Relaxed);
         witness.renewed.fetch_add(u64::from(self.began.elapsed() > service.ttl), Ordering::Relaxed);
     }
 }
@@ -159,12 +162,18 @@ struct Instance {
 
 impl Instance {
     fn start(servers: &ServerSet, ttl: Duration, witness: &Arc<Witness>) -> Self {
-        let runtime =
-            Builder::new_multi_thread().worker_threads(WORKERS as usize).enable_all().build().unwrap();
-        let redlock =
-            runtime.block_on(Redlock::builder().nodes(servers.urls()).ttl(ttl).wait_forever().build());
-        let service = Service { redlock: redlock.expect("a quorum"), witness: witness.clone(), ttl };
-        let app = Router::new().route("/{style}/{key}/{millis}", post(handle)).with_state(service.clone());
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(WORKERS as usize)
+            .enable_all()
+            .build()
+            .unwrap();
+        let redlock = runtime
+            .block_on(Redlock::builder().nodes(servers.urls()).ttl(ttl).wait_forever().build());
+        let service =
+            Service { redlock: redlock.expect("a quorum"), witness: witness.clone(), ttl };
+        let app = Router::new()
+            .route("/{style}/{key}/{millis}", post(handle))
+            .with_state(service.clone());
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap();
         runtime.spawn(axum::serve(listener, app).into_future());
@@ -176,15 +185,19 @@ impl Instance {
 async fn call(address: SocketAddr, path: String, hangs_up: Option<Duration>) {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
-        let request =
-            format!("POST {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+        let request = format!(
+            "POST {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+        );
         stream.write_all(request.as_bytes()).await?;
         let mut response = String::new();
         stream.read_to_string(&mut response).await.map(|_| response)
     };
     let response = tokio::time::timeout(hangs_up.unwrap_or(RESPONSE_TIMEOUT), exchange).await;
     if hangs_up.is_none() {
-        assert!(matches!(&response, Ok(Ok(text)) if text.ends_with("done")), "{path}: {response:?}");
+        assert!(
+            matches!(&response, Ok(Ok(text)) if text.ends_with("done")),
+            "{path}: {response:?}"
+        );
     }
 }
 
@@ -227,7 +240,12 @@ async fn send_load(plan: &Plan, addresses: [SocketAddr; 2], mut random: StdRng) 
 }
 
 /// Freezes or kills two servers at a time, until the plan's time is over. Returns how often it did.
-fn fail_minorities(plan: &Plan, servers: &ServerSet, instances: &[Instance], mut random: StdRng) -> u64 {
+fn fail_minorities(
+    plan: &Plan,
+    servers: &ServerSet,
+    instances: &[Instance],
+    mut random: StdRng,
+) -> u64 {
     let started = Instant::now();
     let mut faults = 0;
     while started.elapsed() < plan.length {
@@ -244,7 +262,9 @@ fn fail_minorities(plan: &Plan, servers: &ServerSet, instances: &[Instance], mut
         // A server that has restarted is part of the failing minority until it votes again.
         let all_vote = |instance: &Instance| {
             let nodes = instance.service.redlock.nodes();
-            nodes.iter().all(|node| node.health == redquorum::Health::Up && node.vote == NodeVote::Counts)
+            nodes
+                .iter()
+                .all(|node| node.health == redquorum::Health::Up && node.vote == NodeVote::Counts)
         };
         let restarted = Instant::now();
         while !instances.iter().all(all_vote) {
@@ -263,26 +283,31 @@ fn torture(plan: Plan) {
     let witness = Arc::<Witness>::default();
     let instances = [(); 2].map(|()| Instance::start(&servers, plan.ttl, &witness));
     let callers = Builder::new_current_thread().enable_all().build().unwrap();
-    let leader =
-        callers.block_on(instances[0].service.redlock.lock("leader").keep_alive().into_future()).unwrap();
+    let leader = callers
+        .block_on(instances[0].service.redlock.lock("leader").keep_alive().into_future())
+        .unwrap();
 
     let faults = thread::scope(|scope| {
-        let faults =
-            scope.spawn(|| fail_minorities(&plan, &servers, &instances, StdRng::seed_from_u64(seed)));
+        let faults = scope
+            .spawn(|| fail_minorities(&plan, &servers, &instances, StdRng::seed_from_u64(seed)));
         let addresses = instances.each_ref().map(|instance| instance.address);
         callers.block_on(send_load(&plan, addresses, StdRng::seed_from_u64(!seed)));
         faults.join().expect("no panic")
     });
 
-    assert!(leader.is_valid(), "the lock of the whole run was lost: {:?}", leader.extension_failure());
+    assert!(
+        leader.is_valid(),
+        "the lock of the whole run was lost: {:?}",
+        leader.extension_failure()
+    );
     drop(leader);
     for Instance { runtime, service, .. } in &instances {
         runtime.block_on(service.redlock.close(SOON));
     }
     println!("{faults} faults, {witness:?}");
     assert_eq!(*witness.violations.lock().unwrap(), [""; 0]);
-    let counts =
-        [&witness.finished, &witness.cancelled, &witness.renewed].map(|count| count.load(Ordering::Relaxed));
+    let counts = [&witness.finished, &witness.cancelled, &witness.renewed]
+        .map(|count| count.load(Ordering::Relaxed));
     assert!(faults > 0 && counts.iter().all(|count| *count > 0), "the run exercised too little");
     callers.block_on(eventually(plan.ttl + SOON, "no key is left", || keys_left(&servers) == 0));
 }

@@ -1,4 +1,5 @@
-//! What a whole call under a free lock costs, beside rslock: its time across zones, and the peak rate on loopback.
+//! What a whole call under a free lock costs, beside rslock: its time across zones, and the peak
+//! rate on loopback.
 
 mod clients;
 mod network;
@@ -20,7 +21,8 @@ fn main() -> ExitCode {
 
 #[tokio::main]
 async fn compare() -> Result<(), Box<dyn Error>> {
-    let settings = Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
+    let settings =
+        Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
     let servers = Servers::start()?;
     publish("zones", &zones::compare(&servers, &settings).await?)?;
     publish("rates", &rates::compare(&servers, &settings).await?)?;

@@ -1,5 +1,5 @@
-//! A proxy that delays packets by fractions of a millisecond, as between the zones of a region. The test harness's proxy
-//! cannot, because Tokio's timers count whole milliseconds.
+//! A proxy that delays packets by fractions of a millisecond, as between the zones of a region. The
+//! test harness's proxy cannot, because Tokio's timers count whole milliseconds.
 
 use std::collections::VecDeque;
 use std::f64::consts::TAU;
@@ -17,7 +17,8 @@ const JITTER: f64 = 0.15;
 const PACKETS_PER_SPIKE: u32 = 200;
 const MEAN_SPIKE: Duration = Duration::from_millis(1);
 
-/// Puts one server behind each round trip, and returns their addresses. The proxy's thread lasts as long as the process.
+/// Puts one server behind each round trip, and returns their addresses. The proxy's thread lasts as
+/// long as the process.
 pub fn start(servers: &[Server], round_trips_ms: &[f64]) -> io::Result<Vec<String>> {
     let mut routes = Vec::new();
     let mut urls = Vec::new();
@@ -60,7 +61,8 @@ fn serve(routes: &[Route]) -> io::Result<()> {
     loop {
         let mut readable = wait(&pipes, routes)?.into_iter();
         pipes.retain_mut(|pipe| {
-            let received = if readable.next() == Some(true) { pipe.receive(&mut buffer) } else { Ok(()) };
+            let received =
+                if readable.next() == Some(true) { pipe.receive(&mut buffer) } else { Ok(()) };
             received.and_then(|()| pipe.deliver()).is_ok()
         });
         for (route, has_client) in routes.iter().zip(readable) {
@@ -74,9 +76,11 @@ fn serve(routes: &[Route]) -> io::Result<()> {
     }
 }
 
-/// Sleeps until a packet is due or input arrives. Returns for each pipe, and then each route, whether it has input.
+/// Sleeps until a packet is due or input arrives. Returns for each pipe, and then each route,
+/// whether it has input.
 fn wait(pipes: &[Pipe], routes: &[Route]) -> io::Result<Vec<bool>> {
-    let mut sockets: Vec<_> = pipes.iter().map(|pipe| PollFd::new(&pipe.from, PollFlags::IN)).collect();
+    let mut sockets: Vec<_> =
+        pipes.iter().map(|pipe| PollFd::new(&pipe.from, PollFlags::IN)).collect();
     sockets.extend(routes.iter().map(|route| PollFd::new(&route.listener, PollFlags::IN)));
     let next = pipes.iter().filter_map(|pipe| pipe.packets.front()).map(|packet| packet.due).min();
     let timeout = next.and_then(|due| Timespec::try_from(due - Instant::now()).ok());
@@ -101,7 +105,8 @@ impl Pipe {
     }
 
     fn deliver(&mut self) -> io::Result<()> {
-        while let Some(packet) = self.packets.front().filter(|packet| packet.due <= Instant::now()) {
+        while let Some(packet) = self.packets.front().filter(|packet| packet.due <= Instant::now())
+        {
             self.to.write_all(&packet.bytes)?;
             self.packets.pop_front();
         }

@@ -14,7 +14,8 @@ use crate::servers::Persistence::{self, Fsync, Off};
 use crate::servers::Servers;
 
 /// The ways that are compared with rslock.
-const WAYS: [Way; 4] = [Way::RslockSpawned, Way::Ours, Way::OursInBackground, Way::OursOnCurrentRuntime];
+const WAYS: [Way; 4] =
+    [Way::RslockSpawned, Way::Ours, Way::OursInBackground, Way::OursOnCurrentRuntime];
 
 struct Load {
     nodes: usize,
@@ -50,7 +51,8 @@ pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Bo
             return Err(client(row).into());
         }
         let rslock = &rows[0];
-        let ratios: Vec<_> = rows[1..].iter().map(|row| ratio(row, rslock, |round| round.rate)).collect();
+        let ratios: Vec<_> =
+            rows[1..].iter().map(|row| ratio(row, rslock, |round| round.rate)).collect();
 
         let mut cells = vec![name, load.tasks.to_string(), count(rslock.rate)];
         cells.extend(ratios.iter().map(|ratio| format!("{ratio:.2}")));

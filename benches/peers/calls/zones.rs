@@ -15,18 +15,25 @@ use crate::servers::{Persistence, Servers};
 
 const CALL_INTERVAL: Duration = Duration::from_millis(2);
 
-const WAYS: [Way; 5] = [Way::Baseline, Way::Rslock, Way::RslockSpawned, Way::Ours, Way::OursInBackground];
+const WAYS: [Way; 5] =
+    [Way::Baseline, Way::Rslock, Way::RslockSpawned, Way::Ours, Way::OursInBackground];
 
 struct Layout {
     name: &'static str,
     round_trips_ms: &'static [f64],
     persistence: Persistence,
-    /// For the median time of a call as a multiple of rslock's: by default, and with the release in the background.
+    /// For the median time of a call as a multiple of rslock's: by default, and with the release in
+    /// the background.
     goals: Option<[Goal; 2]>,
 }
 
 const LAYOUTS: [Layout; 4] = [
-    Layout { name: "one node: 1", round_trips_ms: &[1.0], persistence: Persistence::Off, goals: None },
+    Layout {
+        name: "one node: 1",
+        round_trips_ms: &[1.0],
+        persistence: Persistence::Off,
+        goals: None,
+    },
     Layout {
         name: "five: 0.3, 0.3, 1, 1, 2",
         round_trips_ms: &[0.3, 0.3, 1.0, 1.0, 2.0],
@@ -39,7 +46,12 @@ const LAYOUTS: [Layout; 4] = [
         persistence: Persistence::Fsync,
         goals: None,
     },
-    Layout { name: "five: 1 each", round_trips_ms: &[1.0; 5], persistence: Persistence::Off, goals: None },
+    Layout {
+        name: "five: 1 each",
+        round_trips_ms: &[1.0; 5],
+        persistence: Persistence::Off,
+        goals: None,
+    },
 ];
 
 /// The times of one call, from its beginning.
@@ -62,15 +74,21 @@ pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Bo
             });
             table.push([name.to_owned(), format!("p{percent}")].into_iter().chain(cells));
         }
-        let [_, rslock, _, ours @ ..] = samples.map(|all| percentile_ms(&all, 50, |sample| sample.returned));
+        let [_, rslock, _, ours @ ..] =
+            samples.map(|all| percentile_ms(&all, 50, |sample| sample.returned));
         for (goal, time) in layout.goals.into_iter().flatten().zip(ours) {
-            println!("{:.2} of rslock's time, goal {}", time / rslock, goal.judge(&[time / rslock]));
+            println!(
+                "{:.2} of rslock's time, goal {}",
+                time / rslock,
+                goal.judge(&[time / rslock])
+            );
         }
     }
     Ok(table)
 }
 
-/// The clients take turns, round after round. Each has a proxy of its own, which then watches only that client's sockets.
+/// The clients take turns, round after round. Each has a proxy of its own, which then watches only
+/// that client's sockets.
 async fn measure(
     nodes: &Nodes,
     layout: &Layout,

@@ -1,6 +1,7 @@
 //! Completed locks against offered load, beside rslock and the baseline (`make bench-overload`).
 //!
-//! All clients get the same loads: multiples of this library's capacity, which is measured first in a closed loop.
+//! All clients get the same loads: multiples of this library's capacity, which is measured first in
+//! a closed loop.
 
 mod plot;
 
@@ -58,10 +59,12 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Fallible<()> {
-    let settings = Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
+    let settings =
+        Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
     println!("overload, on {}", redquorum_bench::nodes::version()?);
     // Free keys complete far more locks, so their rate is known sooner.
-    let comparisons = [compare(THIN_LINKS, settings.contention / 2)?, compare(HOT_KEY, settings.contention)?];
+    let comparisons =
+        [compare(THIN_LINKS, settings.contention / 2)?, compare(HOT_KEY, settings.contention)?];
     page::publish("overload-free-keys", &table(&comparisons[0], Goal::AtLeast(0.8)))?;
     page::publish("overload-hot-key", &table(&comparisons[1], Goal::AtLeast(0.9)))?;
     plot::draw(&comparisons, &page::folder()?.join("overload.svg"))?;
@@ -77,8 +80,9 @@ fn compare(workload: Workload, length: Duration) -> Fallible<Comparison> {
     let mut curves = Vec::new();
     for who in [OURS, RSLOCK, BASELINE] {
         step(&format!("{}, {who}", workload.name));
-        let served =
-            LOADS.iter().map(|load| measure(who, workload, Measure::ServedAt(load * capacity), length));
+        let served = LOADS
+            .iter()
+            .map(|load| measure(who, workload, Measure::ServedAt(load * capacity), length));
         let served = served.collect::<Fallible<_>>()?;
         curves.push(Curve {
             who,
@@ -129,7 +133,8 @@ fn table(comparison: &Comparison, goal: Goal) -> Table {
     let title = format!("{}: capacity {}/s", workload.name, count(*capacity));
     let loads = LOADS.map(|load| format!("locks/s at {load}×"));
     let heads = [&*title].into_iter().chain(loads.iter().map(String::as_str));
-    let mut table = Table::new(heads.chain(["bytes per open call", "goals: share of capacity; bytes"]));
+    let mut table =
+        Table::new(heads.chain(["bytes per open call", "goals: share of capacity; bytes"]));
     for Curve { who, served, bytes_per_call } in curves {
         let mut row = vec![(*who).to_owned()];
         row.extend(served.iter().chain([bytes_per_call]).map(|figure| count(*figure)));

@@ -15,15 +15,17 @@ const LEGEND: [(&str, Style); 3] =
 
 pub fn draw(comparisons: &[Comparison], file: &Path) -> Drawn {
     let root = SVGBackend::new(file, (WIDTH, 440)).into_drawing_area();
-    let subtitle =
-        format!("{N} nodes; calls arrive at random, and count if they get their lock before they give up");
+    let subtitle = format!(
+        "{N} nodes; calls arrive at random, and count if they get their lock before they give up"
+    );
     let body = heading(&root, "Completed locks against offered load", &subtitle, &LEGEND)?;
     let x = Scale::log(LOADS.into_iter(), |load| format!("{load}×"));
     for (comparison, area) in comparisons.iter().zip(body.split_evenly((1, comparisons.len()))) {
         let Comparison { workload, capacity, curves } = comparison;
         text(&area, workload.name, (74, 4), 14, INK)?;
         text(&area, workload.description, (74, 23), 12, PALE)?;
-        let highest = curves.iter().flat_map(|curve| &curve.served).copied().fold(*capacity, f64::max);
+        let highest =
+            curves.iter().flat_map(|curve| &curve.served).copied().fold(*capacity, f64::max);
         let y = Scale::linear(0.0, highest * 1.1, count);
         let (_, area) = area.split_vertically(40);
         let x_name = format!("offered load, as a multiple of {} a second", count(*capacity));

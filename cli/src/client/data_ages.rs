@@ -1,5 +1,5 @@
-//! How old each node's data is, beside the restart delay that this command assumed. A service with a longer delay may
-//! still be waiting for a node that votes here.
+//! How old each node's data is, beside the restart delay that this command assumed. A service with
+//! a longer delay may still be waiting for a node that votes here.
 
 use std::time::Duration;
 
@@ -41,8 +41,9 @@ impl DataAges {
         if !self.has_young_node && output.verbosity != Verbosity::Verbose {
             return Ok(());
         }
-        let known =
-            (1..).zip(&self.ages).filter_map(|(number, age)| Some(format!("n{number} {}", time((*age)?))));
+        let known = (1..)
+            .zip(&self.ages)
+            .filter_map(|(number, age)| Some(format!("n{number} {}", time((*age)?))));
         let ages = known.collect::<Vec<_>>().join(", ");
         if ages.is_empty() {
             return Ok(());

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use redquorum::{
-    AcquireError, BuildError, InvalidRequest, ListError, Outcome, Redlock, ReleaseError, Report, RevokeError,
+    AcquireError, BuildError, InvalidRequest, ListError, Outcome, Redlock, ReleaseError, Report,
+    RevokeError,
 };
 
 use super::lock_view::LockView;
@@ -14,7 +15,8 @@ use crate::output::format::{strip_errno, time, with_flag_names};
 
 const CHECK_NODES: &str = "run `redquorum doctor` to check each node";
 
-/// Ends the message of a wait that has run out. It is not left to the advice, which a held lock shows only with `--verbose`.
+/// Ends the message of a wait that has run out. It is not left to the advice, which a held lock
+/// shows only with `--verbose`.
 pub const WAIT_LONGER: &str = "; to wait longer, use --wait with a duration or `forever`";
 
 impl From<BuildError> for Failure {
@@ -28,9 +30,13 @@ impl From<BuildError> for Failure {
                 })
             }
             BuildError::OtherLists { given, in_use } => Self::config(format!(
-                "other clients use the nodes {in_use}, but this one {given}: both could hold the same lock"
+                "other clients use the nodes {in_use}, but this one {given}: both could hold the \
+                 same lock"
             ))
-            .next("use their nodes. Only if they take other locks, add --allow-other-lists: a lock that both take can have two holders"),
+            .next(
+                "use their nodes. Only if they take other locks, add --allow-other-lists: a lock \
+                 that both take can have two holders",
+            ),
             BuildError::Invalid(_) | BuildError::TooManyNodes { .. } => Self::usage(what),
             BuildError::NoRuntime | BuildError::NoThread(_) => Self::system(what),
             _ => Self::config(what).next("`redquorum help nodes` describes the settings"),
@@ -38,9 +44,14 @@ impl From<BuildError> for Failure {
     }
 }
 
-/// Converts an acquire error to a [`Failure`] that includes the holder's metadata. The reported wait counts
-/// from `began`, so it includes connecting.
-pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, began: Instant) -> Failure {
+/// Converts an acquire error to a [`Failure`] that includes the holder's metadata. The reported
+/// wait counts from `began`, so it includes connecting.
+pub async fn refusal(
+    redlock: &Redlock,
+    prefix: &str,
+    mut error: AcquireError,
+    began: Instant,
+) -> Failure {
     let cause = match &mut error {
         AcquireError::TimedOut { waited, last } => {
             *waited = began.elapsed();
@@ -52,8 +63,8 @@ pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, b
         AcquireError::Held { key, .. } => inspect(redlock, &key[prefix.len()..]).await,
         _ => None,
     };
-    // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so only the inspection shows that readers
-    // hold it.
+    // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so only the
+    // inspection shows that readers hold it.
     let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());
     let mut failure = acquire_failure(&error, has_readers);
     failure.what += &metadata(lock);
@@ -106,12 +117,15 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
             None if has_readers => format!("lock \"{key}\" is held by readers"),
             None => error.to_string(),
         },
-        AcquireError::PeriodUnknown { .. } | AcquireError::StartUnrecorded { .. } => format!("{error:#}"),
+        AcquireError::PeriodUnknown { .. } | AcquireError::StartUnrecorded { .. } => {
+            format!("{error:#}")
+        }
         other => other.to_string(),
     }
 }
 
-/// Describes each node that failed. If `is_delay_reported`, nodes in their restart delay are left out.
+/// Describes each node that failed. If `is_delay_reported`, nodes in their restart delay are left
+/// out.
 fn node_errors(report: &Report, is_delay_reported: bool) -> Vec<String> {
     let is_expected = |outcome: &Outcome| match outcome {
         Outcome::Granted | Outcome::Held { .. } | Outcome::Pending => true,
@@ -119,39 +133,48 @@ fn node_errors(report: &Report, is_delay_reported: bool) -> Vec<String> {
         _ => false,
     };
     let node_errors = (1..).zip(report.nodes()).filter(|(_, node)| !is_expected(&node.outcome));
-    node_errors.map(|(number, node)| format!("n{number} {} {}", node.address, node.outcome)).collect()
+    node_errors
+        .map(|(number, node)| format!("n{number} {} {}", node.address, node.outcome))
+        .collect()
 }
 
 /// Returns the kind and the advice for an error. A timeout is classified by its last cause.
 fn classify(error: &AcquireError) -> (Kind, String) {
     let (kind, next) = match error {
         AcquireError::TimedOut { last, .. } => return classify(last),
-        AcquireError::Held { .. } => {
-            (Kind::Held, "wait longer with --wait; `redquorum status` shows the holder and who waits")
+        AcquireError::Held { .. } => (
+            Kind::Held,
+            "wait longer with --wait; `redquorum status` shows the holder and who waits",
+        ),
+        AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
+            (Kind::NoQuorum, CHECK_NODES)
         }
-        AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => (Kind::NoQuorum, CHECK_NODES),
         AcquireError::StartUnrecorded { .. } => (
             Kind::NoQuorum,
-            "run `redquorum doctor`, then start the job again; if this attempt counted, that needs --again",
+            "run `redquorum doctor`, then start the job again; if this attempt counted, that \
+             needs --again",
         ),
         AcquireError::AttemptsExhausted { .. } => (
             Kind::AttemptsExhausted,
-            "check what that attempt did; --again runs the job once more (name a past period with --once)",
+            "check what that attempt did; --again runs the job once more (name a past period with \
+             --once)",
         ),
         AcquireError::NodesTooYoung { report, remaining, .. } => {
             return (Kind::TooYoung, restart_delay_advice(report, *remaining));
         }
         AcquireError::TooSlow { .. } => {
-            let next =
-                format!("use a longer --ttl, for which `redquorum bench` measures these nodes; {RAISE_TTL}");
+            let next = format!(
+                "use a longer --ttl, for which `redquorum bench` measures these nodes; {RAISE_TTL}"
+            );
             return (Kind::TooSlow, next);
         }
         AcquireError::TokensExhausted { .. } => {
             (Kind::TokensExhausted, "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
         }
         AcquireError::Invalid(InvalidRequest::MinHoldTooLong { .. }) => {
-            let next =
-                format!("raise --ttl, or use --schedule or --once, which need no long TTL; {RAISE_TTL}");
+            let next = format!(
+                "raise --ttl, or use --schedule or --once, which need no long TTL; {RAISE_TTL}"
+            );
             return (Kind::Usage, next);
         }
         AcquireError::Invalid(_) => (Kind::Usage, "see `redquorum help run`"),
@@ -200,7 +223,9 @@ impl From<RevokeError> for Failure {
             RevokeError::HolderChanged { .. } => Kind::HolderChanged,
             RevokeError::NotRevocable { .. } => Kind::NotRevocable,
             RevokeError::Invalid(_) => return Self::usage(what),
-            RevokeError::Forbidden { .. } => return Self::new(Kind::Forbidden, what).next(CHECK_NODES),
+            RevokeError::Forbidden { .. } => {
+                return Self::new(Kind::Forbidden, what).next(CHECK_NODES);
+            }
             _ => return Self::new(Kind::NoQuorum, what).next(CHECK_NODES),
         };
         Self::new(kind, what).next("`redquorum status` shows the lock on each node")
@@ -208,5 +233,7 @@ impl From<RevokeError> for Failure {
 }
 
 fn with_source(error: &dyn std::error::Error) -> String {
-    strip_errno(&error.source().map_or_else(|| error.to_string(), |nodes| format!("{error}: {nodes}")))
+    strip_errno(
+        &error.source().map_or_else(|| error.to_string(), |nodes| format!("{error}: {nodes}")),
+    )
 }

@@ -30,7 +30,9 @@ pub fn node_time(redlock: &Redlock) -> Option<SystemTime> {
 pub fn value(run: &JobRun) -> json::JobRun {
     let (result, reason) = match &run.result {
         JobResult::Succeeded => ("succeeded", None),
-        JobResult::Failed(reason) => ("failed", Some(reason.clone()).filter(|reason| !reason.is_empty())),
+        JobResult::Failed(reason) => {
+            ("failed", Some(reason.clone()).filter(|reason| !reason.is_empty()))
+        }
         _ => ("unknown", None),
     };
     json::JobRun {
@@ -44,21 +46,24 @@ pub fn value(run: &JobRun) -> json::JobRun {
     }
 }
 
-/// Whether the job attempt `run` may be what currently holds `lock`. The history stores the runner as a prefix of the
-/// holder's metadata, with tabs and newlines replaced by spaces.
+/// Whether the job attempt `run` may be what currently holds `lock`. The history stores the runner
+/// as a prefix of the holder's metadata, with tabs and newlines replaced by spaces.
 pub fn may_hold(run: &JobRun, lock: &LockView) -> bool {
     let holder = lock.details();
     let is_runner = |metadata: String| metadata.replace(['\t', '\n'], " ").starts_with(&run.runner);
     lock.state() == State::Held && !holder.revoked && holder.metadata.is_none_or(is_runner)
 }
 
-/// One row per period. The newest is shown as running if it has no result and may still hold `lock`.
+/// One row per period. The newest is shown as running if it has no result and may still hold
+/// `lock`.
 pub fn table(runs: &[JobRun], lock: &LockView) -> Table {
     let mut table = Table::new(&["period", "started", "took", "attempts", "result", "runner"]);
     for (index, run) in runs.iter().enumerate() {
         let result = match &run.result {
             JobResult::Succeeded => cell(Tone::Good, "succeeded"),
-            JobResult::Failed(reason) => cell(Tone::Bad, if reason.is_empty() { "failed" } else { reason }),
+            JobResult::Failed(reason) => {
+                cell(Tone::Bad, if reason.is_empty() { "failed" } else { reason })
+            }
             _ if index == 0 && may_hold(run, lock) => plain("running"),
             _ => cell(Tone::Warning, "no result"),
         };

@@ -1,6 +1,7 @@
 //! How this process describes itself as a lock's holder.
 
-/// The longest `--reason`, in bytes. It leaves room for the rest of the [`identity`] within the library's limit for metadata.
+/// The longest `--reason`, in bytes. It leaves room for the rest of the [`identity`] within the
+/// library's limit for metadata.
 const MAX_REASON: usize = 400;
 
 /// Precedes a schedule's fingerprint. Other releases read it from a job's records.
@@ -13,14 +14,16 @@ pub fn parse_reason(text: &str) -> Result<String, String> {
     }
 }
 
-/// The metadata stored with a lock: PID, host, the fingerprint of a job's schedule, and the reason. The reason comes last,
-/// since a job's records keep only the start. The command line is omitted because it may contain secrets.
+/// The metadata stored with a lock: PID, host, the fingerprint of a job's schedule, and the reason.
+/// The reason comes last, since a job's records keep only the start. The command line is omitted
+/// because it may contain secrets.
 pub fn identity(schedule: Option<u32>, reason: Option<&str>) -> String {
     #[cfg(unix)]
     let host = nix::unistd::gethostname().unwrap_or_default();
     #[cfg(not(unix))]
     let host = std::env::var_os("COMPUTERNAME").unwrap_or_default();
-    let schedule = schedule.map(|schedule| format!("{SCHEDULE_LABEL}{schedule:08x}")).unwrap_or_default();
+    let schedule =
+        schedule.map(|schedule| format!("{SCHEDULE_LABEL}{schedule:08x}")).unwrap_or_default();
     let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     format!("pid {} on {:.64}{schedule}{reason}", std::process::id(), host.to_string_lossy())
 }

@@ -1,7 +1,8 @@
 //! Finds a job's latest period in its history, and how long ago it succeeded.
 //!
-//! The history has only ten periods. While a job repeats more than ten missed periods, the latest one can drop out of
-//! the history, so `--succeeded-within` can pass although the job is still behind.
+//! The history has only ten periods. While a job repeats more than ten missed periods, the latest
+//! one can drop out of the history, so `--succeeded-within` can pass although the job is still
+//! behind.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,27 +15,34 @@ use super::period_id::{Form, PeriodId};
 use crate::output::format::{millis, time};
 use crate::output::json;
 
-/// A success whose timestamp is at most this far in the future counts as having just happened. The runner's clock may
-/// be slightly ahead.
+/// A success whose timestamp is at most this far in the future counts as having just happened. The
+/// runner's clock may be slightly ahead.
 const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(30);
 
-/// The largest UTC offset of any time zone. A local date can begin this long before the same date in UTC.
+/// The largest UTC offset of any time zone. A local date can begin this long before the same date
+/// in UTC.
 const MAX_UTC_OFFSET: SignedDuration = SignedDuration::from_hours(14);
 
-/// The latest period of a job, which `status --succeeded-within` judges. A period whose first attempt is still running
-/// is skipped.
+/// The latest period of a job, which `status --succeeded-within` judges. A period whose first
+/// attempt is still running is skipped.
 pub struct LatestPeriod {
     last_run: JobRun,
-    /// How long ago the period succeeded; `None` if it has not. A wrong clock can make the age negative.
+    /// How long ago the period succeeded; `None` if it has not. A wrong clock can make the age
+    /// negative.
     success_age: Option<SignedDuration>,
     /// How late the success was, if it was a backfill. It counts as if it had been on time.
     delay: Option<Duration>,
 }
 
 impl LatestPeriod {
-    pub async fn fetch(redlock: &Redlock, key: &str, runs: &[JobRun], lock: &LockView) -> Option<Self> {
-        // If the last attempt did not succeed, it may have been a rerun, so also read the period's success record. The
-        // retention passed here is unused.
+    pub async fn fetch(
+        redlock: &Redlock,
+        key: &str,
+        runs: &[JobRun],
+        lock: &LockView,
+    ) -> Option<Self> {
+        // If the last attempt did not succeed, it may have been a rerun, so also read the period's
+        // success record. The retention passed here is unused.
         let success = async |run: &JobRun| match run.result {
             JobResult::Succeeded => Some(run.clone()),
             _ => redlock.lock(key).once_per(&run.period, Duration::from_secs(1)).success().await,
@@ -44,8 +52,8 @@ impl LatestPeriod {
             && newest.attempt == 1
             && may_hold(newest, lock)
             && success(newest).await.is_none();
-        // Use the later of the local clock and the nodes' clock, since a clock that is behind would hide an overdue
-        // job.
+        // Use the later of the local clock and the nodes' clock, since a clock that is behind would
+        // hide an overdue job.
         let now = timestamp(node_time(redlock).into_iter().fold(SystemTime::now(), Ord::max));
         let last_run = of_latest_period(&runs[usize::from(is_pending)..], now)?.clone();
         let success = success(&last_run).await;
@@ -57,9 +65,11 @@ impl LatestPeriod {
         Some(Self { last_run, success_age, delay })
     }
 
-    /// Whether the period succeeded, but at a time more than `limit` away from now, in the past or the future.
+    /// Whether the period succeeded, but at a time more than `limit` away from now, in the past or
+    /// the future.
     pub fn is_outside(&self, limit: Duration) -> bool {
-        self.success_age.is_some_and(|age| age.unsigned_abs() + self.delay.unwrap_or_default() > limit)
+        self.success_age
+            .is_some_and(|age| age.unsigned_abs() + self.delay.unwrap_or_default() > limit)
     }
 
     pub fn succeeded_within(&self, limit: Duration) -> bool {
@@ -81,12 +91,15 @@ impl LatestPeriod {
     pub fn value(&self) -> json::LatestPeriod {
         json::LatestPeriod {
             period: self.last_run.period.clone(),
-            succeeded_ago_ms: self.success_age.map(|age| millis(age.try_into().unwrap_or_default())),
+            succeeded_ago_ms: self
+                .success_age
+                .map(|age| millis(age.try_into().unwrap_or_default())),
         }
     }
 }
 
-/// Whether a period has begun. A date begins earlier in a zone east of UTC, whose `utc_offset` may be unknown.
+/// Whether a period has begun. A date begins earlier in a zone east of UTC, whose `utc_offset` may
+/// be unknown.
 fn has_begun(id: PeriodId<'_>, utc_offset: Option<i32>, now: Timestamp) -> bool {
     let offset = match id.form {
         Form::Instant => SignedDuration::ZERO,
@@ -97,23 +110,27 @@ fn has_begun(id: PeriodId<'_>, utc_offset: Option<i32>, now: Timestamp) -> bool 
 
 /// Returns the run of the latest period.
 ///
-/// `--schedule` and `--every` record a UTC offset, and run the period that is then the latest. Only a newer run for a later
-/// date replaces theirs. Without such a run, the newest is replaced by any with a later date of the same form. Dates in the
-/// future never replace a run, because they are probably mistyped.
+/// `--schedule` and `--every` record a UTC offset, and run the period that is then the latest. Only
+/// a newer run for a later date replaces theirs. Without such a run, the newest is replaced by any
+/// with a later date of the same form. Dates in the future never replace a run, because they are
+/// probably mistyped.
 fn of_latest_period(runs: &[JobRun], now: Timestamp) -> Option<&JobRun> {
     let scheduled = runs.iter().position(|run| run.utc_offset.is_some());
     let base = runs.get(scheduled.unwrap_or(0))?;
     let Some(id) = PeriodId::parse(&base.period) else { return Some(base) };
     let later = runs[..scheduled.unwrap_or(runs.len())].iter().filter_map(|run| {
-        let other = PeriodId::parse(&run.period).filter(|other| scheduled.is_some() || other.is_like(&id))?;
-        (other.start > id.start && has_begun(other, base.utc_offset, now)).then_some((other.start, run))
+        let other = PeriodId::parse(&run.period)
+            .filter(|other| scheduled.is_some() || other.is_like(&id))?;
+        (other.start > id.start && has_begun(other, base.utc_offset, now))
+            .then_some((other.start, run))
     });
     Some(later.max_by_key(|(start, _)| *start).map_or(base, |(_, run)| run))
 }
 
-/// How much later, relative to its period, `success` started than the job's most punctual run. `None` unless that is at
-/// least the shortest gap between two periods, which shows a backfill. Comparing with other runs allows for jobs that are
-/// named after the previous day or month. A run of `--schedule` or `--every` is never a backfill.
+/// How much later, relative to its period, `success` started than the job's most punctual run.
+/// `None` unless that is at least the shortest gap between two periods, which shows a backfill.
+/// Comparing with other runs allows for jobs that are named after the previous day or month. A run
+/// of `--schedule` or `--every` is never a backfill.
 fn backfill_delay(success: &JobRun, runs: &[JobRun]) -> Option<Duration> {
     let id = PeriodId::parse(&success.period).filter(|_| success.utc_offset.is_none())?;
     let lag = |id: PeriodId<'_>, run: &JobRun| timestamp(run.started_at).duration_since(id.start);

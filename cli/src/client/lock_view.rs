@@ -1,4 +1,5 @@
-//! The state of one lock across the nodes. It is held or free only if a majority of eligible nodes says so.
+//! The state of one lock across the nodes. It is held or free only if a majority of eligible nodes
+//! says so.
 
 use std::time::Duration;
 
@@ -70,13 +71,15 @@ pub struct LockView {
 
 impl LockView {
     pub async fn fetch(redlock: &Redlock, key: &str) -> Result<Self, Failure> {
-        let inspection = redlock.inspect(key).await.map_err(|error| Failure::usage(error.to_string()))?;
+        let inspection =
+            redlock.inspect(key).await.map_err(|error| Failure::usage(error.to_string()))?;
         Ok(Self::new(inspection, &redlock.nodes()))
     }
 
     pub fn new(inspection: Inspection, nodes: &[NodeStatus]) -> Self {
         let lists = lists(nodes.iter().enumerate(), |(_, node)| node.list);
-        let numbers = |(_, list): (_, Vec<(usize, _)>)| list.into_iter().map(|(number, _)| number).collect();
+        let numbers =
+            |(_, list): (_, Vec<(usize, _)>)| list.into_iter().map(|(number, _)| number).collect();
         let votes = nodes.iter().map(|node| node.vote).collect();
         Self { inspection, votes, lists: lists.into_iter().map(numbers).collect() }
     }
@@ -94,7 +97,10 @@ impl LockView {
     }
 
     pub fn waiters(&self) -> Waiters {
-        Waiters { seen: self.inspection.waiting(), may_be_more: self.answered() < self.nodes().len() }
+        Waiters {
+            seen: self.inspection.waiting(),
+            may_be_more: self.answered() < self.nodes().len(),
+        }
     }
 
     pub fn is_writer_waiting(&self) -> bool {
@@ -105,25 +111,30 @@ impl LockView {
         self.inspection.looks_like_lock()
     }
 
-    /// The states of the nodes in `list` on which the lock has a holder. Full nodes, and those in their restart delay, are included.
-    /// Replicas, duplicates and unconfirmed primaries are not.
+    /// The states of the nodes in `list` on which the lock has a holder. Full nodes, and those in
+    /// their restart delay, are included. Replicas, duplicates and unconfirmed primaries are not.
     fn holding_nodes<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
         let is_independent = |vote: &NodeVote| {
             matches!(vote, NodeVote::Counts | NodeVote::Refusing | NodeVote::TooYoung { .. })
         };
-        let nodes = list.iter().filter_map(|number| self.nodes().get(*number).zip(self.votes.get(*number)));
+        let nodes =
+            list.iter().filter_map(|number| self.nodes().get(*number).zip(self.votes.get(*number)));
         let nodes = nodes.filter(move |(_, vote)| is_independent(vote));
         nodes.filter_map(|(node, _)| node.state.as_ref().ok().filter(|state| state.value.is_some()))
     }
 
-    /// Finds a holder that has a majority in one of the node lists. Returns the state of one of its nodes, and that
-    /// list. One list is enough, because during a reconfiguration the holder may not know the other.
+    /// Finds a holder that has a majority in one of the node lists. Returns the state of one of its
+    /// nodes, and that list. One list is enough, because during a reconfiguration the holder may
+    /// not know the other.
     fn majority_holder(&self) -> Option<(&NodeState, &[usize])> {
         self.lists.iter().find_map(|list| {
             let same = |state: &NodeState| {
                 self.holding_nodes(list).filter(|other| other.value == state.value).count()
             };
-            Some((self.holding_nodes(list).find(|state| 2 * same(state) > list.len())?, list.as_slice()))
+            Some((
+                self.holding_nodes(list).find(|state| 2 * same(state) > list.len())?,
+                list.as_slice(),
+            ))
         })
     }
 
@@ -169,8 +180,12 @@ impl LockView {
 
     /// How many nodes store the most frequent value.
     pub fn votes(&self) -> usize {
-        let values = || self.nodes().iter().filter_map(|node| node.state.as_ref().ok()?.value.as_ref());
-        values().map(|value| values().filter(|other| *other == value).count()).max().unwrap_or_default()
+        let values =
+            || self.nodes().iter().filter_map(|node| node.state.as_ref().ok()?.value.as_ref());
+        values()
+            .map(|value| values().filter(|other| *other == value).count())
+            .max()
+            .unwrap_or_default()
     }
 
     /// How long a majority of the nodes will still have the holder's key.
@@ -208,14 +223,17 @@ impl LockView {
         let nodes = self.nodes().len();
         let replying = self.nodes().iter().zip(&self.votes).filter(|(node, _)| node.state.is_ok());
         let young = replying.filter(|(_, vote)| matches!(vote, NodeVote::TooYoung { .. })).count();
-        let unconfirmed = (1..).zip(&self.votes).filter(|(_, vote)| **vote == NodeVote::Unconfirmed);
+        let unconfirmed =
+            (1..).zip(&self.votes).filter(|(_, vote)| **vote == NodeVote::Unconfirmed);
         let unconfirmed: Vec<_> = unconfirmed.map(|(number, _)| format!("n{number}")).collect();
 
         match (self.state(), self.holder().zip(self.remaining())) {
             (_, Some((holder, Expiry::In(left)))) => {
                 format!("held by {holder} for another {}, {waiting}", time(left))
             }
-            (_, Some((holder, Expiry::Never))) => format!("held by {holder}, never expires, {waiting}"),
+            (_, Some((holder, Expiry::Never))) => {
+                format!("held by {holder}, never expires, {waiting}")
+            }
             (State::Free, _) => format!("free, {waiting}"),
             _ if answered < needed => {
                 format!("{answered} of {nodes} nodes answered, need {needed}")

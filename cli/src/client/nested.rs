@@ -10,8 +10,8 @@ use crate::config::RUN_MARKER;
 use crate::exit::{Failure, Kind};
 use crate::output::format::sanitize;
 
-/// The environment variable that lists the enclosing read locks. It is needed because, unlike an exclusive
-/// owner, a reader does not appear in the lock's value.
+/// The environment variable that lists the enclosing read locks. It is needed because, unlike an
+/// exclusive owner, a reader does not appear in the lock's value.
 pub const READERS_MARKER: &str = "REDQUORUM_READERS";
 
 /// The kind of access requested for a key.
@@ -40,8 +40,9 @@ pub fn readers_marker(redlock: &Redlock, key: &str) -> String {
         .join(",")
 }
 
-/// A hash that identifies a lock by its key, its node list and its prefix, so that the same key on other nodes does not
-/// match. The fingerprints of list and prefix are taken from the end of the client's name.
+/// A hash that identifies a lock by its key, its node list and its prefix, so that the same key on
+/// other nodes does not match. The fingerprints of list and prefix are taken from the end of the
+/// client's name.
 fn digest(redlock: &Redlock, key: &str) -> String {
     let mut hasher = DefaultHasher::new();
     (redlock.client_name().rsplit('@').next(), key).hash(&mut hasher);
@@ -49,7 +50,8 @@ fn digest(redlock: &Redlock, key: &str) -> String {
 }
 
 fn has_enclosing_reader(redlock: &Redlock, key: &str) -> bool {
-    // Ignore entries whose `run` process has exited. A daemon that it started still has them in its environment.
+    // Ignore entries whose `run` process has exited. A daemon that it started still has them in its
+    // environment.
     let is_alive = |pid: i32| {
         #[cfg(unix)]
         return nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), None)
@@ -63,7 +65,8 @@ fn has_enclosing_reader(redlock: &Redlock, key: &str) -> bool {
     readers.any(|(pid, lock)| lock == wanted && pid.parse().is_ok_and(is_alive))
 }
 
-/// Fails if the request could only be granted after an enclosing `run` has ended, which would deadlock.
+/// Fails if the request could only be granted after an enclosing `run` has ended, which would
+/// deadlock.
 pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Result<(), Failure> {
     let enclosing_values = marks(RUN_MARKER);
     if enclosing_values.is_empty() {
@@ -74,7 +77,8 @@ pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Resu
     };
     let obstacle = if let Access::Permit(permits) = access {
         let used = Permits::fetch(redlock, key).await?.held;
-        let enclosing = used.iter().filter(|permit| permit.slot < permits && is_enclosing(&permit.lock));
+        let enclosing =
+            used.iter().filter(|permit| permit.slot < permits && is_enclosing(&permit.lock));
         (enclosing.count() == permits).then_some("has all its permits held by")
     } else {
         let lock = LockView::fetch(redlock, key).await?;
@@ -89,5 +93,6 @@ pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Resu
         "lock \"{}\" {obstacle} a `redquorum run` around this command: it would wait for itself",
         sanitize(key)
     );
-    Err(Failure::new(Kind::HeldByOuterRun, what).next("leave out the inner call, or give it another key"))
+    Err(Failure::new(Kind::HeldByOuterRun, what)
+        .next("leave out the inner call, or give it another key"))
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use redquorum::{
-    BuildError, Health, NodeAddress, NodeFault, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts,
-    ServerMessage,
+    BuildError, Health, NodeAddress, NodeFault, NodeList, NodeStatus, NodeVote, Outcome, Redlock,
+    Scripts, ServerMessage,
 };
 
 use crate::config::Config;
@@ -18,8 +18,8 @@ use crate::output::style::Tone;
 /// How long a probing client may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The minimum time to wait for the remaining nodes after a quorum has replied, so that a healthy node is not reported
-/// as slow on a busy machine.
+/// The minimum time to wait for the remaining nodes after a quorum has replied, so that a healthy
+/// node is not reported as slow on a busy machine.
 const MIN_GRACE: Duration = Duration::from_millis(150);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -62,7 +62,8 @@ pub fn lists<T: Copy>(
     list: impl Fn(T) -> NodeList,
 ) -> Vec<(ListRole, Vec<T>)> {
     let nodes: Vec<_> = nodes.collect();
-    let without = |other| nodes.iter().copied().filter(|node| list(*node) != other).collect::<Vec<_>>();
+    let without =
+        |other| nodes.iter().copied().filter(|node| list(*node) != other).collect::<Vec<_>>();
     match without(NodeList::Present) {
         next if next.is_empty() => vec![(ListRole::Only, nodes)],
         next => vec![(ListRole::Current, without(NodeList::Next)), (ListRole::Next, next)],
@@ -156,26 +157,27 @@ impl NodeProbe {
     }
 }
 
-/// Tries a lock on each connected node. Each gets its own single-node client, because a normal client stops
-/// waiting once it has a quorum.
+/// Tries a lock on each connected node. Each gets its own single-node client, because a normal
+/// client stops waiting once it has a quorum.
 pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
-    let probes = current(redlock).into_iter().zip(config.all_nodes()).map(async |(mut status, node)| {
-        let refused = match (&status.health, &status.refusal) {
-            (Health::Up, Some(why)) => Some(why.to_string()),
-            (Health::Up, None) => {
-                let refusal = refusal(config, node).await;
-                status.fault = refusal.as_ref().map(ServerMessage::fault);
-                refusal.as_deref().map(str::to_owned)
-            }
-            _ => None,
-        };
-        NodeProbe { status, refused }
-    });
+    let probes =
+        current(redlock).into_iter().zip(config.all_nodes()).map(async |(mut status, node)| {
+            let refused = match (&status.health, &status.refusal) {
+                (Health::Up, Some(why)) => Some(why.to_string()),
+                (Health::Up, None) => {
+                    let refusal = refusal(config, node).await;
+                    status.fault = refusal.as_ref().map(ServerMessage::fault);
+                    refusal.as_deref().map(str::to_owned)
+                }
+                _ => None,
+            };
+            NodeProbe { status, refused }
+        });
     join_all(probes).await
 }
 
-/// The current status of each node. Server details are cleared for nodes that are down, since they may be
-/// different after a restart.
+/// The current status of each node. Server details are cleared for nodes that are down, since they
+/// may be different after a restart.
 pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
     let mut nodes = redlock.nodes();
     for node in nodes.iter_mut().filter(|node| matches!(node.health, Health::Down(_))) {
@@ -185,11 +187,11 @@ pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
     nodes
 }
 
-/// Returns the error with which a client would refuse these nodes because they are Sentinels, replicas of each other or
-/// a misconfigured group. The error names the address to use instead.
+/// Returns the error with which a client would refuse these nodes because they are Sentinels,
+/// replicas of each other or a misconfigured group. The error names the address to use instead.
 pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<String> {
-    // Build a client only if a node's status suggests such a problem. If the nodes are merely down, building would take
-    // a whole connect timeout.
+    // Build a client only if a node's status suggests such a problem. If the nodes are merely down,
+    // building would take a whole connect timeout.
     let is_suspect = |node: &NodeProbe| match &node.status.health {
         Health::Down(_) => node.status.fault == Some(NodeFault::Sentinel),
         _ => node.status.vote == NodeVote::Replica,
@@ -201,10 +203,11 @@ pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Stri
     }
 }
 
-/// Tries a lock on one node, and returns why it failed. Returns `None` on success, and also if the node is
-/// down or cannot vote, which its status already shows.
+/// Tries a lock on one node, and returns why it failed. Returns `None` on success, and also if the
+/// node is down or cannot vote, which its status already shows.
 async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
-    // This client has only one node, so disable the check that its node list matches that of other clients.
+    // This client has only one node, so disable the check that its node list matches that of other
+    // clients.
     let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
     let redlock = one.build().await.ok()?;
     let mut refusal = None;
@@ -235,10 +238,12 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
     refusal
 }
 
-/// Connects a client that takes no locks. Returns when every node has been tried, or shortly after a quorum can vote.
+/// Connects a client that takes no locks. Returns when every node has been tried, or shortly after
+/// a quorum can vote.
 pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
     let began = Instant::now();
-    let redlock = config.builder().client_name(OBSERVER_NAME).without_address_check().build_lazy()?;
+    let redlock =
+        config.builder().client_name(OBSERVER_NAME).without_address_check().build_lazy()?;
     while is_connecting(&redlock) && !redlock.has_quorum() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -246,14 +251,16 @@ pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
     Ok(redlock)
 }
 
-/// Waits until the first attempt to connect to each node has ended. The library bounds each attempt.
+/// Waits until the first attempt to connect to each node has ended. The library bounds each
+/// attempt.
 pub async fn try_all_nodes(redlock: &Redlock) {
     while is_connecting(redlock) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// How long it takes until every connected node has left its restart delay. `None` if none is known to be in it.
+/// How long it takes until every connected node has left its restart delay. `None` if none is known
+/// to be in it.
 pub fn remaining_restart_delay(redlock: &Redlock) -> Option<Duration> {
     let remaining = |node: NodeStatus| match (node.health, node.vote) {
         (Health::Up, NodeVote::TooYoung { remaining }) => remaining,
@@ -262,8 +269,8 @@ pub fn remaining_restart_delay(redlock: &Redlock) -> Option<Duration> {
     redlock.nodes().into_iter().filter_map(remaining).max()
 }
 
-/// Waits until each node has been tried, and those that connected have left their restart delay. It waits only once, since
-/// a node that keeps losing its data never leaves it.
+/// Waits until each node has been tried, and those that connected have left their restart delay. It
+/// waits only once, since a node that keeps losing its data never leaves it.
 pub async fn until_connected_nodes_vote(redlock: &Redlock) {
     try_all_nodes(redlock).await;
     if let Some(remaining) = remaining_restart_delay(redlock) {
@@ -271,8 +278,9 @@ pub async fn until_connected_nodes_vote(redlock: &Redlock) {
     }
 }
 
-/// Warns about each node that rejects the first connection, because of a setting or a failed
-/// disk. Unlike an outage, this does not fix itself, and it would go unnoticed while the other nodes form a quorum.
+/// Warns about each node that rejects the first connection, because of a setting or a failed disk.
+/// Unlike an outage, this does not fix itself, and it would go unnoticed while the other nodes form
+/// a quorum.
 pub fn warn_about_rejected_connections(redlock: &Redlock) {
     for index in 0..redlock.nodes().len() {
         let redlock = redlock.clone();
@@ -282,9 +290,14 @@ pub fn warn_about_rejected_connections(redlock: &Redlock) {
                 match health {
                     Health::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
                     Health::Down(why)
-                        if fault.is_some_and(|it| it.is_lasting() || it == NodeFault::DiskFailure) =>
+                        if fault
+                            .is_some_and(|it| it.is_lasting() || it == NodeFault::DiskFailure) =>
                     {
-                        tracing::warn!({ SAFETY } = true, "n{} {address} cannot vote: {why}", index + 1);
+                        tracing::warn!(
+                            { SAFETY } = true,
+                            "n{} {address} cannot vote: {why}",
+                            index + 1
+                        );
                         break;
                     }
                     _ => break,
@@ -298,8 +311,8 @@ fn is_connecting(redlock: &Redlock) -> bool {
     redlock.nodes().iter().any(|node| node.health == Health::Connecting)
 }
 
-/// How long to wait for the remaining nodes after a quorum has replied. It equals the time that the quorum took since
-/// `began`, but at least [`MIN_GRACE`].
+/// How long to wait for the remaining nodes after a quorum has replied. It equals the time that the
+/// quorum took since `began`, but at least [`MIN_GRACE`].
 pub fn straggler_grace(began: Instant) -> Duration {
     began.elapsed().max(MIN_GRACE)
 }
@@ -323,14 +336,18 @@ pub fn state(node: &NodeStatus) -> (String, Tone) {
 /// The label and style for a node's vote eligibility.
 pub fn vote(node: &NodeStatus) -> (String, Tone) {
     match &node.vote {
-        _ if matches!(node.health, Health::Down(_) | Health::Connecting) => ("-".to_owned(), Tone::Faint),
+        _ if matches!(node.health, Health::Down(_) | Health::Connecting) => {
+            ("-".to_owned(), Tone::Faint)
+        }
         NodeVote::Counts => ("counts".to_owned(), Tone::Good),
         NodeVote::TooYoung { remaining: Some(left) } => {
             (format!("too young, {}", time(*left)), Tone::Warning)
         }
         NodeVote::TooYoung { remaining: None } => ("too young".to_owned(), Tone::Warning),
         NodeVote::Replica => ("none: a replica".to_owned(), Tone::Bad),
-        NodeVote::SameServer { earlier } => (format!("none: same server or data as n{earlier}"), Tone::Bad),
+        NodeVote::SameServer { earlier } => {
+            (format!("none: same server or data as n{earlier}"), Tone::Bad)
+        }
         NodeVote::Unconfirmed => ("unconfirmed".to_owned(), Tone::Bad),
         NodeVote::Refusing => ("none: refuses writes".to_owned(), Tone::Bad),
         NodeVote::SeveralServers => ("none: several servers".to_owned(), Tone::Bad),

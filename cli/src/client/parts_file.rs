@@ -1,6 +1,7 @@
 //! The file in which `acquire`, `extend` and `release` pass a lock between processes.
 //!
-//! Whoever can read it can release the lock, so it is private to its owner. It is replaced atomically.
+//! Whoever can read it can release the lock, so it is private to its owner. It is replaced
+//! atomically.
 
 use std::fs;
 use std::path::Path;
@@ -30,17 +31,18 @@ pub struct PartsFile {
     pub parts: LockParts,
 }
 
-/// Saves a held lock to the file, and returns its remaining validity. If writing fails, the error includes
-/// the parts so that the caller can release the lock.
+/// Saves a held lock to the file, and returns its remaining validity. If writing fails, the error
+/// includes the parts so that the caller can release the lock.
 pub async fn save_parts(
     guard: LockGuard,
     draft: AtomicFile,
     key: &str,
     ttl: Duration,
 ) -> Result<Duration, (Failure, Option<LockParts>)> {
-    let parts = guard.into_parts().await.map_err(|why| (lost_error(key, &why.to_string()), None))?;
-    // Once the file is written the caller owns the lock, so a signal must no longer turn this call into a
-    // failure.
+    let parts =
+        guard.into_parts().await.map_err(|why| (lost_error(key, &why.to_string()), None))?;
+    // Once the file is written the caller owns the lock, so a signal must no longer turn this call
+    // into a failure.
     #[cfg(unix)]
     crate::signals::startup::ignore_termination();
     let valid = parts.remaining();
@@ -53,8 +55,8 @@ pub async fn save_parts(
     }
 }
 
-/// Prints the result of `acquire`, `extend` or `release`. A closed stdout is not an error, because the parts file has
-/// the same information.
+/// Prints the result of `acquire`, `extend` or `release`. A closed stdout is not an error, because
+/// the parts file has the same information.
 pub fn print_result(
     output: &Output,
     event: &'static str,
@@ -82,10 +84,9 @@ pub fn print_result(
 }
 
 pub fn lost_error(key: &str, why: &str) -> Failure {
-    Failure::new(Kind::Lost, format!("lock \"{}\" was lost: {why}", sanitize(key)))
-        .next(format!(
-        "the work since the last `extend` may not have been under the lock; extend more often, or use a longer --ttl; \
-         {RAISE_TTL}"
+    Failure::new(Kind::Lost, format!("lock \"{}\" was lost: {why}", sanitize(key))).next(format!(
+        "the work since the last `extend` may not have been under the lock; extend more often, or \
+         use a longer --ttl; {RAISE_TTL}"
     ))
 }
 
@@ -102,12 +103,16 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
             Failure { nodes, ..unconfirmed_error(key) }
         }
         ResumeError::Lost { report, .. } if report.is_revoked() => {
-            lost_error(key, "it was revoked").next("stop the work; `redquorum release` then frees the lock")
+            lost_error(key, "it was revoked")
+                .next("stop the work; `redquorum release` then frees the lock")
         }
-        ResumeError::Lost { .. } => lost_error(key, "a majority of the nodes no longer has its key"),
+        ResumeError::Lost { .. } => {
+            lost_error(key, "a majority of the nodes no longer has its key")
+        }
         ResumeError::Expired { .. } => lost_error(key, "its TTL is over"),
         ResumeError::NotPortable { .. } => Failure::usage(what).next(
-            "extend and release it on the machine that acquired it; a node did not answer in time there",
+            "extend and release it on the machine that acquired it; a node did not answer in time \
+             there",
         ),
         ResumeError::Invalid(_) => {
             Failure::usage(what).next("use the nodes and the prefix with which it was acquired")
@@ -120,16 +125,22 @@ pub fn read_parts(path: &Path) -> Result<PartsFile, Failure> {
     let text = read_text(path).map_err(|error| {
         unusable(path, error).next("`redquorum acquire` writes such a file, `release` removes it")
     })?;
-    // Do not show the parser's message. It may quote the contents, and the user may have named a file with secrets by
-    // mistake.
+    // Do not show the parser's message. It may quote the contents, and the user may have named a
+    // file with secrets by mistake.
     serde_json::from_str(&text).map_err(|error| {
-        unusable(path, format!("it holds no lock (line {}, column {})", error.line(), error.column()))
-            .next("use a whole copy of the file; without one, the lock ends by itself at the end of its TTL")
+        unusable(
+            path,
+            format!("it holds no lock (line {}, column {})", error.line(), error.column()),
+        )
+        .next(
+            "use a whole copy of the file; without one, the lock ends by itself at the end of its \
+             TTL",
+        )
     })
 }
 
-/// Fails if `path` exists and is neither empty nor a parts file for the same key. Such a parts file may be overwritten,
-/// because it is obsolete once the lock has been acquired again.
+/// Fails if `path` exists and is neither empty nor a parts file for the same key. Such a parts file
+/// may be overwritten, because it is obsolete once the lock has been acquired again.
 pub fn check_overwrite(path: &Path, key: &str) -> Result<(), Failure> {
     match fs::metadata(path) {
         Ok(found) if found.len() > 0 => {}
@@ -138,10 +149,14 @@ pub fn check_overwrite(path: &Path, key: &str) -> Result<(), Failure> {
     let release = format!("redquorum release --parts {}", shell_quote(&path.to_string_lossy()));
     match read_parts(path) {
         Ok(saved) if saved.key == key => Ok(()),
-        Ok(saved) => {
-            Err(Failure::usage(format!("{} holds lock \"{}\"", path.display(), sanitize(&saved.key)))
-                .next(format!("use another file; or, once the work under that lock has ended, `{release}`")))
-        }
+        Ok(saved) => Err(Failure::usage(format!(
+            "{} holds lock \"{}\"",
+            path.display(),
+            sanitize(&saved.key)
+        ))
+        .next(format!(
+            "use another file; or, once the work under that lock has ended, `{release}`"
+        ))),
         Err(failure) => Err(failure.next("use another file")),
     }
 }

@@ -1,5 +1,5 @@
-//! Reads the start time from a period ID. The ID has one of the formats that `--schedule` and `--every` produce, and may
-//! have a prefix, as in `billing-2027-01`.
+//! Reads the start time from a period ID. The ID has one of the formats that `--schedule` and
+//! `--every` produce, and may have a prefix, as in `billing-2027-01`.
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
@@ -25,7 +25,8 @@ pub struct PeriodId<'a> {
 impl<'a> PeriodId<'a> {
     pub fn parse(id: &'a str) -> Option<Self> {
         let is_digit = |character: char| character.is_ascii_digit();
-        let mut numbers = id.match_indices(is_digit).filter(|(at, _)| !id[..*at].ends_with(is_digit));
+        let mut numbers =
+            id.match_indices(is_digit).filter(|(at, _)| !id[..*at].ends_with(is_digit));
         numbers.find_map(|(at, _)| {
             let (form, start) = parse_start(&id[at..].replace('/', "-"))?;
             Some(Self { prefix: &id[..at], form, start })
@@ -47,5 +48,7 @@ fn parse_start(text: &str) -> Option<(Form, Timestamp)> {
         (Form::Week, Date::strptime("%G-W%V-%u", format!("{text}-1")).map(DateTime::from)),
         (Form::Month, format!("{text}-01").parse()),
     ];
-    readings.into_iter().find_map(|(form, start)| Some((form, Offset::UTC.to_timestamp(start.ok()?).ok()?)))
+    readings
+        .into_iter()
+        .find_map(|(form, start)| Some((form, Offset::UTC.to_timestamp(start.ok()?).ok()?)))
 }

@@ -1,4 +1,5 @@
-//! Finds the permits of a semaphore that are in use. The total number of permits is not stored on the nodes.
+//! Finds the permits of a semaphore that are in use. The total number of permits is not stored on
+//! the nodes.
 
 use redquorum::{QueryError, Redlock};
 
@@ -22,7 +23,8 @@ pub struct Permit {
 #[derive(Clone, Debug)]
 pub struct Permits {
     pub held: Vec<Permit>,
-    /// Slots whose key exists on some node, but for which no majority shows whether they are held or free.
+    /// Slots whose key exists on some node, but for which no majority shows whether they are held
+    /// or free.
     pub unknown: Vec<Permit>,
     /// Why the permits could not be read, if so.
     pub error: Option<QueryError>,
@@ -61,8 +63,8 @@ impl Permits {
         self.held.is_empty()
     }
 
-    /// The number of waiters for the semaphore. Every slot reports that same number, so this is a maximum and not a
-    /// sum.
+    /// The number of waiters for the semaphore. Every slot reports that same number, so this is a
+    /// maximum and not a sum.
     pub fn waiters(&self) -> Waiters {
         let reports = || self.held.iter().map(|permit| permit.lock.waiters());
         Waiters {
@@ -113,7 +115,7 @@ impl Permits {
 /// The warning about a name that is held both as a plain lock and as a semaphore.
 pub fn namesake_warning(name: &str) -> String {
     format!(
-        "warning: \"{name}\" is in use both as a lock and as a semaphore, and these do not exclude each other: give all runs \
-         --permits, or none"
+        "warning: \"{name}\" is in use both as a lock and as a semaphore, and these do not \
+         exclude each other: give all runs --permits, or none"
     )
 }

@@ -17,11 +17,12 @@ use crate::output::file::{AtomicFile, MODE_PRIVATE};
 
 /// Acquires a lock and saves it in a file, so that other processes can extend or release it.
 ///
-/// Pass the file to the later steps of your pipeline. Whoever can read it controls the lock, so only its owner has
-/// access.
+/// Pass the file to the later steps of your pipeline. Whoever can read it controls the lock, so
+/// only its owner has access.
 ///
-/// The lock is not renewed automatically. The TTL must cover the time until the next `extend` or `release`, and the
-/// restart delay of all clients must cover the TTL. If one process does all the work, use `run`.
+/// The lock is not renewed automatically. The TTL must cover the time until the next `extend` or
+/// `release`, and the restart delay of all clients must cover the TTL. If one process does all the
+/// work, use `run`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Example:
@@ -47,7 +48,8 @@ pub struct Args {
     #[arg(short, long)]
     pub fenced: bool,
 
-    /// Why the lock is held, for `status` and `list`: up to 400 bytes. They also show the host, process id and start time
+    /// Why the lock is held, for `status` and `list`: up to 400 bytes. They also show the host,
+    /// process id and start time
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub reason: Option<String>,
 
@@ -60,7 +62,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let config = Config::find(global)?;
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let wait = config.wait(args.wait);
-    // Check that the file can be written before acquiring, since nobody could release the lock without it.
+    // Check that the file can be written before acquiring, since nobody could release the lock
+    // without it.
     let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     check_overwrite(&args.parts, &args.key)?;
     let redlock = config.client(ttl, wait).await?;
@@ -80,7 +83,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             if let Err((_, Some(parts))) = &saved
                 && let Ok(guard) = redlock.resume(parts.clone()).await
             {
-                // Without the parts file, no other process could release the lock, so release it now.
+                // Without the parts file, no other process could release the lock, so release it
+                // now.
                 let _ = guard.release().await;
             }
             saved.map(|valid| (valid, token)).map_err(|(failure, _)| failure)

@@ -22,8 +22,8 @@ _redquorum_or_command() {
 complete -F _redquorum_or_command -o bashdefault -o default redquorum
 "#;
 
-/// Makes zsh complete the words after `run … --` as a command line of their own. It replaces the first line of the
-/// generated function.
+/// Makes zsh complete the words after `run … --` as a command line of their own. It replaces the
+/// first line of the generated function.
 const AFTER_DASHES_IN_ZSH: &str = r#"_redquorum() {
     local at=${words[(i)--]}
     if (( at < CURRENT )) && [[ " ${words[1,at]} " == *" run "* ]]; then

@@ -37,7 +37,8 @@ pub fn run(global: &GlobalArgs, output: &Output) -> Result<(), Failure> {
 }
 
 fn values(config: &Config) -> Vec<(&'static str, String)> {
-    let list = |nodes: &[NodeAddress]| nodes.iter().map(shown_address).collect::<Vec<_>>().join(", ");
+    let list =
+        |nodes: &[NodeAddress]| nodes.iter().map(shown_address).collect::<Vec<_>>().join(", ");
     let duration = |duration: Duration| format!("{duration:?}");
     let timeout = |timeout: Option<Duration>| timeout.map_or("adaptive".to_owned(), duration);
     let pem = |file: &Option<PemFile>| file.as_ref().map(|file| file.path.display().to_string());
@@ -53,8 +54,9 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         RestartDelay::Of(delay) => duration(delay),
         RestartDelay::Default => duration(ttl),
     };
-    let retry =
-        config.retry_delay.map_or("20ms to 250ms".to_owned(), |range| range.map(duration).join(" to "));
+    let retry = config
+        .retry_delay
+        .map_or("20ms to 250ms".to_owned(), |range| range.map(duration).join(" to "));
     vec![
         ("nodes", list(&config.nodes)),
         ("next-nodes", list(&config.next)),
@@ -72,7 +74,11 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         ("tls-key", pem(&config.tls.key).unwrap_or_default()),
         (
             "password-file",
-            config.password_file.as_ref().map(|file| file.path.display().to_string()).unwrap_or_default(),
+            config
+                .password_file
+                .as_ref()
+                .map(|file| file.path.display().to_string())
+                .unwrap_or_default(),
         ),
     ]
 }

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::client::parts_file::{CLOSE_TIMEOUT, print_result, read_parts, resume_error, save_parts};
+use crate::client::parts_file::{
+    CLOSE_TIMEOUT, print_result, read_parts, resume_error, save_parts,
+};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::{Wait, parse_duration};
@@ -15,9 +17,8 @@ use crate::output::file::{AtomicFile, MODE_PRIVATE};
 ///
 /// The TTL counts from now.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "Exit codes: 0 extended   69 no quorum confirmed it: try again   76 the lock was lost"
-)]
+#[command(after_help = "Exit codes: 0 extended   69 no quorum confirmed it: try again   76 the \
+                        lock was lost")]
 pub struct Args {
     /// The file that `acquire` wrote
     #[arg(short, long, value_name = "FILE")]
@@ -33,11 +34,15 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let ttl = args.ttl.unwrap_or(Duration::from_millis(saved.ttl_ms));
     let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
-    let extended = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().keep_metadata().await {
-        // If saving fails, the old parts file is unchanged and still usable, so the lock is not released.
-        Ok(guard) => save_parts(guard, draft, &saved.key, ttl).await.map_err(|(failure, _)| failure),
-        Err(error) => Err(resume_error(&saved.key, error)),
-    };
+    let extended =
+        match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().keep_metadata().await {
+            // If saving fails, the old parts file is unchanged and still usable, so the lock is not
+            // released.
+            Ok(guard) => {
+                save_parts(guard, draft, &saved.key, ttl).await.map_err(|(failure, _)| failure)
+            }
+            Err(error) => Err(resume_error(&saved.key, error)),
+        };
     redlock.close(CLOSE_TIMEOUT).await;
     print_result(output, "extended", &saved.key, extended?, None);
     Ok(exit::OK)

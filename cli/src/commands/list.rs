@@ -22,10 +22,11 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 
 /// Lists the held locks.
 ///
-/// It scans every node, which needs the SCAN permission and takes longer on a large database. Locks of other libraries are
-/// not listed; `status` shows them by name.
+/// It scans every node, which needs the SCAN permission and takes longer on a large database. Locks
+/// of other libraries are not listed; `status` shows them by name.
 ///
-/// While too few nodes vote, as after a restart, held locks may be missing. It then warns, and still exits with 0.
+/// While too few nodes vote, as after a restart, held locks may be missing. It then warns, and
+/// still exits with 0.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// The most locks to show
@@ -50,13 +51,17 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             spinner.tick();
         }
     };
-    let listing = redlock.list(&args.pattern).limit(args.limit as usize).on_progress(progress).await;
+    let listing =
+        redlock.list(&args.pattern).limit(args.limit as usize).on_progress(progress).await;
     bar.finish_and_clear();
     let listing = listing?;
     let nodes = redlock.nodes();
     // A pattern without wildcards may be the name of a semaphore.
-    let permits =
-        if is_name(&args.pattern) { Permits::fetch(&redlock, &args.pattern).await.ok() } else { None };
+    let permits = if is_name(&args.pattern) {
+        Permits::fetch(&redlock, &args.pattern).await.ok()
+    } else {
+        None
+    };
     redlock.close(Duration::ZERO).await;
 
     let locks = listing.locks.into_iter().map(|lock| {
@@ -82,7 +87,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         output.show_records(&table(locks))?;
     }
     if let Some(nodes) = listing.unscanned {
-        output.remark(&Event::Warning, None, &strip_errno(&format!("some nodes were not scanned: {nodes}")));
+        output.remark(
+            &Event::Warning,
+            None,
+            &strip_errno(&format!("some nodes were not scanned: {nodes}")),
+        );
     }
     if let Some(nodes) = listing.non_voting {
         let text = match listing.may_miss_locks {
@@ -96,13 +105,21 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             output.remark(&Event::Warning, None, &format!("n{number} {cause}"));
         }
     }
-    if listing.marked_keys_as_used && config.prefix.is_empty() && args.pattern.starts_with(['*', '?']) {
-        let text = "this scan marked the nodes' strings as used, so a full cache may evict the wrong keys: give --prefix or \
-                    the start of the names, or allow CLIENT NO-TOUCH (Redis 7.2, Valkey)";
+    if listing.marked_keys_as_used
+        && config.prefix.is_empty()
+        && args.pattern.starts_with(['*', '?'])
+    {
+        let text = "this scan marked the nodes' strings as used, so a full cache may evict the \
+                    wrong keys: give --prefix or the start of the names, or allow CLIENT NO-TOUCH \
+                    (Redis 7.2, Valkey)";
         output.remark(&Event::Warning, None, text);
     }
     if truncated {
-        output.remark(&Event::Warning, None, "more locks match: narrow the pattern, or raise --limit");
+        output.remark(
+            &Event::Warning,
+            None,
+            "more locks match: narrow the pattern, or raise --limit",
+        );
     }
     Ok(exit::OK)
 }
@@ -112,10 +129,14 @@ fn lasting_cause_of_delay(node: &NodeStatus) -> Option<&'static str> {
     if !matches!(node.vote, NodeVote::TooYoung { remaining: Some(_) }) {
         None
     } else if node.uptime.is_none() {
-        Some("reports no uptime, so each new client starts a restart delay for it: allow INFO (ACL +info)")
+        Some(
+            "reports no uptime, so each new client starts a restart delay for it: allow INFO (ACL \
+             +info)",
+        )
     } else if node.time.is_none() {
         Some(
-            "does not report its time, so each new client may start a restart delay for it: allow TIME (ACL +time)",
+            "does not report its time, so each new client may start a restart delay for it: allow \
+             TIME (ACL +time)",
         )
     } else {
         None
@@ -132,7 +153,8 @@ fn no_match(pattern: &str) -> String {
     }
     let mut text = format!("no held lock matches \"{pattern}\"");
     if is_name(pattern) {
-        text += &format!("; for names that begin with it, use {}", shell_quote(&format!("{pattern}*")));
+        text +=
+            &format!("; for names that begin with it, use {}", shell_quote(&format!("{pattern}*")));
     }
     text
 }
@@ -148,7 +170,9 @@ fn table(locks: Vec<(String, LockView)>) -> Table {
             match lock.who() {
                 Some(who) => plain(who),
                 None if lock.is_writer_waiting() => plain("none; a writer is waiting"),
-                None if lock.answered() < lock.nodes().len() => cell(Tone::Warning, "no majority seen"),
+                None if lock.answered() < lock.nodes().len() => {
+                    cell(Tone::Warning, "no majority seen")
+                }
                 None => cell(Tone::Warning, "no majority"),
             },
         ]);

@@ -15,10 +15,8 @@ pub fn page(mut cli: clap::Command, name: Option<&str>) -> Result<Vec<u8>, Failu
     let command = cli.find_subcommand(name).filter(|command| command.get_name() != "help");
     match command {
         Some(command) => Ok(render(command)?),
-        None => {
-            Err(Failure::usage(format!("there is no command \"{name}\""))
-                .next("`redquorum --help` lists them"))
-        }
+        None => Err(Failure::usage(format!("there is no command \"{name}\""))
+            .next("`redquorum --help` lists them")),
     }
 }
 
@@ -43,7 +41,8 @@ fn title(command: &clap::Command) -> String {
 
 fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
     let title = title(command);
-    let man = Man::new(command.clone()).title(title.to_uppercase()).section("1").manual("redquorum");
+    let man =
+        Man::new(command.clone()).title(title.to_uppercase()).section("1").manual("redquorum");
     let mut text = Vec::new();
     man.render_title(&mut text)?;
     man.render_name_section(&mut text)?;
@@ -55,8 +54,8 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
         man.render_subcommands_section(&mut text)?;
     }
     let mut rest = String::new();
-    // Each block of the text after the help's options becomes a section. The exit codes are skipped, because they are
-    // listed in full below.
+    // Each block of the text after the help's options becomes a section. The exit codes are
+    // skipped, because they are listed in full below.
     let help = command.get_after_long_help().or_else(|| command.get_after_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
     for block in help.split("\n\n").filter(|block| !block.starts_with("Exit codes")) {
@@ -67,8 +66,11 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
     }
     let codes = CODES.iter().map(|(code, meaning)| format!("  {code:<6} {meaning}"));
     section(&mut rest, "Exit status", &codes.collect::<Vec<_>>().join("\n"));
-    let others =
-        if is_root { "redquorum-run(1), redquorum-status(1), redquorum-doctor(1)" } else { "redquorum(1)" };
+    let others = if is_root {
+        "redquorum-run(1), redquorum-status(1), redquorum-doctor(1)"
+    } else {
+        "redquorum(1)"
+    };
     section(&mut rest, "See also", others);
     text.extend(rest.bytes());
     Ok(text)
@@ -78,7 +80,11 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
 fn section(text: &mut String, title: &str, lines: &str) {
     let _ = write!(text, ".SH \"{}\"\n.nf\n", title.to_uppercase());
     for line in lines.lines() {
-        let line = line.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('`', "\\(ga");
+        let line = line
+            .replace('\\', "\\e")
+            .replace('-', "\\-")
+            .replace('\'', "\\(aq")
+            .replace('`', "\\(ga");
         // roff would interpret a leading dot as a request.
         let guard = if line.starts_with('.') { "\\&" } else { "" };
         let _ = writeln!(text, "{guard}{line}");

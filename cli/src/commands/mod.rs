@@ -29,8 +29,9 @@ use crate::runtime::{multi_threaded, single_threaded};
 
 /// A distributed lock on one Redis or Valkey server, or on a majority of several.
 ///
-/// A client holds a lock if it has it on a majority of the nodes. `run` runs a command under a lock, `doctor` finds what is
-/// wrong with your nodes, `bench` measures them, and `watch` shows them live.
+/// A client holds a lock if it has it on a majority of the nodes. `run` runs a command under a
+/// lock, `doctor` finds what is wrong with your nodes, `bench` measures them, and `watch` shows
+/// them live.
 #[derive(Debug, Parser)]
 #[command(name = "redquorum", version, max_term_width = 100, after_help = EXAMPLES, after_long_help = long_help_trailer())]
 pub struct Cli {
@@ -86,7 +87,8 @@ pub enum Command {
     Demo {
         /// Uses your nodes. Local proxies inject the faults, so other clients are not affected
         ///
-        /// It needs at least three nodes, without TLS. Its keys begin with `redquorum-demo:`, and are deleted at the end.
+        /// It needs at least three nodes, without TLS. Its keys begin with `redquorum-demo:`, and
+        /// are deleted at the end.
         #[arg(long)]
         real: bool,
     },
@@ -95,17 +97,15 @@ pub enum Command {
     /// Prints the JSON Schema of the output of --json
     Schema,
     /// Prints the completions for a shell
-    #[command(
-        after_help = "Example:\n  redquorum completions bash > ~/.local/share/bash-completion/completions/redquorum"
-    )]
+    #[command(after_help = "Example:\n  redquorum completions bash > \
+                            ~/.local/share/bash-completion/completions/redquorum")]
     Completions {
         /// The shell
         shell: clap_complete::Shell,
     },
     /// Prints a manual page
-    #[command(
-        after_help = "Examples:\n  redquorum man > redquorum.1 && man ./redquorum.1\n  redquorum man --all ~/.local/share/man/man1"
-    )]
+    #[command(after_help = "Examples:\n  redquorum man > redquorum.1 && man ./redquorum.1\n  \
+                            redquorum man --all ~/.local/share/man/man1")]
     Man {
         /// Writes the pages of all commands into this folder
         #[arg(long, value_name = "FOLDER")]
@@ -117,16 +117,19 @@ pub enum Command {
 }
 
 impl Command {
-    /// The library's warnings that are shown even without `--verbose`, identified by the names of their tracing fields.
+    /// The library's warnings that are shown even without `--verbose`, identified by the names of
+    /// their tracing fields.
     pub fn shown_warnings(&self) -> &'static [&'static str] {
         match self {
             Self::Run(run) if run.quiet => &[],
             Self::Nodes(nodes) if nodes.check => &[],
-            // These commands omit the safety warnings. Most create several clients, which would each repeat them, and
-            // they would corrupt the screen of `watch`.
-            Self::Nodes(_) | Self::Doctor(_) | Self::Bench(_) | Self::Watch(_) | Self::Demo { .. } => {
-                &[IGNORED_OPTIONS, DIFFERENCES]
-            }
+            // These commands omit the safety warnings. Most create several clients, which would
+            // each repeat them, and they would corrupt the screen of `watch`.
+            Self::Nodes(_)
+            | Self::Doctor(_)
+            | Self::Bench(_)
+            | Self::Watch(_)
+            | Self::Demo { .. } => &[IGNORED_OPTIONS, DIFFERENCES],
             _ => &[SAFETY, IGNORED_OPTIONS, DIFFERENCES],
         }
     }
@@ -179,7 +182,9 @@ pub fn dispatch(cli: &Cli, output: &Output) -> Result<u8, Failure> {
         Command::Completions { shell } => {
             output.raw(&completions::script(Cli::command(), *shell)).map(|()| exit::OK)
         }
-        Command::Man { all: Some(folder), .. } => man::write_all(Cli::command(), folder).map(|()| exit::OK),
+        Command::Man { all: Some(folder), .. } => {
+            man::write_all(Cli::command(), folder).map(|()| exit::OK)
+        }
         Command::Man { command, .. } => {
             output.raw(&man::page(Cli::command(), command.as_deref())?).map(|()| exit::OK)
         }

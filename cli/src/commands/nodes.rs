@@ -34,7 +34,8 @@ pub struct Args {
 
     /// Also writes the nodes to this file, in the Prometheus text format
     ///
-    /// The metrics are redquorum_node_votes, redquorum_node_round_trip_seconds and redquorum_nodes_needed.
+    /// The metrics are redquorum_node_votes, redquorum_node_round_trip_seconds and
+    /// redquorum_nodes_needed.
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 }
@@ -68,15 +69,17 @@ Add other keys only where you need them:
   retry-delay
       The range of pauses for waiters without a queue: [\"20ms\", \"250ms\"].
 
-Each key also has an environment variable, such as REDQUORUM_TTL. A flag overrides the variable, which overrides the file.
+Each key also has an environment variable, such as REDQUORUM_TTL. A flag overrides the variable, \
+                          which overrides the file.
 
-All clients of a lock need the same nodes and prefix, and a restart delay that covers the longest TTL that any of them uses.";
+All clients of a lock need the same nodes and prefix, and a restart delay that covers the longest \
+                          TTL that any of them uses.";
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
-    // With `--check` alone, nothing is printed and a quorum is enough. The other nodes are awaited only if a node of
-    // that quorum refuses locks.
+    // With `--check` alone, nothing is printed and a quorum is enough. The other nodes are awaited
+    // only if a node of that quorum refuses locks.
     let is_silent = args.check && args.metrics.is_none() && !output.json;
     if is_silent && require_quorum(&probe_nodes(&config, &redlock).await).is_ok() {
         return Ok(exit::OK);
@@ -96,7 +99,12 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if output.json {
         let voting = nodes.iter().filter(|node| node.votes()).count();
         let nodes: Vec<_> = (1..).zip(&nodes).map(|(number, node)| node.value(number)).collect();
-        output.value(&json::Nodes { needed, voting, nodes, restart_delay_ms: ages.restart_delay_ms() })?;
+        output.value(&json::Nodes {
+            needed,
+            voting,
+            nodes,
+            restart_delay_ms: ages.restart_delay_ms(),
+        })?;
     } else if !args.check {
         show(output, &config, &nodes)?;
         ages.show(output)?;
@@ -105,7 +113,10 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         if let NodeVote::SameServer { earlier } = node.status.vote {
             let text = describe_duplicate(&nodes, index + 1, earlier);
             output.remark(
-                &Event::SameServer { node: format!("n{}", index + 1), earlier: format!("n{earlier}") },
+                &Event::SameServer {
+                    node: format!("n{}", index + 1),
+                    earlier: format!("n{earlier}"),
+                },
                 None,
                 &text,
             );
@@ -118,16 +129,17 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     })
 }
 
-/// Why two nodes, given by their numbers, have one vote. Run IDs tell one server from two that have loaded the same data.
+/// Why two nodes, given by their numbers, have one vote. Run IDs tell one server from two that have
+/// loaded the same data.
 fn describe_duplicate(nodes: &[NodeProbe], later: usize, earlier: usize) -> String {
     let run_id = |number: usize| nodes.get(number - 1)?.status.run_id.as_ref();
     let same = format!(
-        "n{later} is the same server as n{earlier} and has no vote of its own; take one of the two addresses from the list; \
-         {CHANGE_NODES}"
+        "n{later} is the same server as n{earlier} and has no vote of its own; take one of the \
+         two addresses from the list; {CHANGE_NODES}"
     );
     let copy = format!(
-        "n{later} has a copy of the data of n{earlier} and no vote of its own; give each server its own data directory, and \
-         run `redquorum doctor` for the next step"
+        "n{later} has a copy of the data of n{earlier} and no vote of its own; give each server \
+         its own data directory, and run `redquorum doctor` for the next step"
     );
     match run_id(later).zip(run_id(earlier)) {
         Some((one, other)) if one == other => same,
@@ -160,10 +172,14 @@ fn metrics(nodes: &[NodeProbe]) -> String {
     text.add("redquorum_nodes_needed", "How many nodes of a list decide", needed);
     let labels: Vec<_> = (1..)
         .zip(nodes)
-        .map(|(number, node)| [("node", format!("n{number}")), ("address", node.status.address.to_string())])
+        .map(|(number, node)| {
+            [("node", format!("n{number}")), ("address", node.status.address.to_string())]
+        })
         .collect();
-    let votes =
-        labels.iter().zip(nodes).map(|(labels, node)| (&labels[..], f64::from(u8::from(node.votes()))));
+    let votes = labels
+        .iter()
+        .zip(nodes)
+        .map(|(labels, node)| (&labels[..], f64::from(u8::from(node.votes()))));
     text.add("redquorum_node_votes", "Whether the grants of a node count now", votes);
     let trips = labels
         .iter()
@@ -185,7 +201,8 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
             (Health::Down(_), _) => ("down".to_owned(), Tone::Bad),
             _ => state(node),
         };
-        let (vote, vote_tone) = if refused.is_some() { ("-".to_owned(), Tone::Faint) } else { vote(node) };
+        let (vote, vote_tone) =
+            if refused.is_some() { ("-".to_owned(), Tone::Faint) } else { vote(node) };
         let cells = [
             plain(format!("n{}", index + 1)),
             match addresses.get(index).filter(|address| address.is_group()) {
@@ -213,13 +230,18 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
         let (why, tone) = match (&node.health, refused, &node.group) {
             (Health::Down(why), ..) | (Health::Up, Some(why), _) => (strip_errno(why), Tone::Bad),
             (.., Some(group)) if group.unconfirmed.is_some() => (group.to_string(), Tone::Bad),
-            (.., Some(group)) => {
-                (group.to_string(), if group.confirm.is_some() { Tone::Faint } else { Tone::Warning })
-            }
+            (.., Some(group)) => (
+                group.to_string(),
+                if group.confirm.is_some() { Tone::Faint } else { Tone::Warning },
+            ),
             _ => continue,
         };
         for line in wrap(&why, usize::from(width()).saturating_sub(4)) {
-            output.line(format!("{:<4}{}", std::mem::take(&mut label), output.paint(tone, &line)))?;
+            output.line(format!(
+                "{:<4}{}",
+                std::mem::take(&mut label),
+                output.paint(tone, &line)
+            ))?;
         }
     }
     Ok(())

@@ -18,10 +18,12 @@ use crate::output::Output;
 
 /// Releases a lock taken with `acquire`, and removes its file.
 ///
-/// A revoked lock is freed too, and the exit code is then 76. To end a lock without its file, use `revoke`.
+/// A revoked lock is freed too, and the exit code is then 76. To end a lock without its file, use
+/// `revoke`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
-Exit codes: 0 released   69 no quorum confirmed it: try again   76 the lock was lost before: the work was not under it to its end")]
+Exit codes: 0 released   69 no quorum confirmed it: try again   76 the lock was lost before: the \
+                        work was not under it to its end")]
 pub struct Args {
     /// The file that `acquire` wrote
     #[arg(short, long, value_name = "FILE")]
@@ -39,7 +41,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             Err(error @ (ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })) => {
                 Err(lost_error(&saved.key, &error.to_string()))
             }
-            // The release is unconfirmed so far, but the client keeps retrying it on the nodes that did not reply.
+            // The release is unconfirmed so far, but the client keeps retrying it on the nodes that
+            // did not reply.
             Err(_) => Ok(false),
         },
         Err(ResumeError::Lost { .. }) if redlock.release_revoked(&saved.parts).await => {
@@ -48,15 +51,16 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         }
         Err(error) => Err(resume_error(&saved.key, error)),
     };
-    // If a quorum has confirmed the release, wait only briefly for the other nodes, since a key left there blocks
-    // nobody.
+    // If a quorum has confirmed the release, wait only briefly for the other nodes, since a key
+    // left there blocks nobody.
     let limit = if matches!(released, Ok(true)) { straggler_grace(began) } else { CLOSE_TIMEOUT };
     let is_settled = redlock.close(limit).await;
     let released = released.and_then(|is_confirmed| match is_confirmed || is_settled {
         true => Ok(()),
         false => Err(unconfirmed_error(&saved.key)),
     });
-    // Remove the file if the lock was released or lost. After an unconfirmed release, keep it for a retry.
+    // Remove the file if the lock was released or lost. After an unconfirmed release, keep it for a
+    // retry.
     if released.as_ref().err().is_none_or(|failure| failure.code == exit::LOST) {
         fs::remove_file(&args.parts)?;
     }

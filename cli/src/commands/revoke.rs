@@ -23,13 +23,14 @@ use crate::output::{Output, json};
 /// It also prints redis-cli commands that delete the lock at once. Run those only if the holder is
 /// dead, or the lock gets a second holder.
 ///
-/// Check the name: a mistyped one can overwrite your application's data. Any random value looks like
-/// a lock, even a session token. If `revoke` overwrites a value that redquorum did not write, it
-/// prints commands that restore it. A value that does not look random, such as a counter, is refused
-/// with exit code 64 unless --holder names it.
+/// Check the name: a mistyped one can overwrite your application's data. Any random value looks
+/// like a lock, even a session token. If `revoke` overwrites a value that redquorum did not write,
+/// it prints commands that restore it. A value that does not look random, such as a counter, is
+/// refused with exit code 64 unless --holder names it.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 no revocable lock"
+    after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 \
+                  no revocable lock"
 )]
 pub struct Args {
     /// Revokes only this holder, as `status --json` shows it [default: the current one]
@@ -71,7 +72,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     };
     let mut restore_commands = Vec::new();
     if !is_own_format(original(holder)) {
-        restore_commands.extend(endpoints.iter().map(|node| node.restore_revoked(stored_key.as_bytes())));
+        restore_commands
+            .extend(endpoints.iter().map(|node| node.restore_revoked(stored_key.as_bytes())));
     }
     if output.json {
         output.value(&json::Revoke {
@@ -88,7 +90,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         deletion.show(output)?;
         if !restore_commands.is_empty() {
             let advice = format!(
-                "\nThe value {holder} is not redquorum's. If it is an application's data and no lock, these commands restore it:"
+                "\nThe value {holder} is not redquorum's. If it is an application's data and no \
+                 lock, these commands restore it:"
             );
             show_commands(output, &advice, &restore_commands)?;
         }
@@ -96,8 +99,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     Ok(exit::OK)
 }
 
-/// The value to revoke, as the library shows it. Fails if the user named none, and the key looks like no lock.
-fn holder_to_revoke<'a>(args: &'a Args, stored_key: &str, found: &'a LockView) -> Result<&'a str, Failure> {
+/// The value to revoke, as the library shows it. Fails if the user named none, and the key looks
+/// like no lock.
+fn holder_to_revoke<'a>(
+    args: &'a Args,
+    stored_key: &str,
+    found: &'a LockView,
+) -> Result<&'a str, Failure> {
     match (args.holder.as_deref(), found.value()) {
         // The library puts quotes around a foreign value, which the user need not repeat.
         (Some(named), Some(value)) if value == format!("\"{named}\"") => Ok(value),
@@ -108,8 +116,9 @@ fn holder_to_revoke<'a>(args: &'a Args, stored_key: &str, found: &'a LockView) -
                 && value.starts_with('"')
                 && found.remaining() != Some(Expiry::Never) =>
         {
-            let what =
-                format!("\"{stored_key}\" was left alone: its value {value} looks like no lock's owner");
+            let what = format!(
+                "\"{stored_key}\" was left alone: its value {value} looks like no lock's owner"
+            );
             Err(Failure::new(Kind::NotRevocable, what).next(format!(
                 "check --prefix and the name; if it is a lock, add --holder {}",
                 shell_quote(value)
@@ -135,10 +144,16 @@ fn show_commands(output: &Output, advice: &str, commands: &[String]) -> Result<(
 }
 
 /// Selects the lock to revoke: the named one, or the semaphore's permit whose value is `--holder`.
-async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(String, LockView), Failure> {
+async fn choose(
+    redlock: &Redlock,
+    args: &Args,
+    output: &Output,
+) -> Result<(String, LockView), Failure> {
     let (lock, permits) =
         tokio::try_join!(LockView::fetch(redlock, &args.key), Permits::fetch(redlock, &args.key))?;
-    if let Some(permit) = permits.held.iter().find(|permit| permit.lock.value() == args.holder.as_deref()) {
+    if let Some(permit) =
+        permits.held.iter().find(|permit| permit.lock.value() == args.holder.as_deref())
+    {
         return Ok((permit.name.clone(), permit.lock.clone()));
     }
     let is_undecided = lock.value().is_none() && (permits.is_empty() || args.holder.is_some());
@@ -146,8 +161,8 @@ async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(Stri
         .unknown
         .first()
         .map(|permit| format!("permit \"{}\": {}", permit.name, permit.lock.summary()));
-    // Report unreadable permits only if the plain lock could be read. Otherwise the attempt to revoke it gives a more
-    // specific error.
+    // Report unreadable permits only if the plain lock could be read. Otherwise the attempt to
+    // revoke it gives a more specific error.
     let unread = permits
         .error
         .as_ref()
@@ -167,11 +182,12 @@ async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(Stri
         Some(_) => Failure::new(Kind::HolderChanged, format!("{what}; that holder has no permit")),
         None => Failure::new(Kind::NotRevocable, what),
     };
-    Err(failure.next(format!("revoke one permit, such as: redquorum revoke {}", shell_quote(&first.name))))
+    Err(failure
+        .next(format!("revoke one permit, such as: redquorum revoke {}", shell_quote(&first.name))))
 }
 
-/// Commands that free a lock immediately. They are only printed, because only an operator can know that the
-/// holder has stopped.
+/// Commands that free a lock immediately. They are only printed, because only an operator can know
+/// that the holder has stopped.
 struct Deletion {
     risk: &'static str,
     /// One command per node. None of them deletes the key of a later exclusive holder.
@@ -184,15 +200,20 @@ impl Deletion {
         let is_owner = owner.len() == 32 && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (risk, value) = match found.details().readers {
             Some(_) => (
-                "These commands free the lock at once. A writer can then start beside any reader that is still running:",
+                "These commands free the lock at once. A writer can then start beside any reader \
+                 that is still running:",
                 "redquorum:readers".to_owned(),
             ),
             None => (
-                "If the holder is dead, these commands free the lock at once. If it is not, there can be two holders:",
+                "If the holder is dead, these commands free the lock at once. If it is not, there \
+                 can be two holders:",
                 format!("revoked:{}", if is_owner { owner } else { "" }),
             ),
         };
-        Self { risk, commands: endpoints.iter().map(|node| node.delete_if(key.as_bytes(), &value)).collect() }
+        Self {
+            risk,
+            commands: endpoints.iter().map(|node| node.delete_if(key.as_bytes(), &value)).collect(),
+        }
     }
 
     fn show(&self, output: &Output) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! `redquorum status`: shows a lock's holder, remaining TTL and waiters on every node.
 //!
-//! A lock is reported as held or free only if a majority of eligible nodes agrees. Otherwise its state is unknown.
+//! A lock is reported as held or free only if a majority of eligible nodes agrees. Otherwise its
+//! state is unknown.
 
 use std::time::Duration;
 
@@ -23,18 +24,21 @@ use crate::output::json::{self, Event};
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
 
-/// Shows who holds a lock, for how long, and who waits. For a scheduled job, also its latest periods.
+/// Shows who holds a lock, for how long, and who waits. For a scheduled job, also its latest
+/// periods.
 ///
-/// A lock is called held or free only if a majority of the nodes says so. Otherwise its state is unknown, and the exit
-/// code is 69. Waiters that were killed count until the next release.
+/// A lock is called held or free only if a majority of the nodes says so. Otherwise its state is
+/// unknown, and the exit code is 69. Waiters that were killed count until the next release.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// For scripts: exits with 0 if the lock is free, with 75 if it or any permit is held, with 69 if that is not known
+    /// For scripts: exits with 0 if the lock is free, with 75 if it or any permit is held, with 69
+    /// if that is not known
     #[arg(long)]
     pub free: bool,
 
-    /// For monitoring a scheduled job: prints one line, and exits with 0 if its latest period succeeded at most this long ago,
-    /// else with 80. A period whose first attempt is running now is passed over
+    /// For monitoring a scheduled job: prints one line, and exits with 0 if its latest period
+    /// succeeded at most this long ago, else with 80. A period whose first attempt is running now
+    /// is passed over
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "free")]
     pub succeeded_within: Option<Duration>,
 
@@ -53,8 +57,11 @@ struct Named {
 
 impl Named {
     async fn fetch(redlock: &Redlock, config: &Config, key: &str) -> Result<Self, Failure> {
-        let (lock, permits, history) =
-            tokio::join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key), redlock.history(key));
+        let (lock, permits, history) = tokio::join!(
+            LockView::fetch(redlock, key),
+            Permits::fetch(redlock, key),
+            redlock.history(key)
+        );
         let lock = lock?;
         let history = history.ok();
         let latest_period =
@@ -107,22 +114,29 @@ impl Named {
         Ok(())
     }
 
-    /// Prints the state of the job's latest period, and returns the exit code for `--succeeded-within`.
+    /// Prints the state of the job's latest period, and returns the exit code for
+    /// `--succeeded-within`.
     fn check_job(&self, output: &Output, key: &str, limit: Duration) -> Result<u8, Failure> {
         if self.history.is_none() {
             let what = format!("too few nodes reported the history of job \"{key}\"");
-            return Err(Failure::new(Kind::Unknown, what).next("`redquorum doctor` checks each node"));
+            return Err(
+                Failure::new(Kind::Unknown, what).next("`redquorum doctor` checks each node")
+            );
         }
         let latest = self.latest_period.as_ref();
-        let mut summary =
-            latest.map_or_else(|| "no finished period is on record".to_owned(), LatestPeriod::summary);
+        let mut summary = latest
+            .map_or_else(|| "no finished period is on record".to_owned(), LatestPeriod::summary);
         if latest.is_some_and(|latest| latest.is_outside(limit)) {
             summary += &format!(", which is not within {}", time(limit));
         }
         if !output.json {
             output.line(escape_controls(&format!("job \"{key}\": {summary}")))?;
         }
-        Ok(if latest.is_some_and(|latest| latest.succeeded_within(limit)) { exit::OK } else { exit::OVERDUE })
+        Ok(if latest.is_some_and(|latest| latest.succeeded_within(limit)) {
+            exit::OK
+        } else {
+            exit::OVERDUE
+        })
     }
 }
 
@@ -130,8 +144,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
     let mut found = Named::fetch(&redlock, &config, &args.key).await?;
-    if found.state() == State::Unknown || (args.succeeded_within.is_some() && found.history.is_none()) {
-        // The nodes that have not connected yet may decide the result, so wait for them and read again.
+    if found.state() == State::Unknown
+        || (args.succeeded_within.is_some() && found.history.is_none())
+    {
+        // The nodes that have not connected yet may decide the result, so wait for them and read
+        // again.
         try_all_nodes(&redlock).await;
         found = Named::fetch(&redlock, &config, &args.key).await?;
     }
@@ -149,7 +166,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
     match found.state() {
         State::Unknown if output.json => {
-            Err(Failure::new(Kind::Unknown, found.doubt()).next("`redquorum doctor` checks each node"))
+            Err(Failure::new(Kind::Unknown, found.doubt())
+                .next("`redquorum doctor` checks each node"))
         }
         // The printed summary already gives the reason, so add only the advice.
         State::Unknown => {
@@ -180,8 +198,10 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
                 match (state.remaining, &state.holder) {
                     (Some(left), _) => plain(time(left)),
                     (None, Some(_)) => {
-                        let endpoint = config.all_nodes().nth(index).and_then(|node| config.endpoint(node));
-                        // A key of another type is certainly an application's data, so no delete is suggested.
+                        let endpoint =
+                            config.all_nodes().nth(index).and_then(|node| config.endpoint(node));
+                        // A key of another type is certainly an application's data, so no delete is
+                        // suggested.
                         endless.extend(endpoint.filter(|_| !state.has_other_type));
                         cell(Tone::Warning, Expiry::Never.describe())
                     }
@@ -194,10 +214,11 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
     output.show(&table)?;
     if !endless.is_empty() {
         output.line(if found.looks_like_lock() {
-            "\nA key without an expiry stays until it is deleted. Only if its holder is gone, delete it, or the lock gets two holders:"
+            "\nA key without an expiry stays until it is deleted. Only if its holder is gone, \
+             delete it, or the lock gets two holders:"
         } else {
-            "\nThis looks like an application's data, so check --prefix and the name. Only if it is a lock whose holder is \
-             gone, delete it:"
+            "\nThis looks like an application's data, so check --prefix and the name. Only if it \
+             is a lock whose holder is gone, delete it:"
         })?;
         let key = format!("{}{key}", config.prefix);
         let commands: Vec<_> =

@@ -10,16 +10,18 @@ use crate::output::style::Colours;
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct GlobalArgs {
-    /// The nodes, separated by commas: host:port or redis://[user:password@]host[:port][/db]. Other users of this machine
-    /// can see a password in a flag [env: REDQUORUM_NODES]
+    /// The nodes, separated by commas: host:port or redis://[user:password@]host[:port][/db]. Other
+    /// users of this machine can see a password in a flag [env: REDQUORUM_NODES]
     #[arg(long, global = true, short, value_name = "URL,…", help_heading = "Nodes")]
     pub nodes: Vec<String>,
 
-    /// The new list during a change of nodes; a lock then needs a majority of each list [env: REDQUORUM_NEXT_NODES]
+    /// The new list during a change of nodes; a lock then needs a majority of each list
+    /// [env: REDQUORUM_NEXT_NODES]
     #[arg(long, global = true, value_name = "URL,…", help_heading = "Nodes")]
     pub next_nodes: Vec<String>,
 
-    /// Takes locks even if all other clients use a different list of nodes. A lock that they take too can then have two holders
+    /// Takes locks even if all other clients use a different list of nodes. A lock that they take
+    /// too can then have two holders
     #[arg(long, global = true, help_heading = "Nodes")]
     pub allow_other_lists: bool,
 
@@ -31,12 +33,13 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "TEXT", help_heading = "Nodes")]
     pub prefix: Option<String>,
 
-    /// How long a node does not vote after it lost data. Must cover the longest TTL that any client uses for the same lock
-    /// names [default: the TTL]
+    /// How long a node does not vote after it lost data. Must cover the longest TTL that any client
+    /// uses for the same lock names [default: the TTL]
     #[arg(long, global = true, alias = "restart-guard", value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub restart_delay: Option<Duration>,
 
-    /// Lets nodes vote at once. Unsafe outside tests: a node that restarts empty may grant a held lock again
+    /// Lets nodes vote at once. Unsafe outside tests: a node that restarts empty may grant a held
+    /// lock again
     #[arg(
         long,
         global = true,
@@ -54,11 +57,13 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub reply_timeout: Option<Duration>,
 
-    /// Root certificates for rediss:// addresses, as a PEM file. They replace the system's [env: REDQUORUM_TLS_ROOTS]
+    /// Root certificates for rediss:// addresses, as a PEM file. They replace the system's
+    /// [env: REDQUORUM_TLS_ROOTS]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_roots: Option<PathBuf>,
 
-    /// A client certificate for rediss:// addresses, as a PEM file. It is read for each connection, so it can be renewed
+    /// A client certificate for rediss:// addresses, as a PEM file. It is read for each connection,
+    /// so it can be renewed
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_cert: Option<PathBuf>,
 
@@ -66,14 +71,16 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_key: Option<PathBuf>,
 
-    /// A file with the password for all nodes. It is read for each connection, so the password can be rotated
+    /// A file with the password for all nodes. It is read for each connection, so the password can
+    /// be rotated
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub password_file: Option<PathBuf>,
 
     /// How often an idle client checks each node for lost data [default: 5s]
     ///
-    /// A longer interval saves commands, but weakens safety. If a node goes back to a backup that is
-    /// newer than the last check, the client does not notice, and a lock can get a second holder.
+    /// A longer interval saves commands, but weakens safety. If a node goes back to a backup that
+    /// is newer than the last check, the client does not notice, and a lock can get a second
+    /// holder.
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub probe_interval: Option<Duration>,
 
@@ -87,7 +94,14 @@ pub struct GlobalArgs {
     pub json: bool,
 
     /// When to use colours
-    #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN", help_heading = "Output")]
+    #[arg(
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        value_name = "WHEN",
+        help_heading = "Output"
+    )]
     pub color: Colours,
 
     /// Logs to standard error; repeat for more. RUST_LOG gives finer control

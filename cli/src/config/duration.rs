@@ -26,12 +26,12 @@ impl Wait {
     }
 }
 
-// The flags that limit the wait for a lock. This is not a doc comment, because clap would use that as the command's
-// description.
+// The flags that limit the wait for a lock. This is not a doc comment, because clap would use that
+// as the command's description.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub struct WaitArgs {
-    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s, plus up
-    /// to 3m of restart delay]
+    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or
+    /// `forever` [default: 30s, plus up to 3m of restart delay]
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
     pub(super) wait: Option<Wait>,
 
@@ -44,11 +44,13 @@ pub struct WaitArgs {
 pub fn parse_wait(text: &str) -> Result<Wait, String> {
     match text {
         "forever" => Ok(Wait::Forever),
-        text => parse_duration(text).map(|time| if time.is_zero() { Wait::No } else { Wait::AtMost(time) }),
+        text => parse_duration(text)
+            .map(|time| if time.is_zero() { Wait::No } else { Wait::AtMost(time) }),
     }
 }
 
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    redquorum::Settings::parse_duration(text)
-        .ok_or_else(|| "expected a duration such as 500ms, 10s or 1m30s, up to 100 years".to_owned())
+    redquorum::Settings::parse_duration(text).ok_or_else(|| {
+        "expected a duration such as 500ms, 10s or 1m30s, up to 100 years".to_owned()
+    })
 }

@@ -1,4 +1,5 @@
-//! A server's display name, and the `redis-cli` commands suggested for it. Neither ever includes a password.
+//! A server's display name, and the `redis-cli` commands suggested for it. Neither ever includes a
+//! password.
 
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
 use redquorum::{IntoNode, NodeAddress, NodeFault, ServerMessage};
@@ -27,7 +28,9 @@ impl Endpoint {
             ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
                 (host_and_port(host, *port), Some(host.clone()))
             }
-            ConnectionAddr::Unix(path) => (format!("unix:{}", sanitize(&path.to_string_lossy())), None),
+            ConnectionAddr::Unix(path) => {
+                (format!("unix:{}", sanitize(&path.to_string_lossy())), None)
+            }
             _ => ("?".to_owned(), None),
         };
         Some(Self { node, info, name, host, tls_flags: String::new() })
@@ -73,7 +76,11 @@ impl Endpoint {
                 let insecure = if *insecure { " --insecure" } else { "" };
                 let name = self.node.tls_name().map(|name| format!(" --sni {}", shell_quote(name)));
                 let name = name.unwrap_or_default();
-                format!("-h {} -p {port} --tls{insecure}{name}{}", shell_quote(host), self.tls_flags)
+                format!(
+                    "-h {} -p {port} --tls{insecure}{name}{}",
+                    shell_quote(host),
+                    self.tls_flags
+                )
             }
             ConnectionAddr::Tcp(host, port) => format!("-h {} -p {port}", shell_quote(host)),
             _ => return "redis-cli".to_owned(),
@@ -83,8 +90,8 @@ impl Endpoint {
 
     /// The ACL user as which the client is logged in.
     pub fn user(&self) -> &str {
-        // Without a password the client does not log in. Do not show the user name then, because `word` in
-        // `redis://word@host` may be a misplaced password.
+        // Without a password the client does not log in. Do not show the user name then, because
+        // `word` in `redis://word@host` may be a misplaced password.
         let settings = self.info.redis_settings();
         settings.password().and(settings.username()).unwrap_or("default")
     }
@@ -98,23 +105,26 @@ impl Endpoint {
         }
     }
 
-    /// A command that deletes `key` only if it still has no TTL. It is safe to run late or twice, because it
-    /// spares a lock acquired meanwhile.
+    /// A command that deletes `key` only if it still has no TTL. It is safe to run late or twice,
+    /// because it spares a lock acquired meanwhile.
     pub fn delete_if_no_ttl(&self, key: &[u8]) -> String {
-        const SCRIPT: &str = "return redis.call([[PTTL]],KEYS[1])==-1 and redis.call([[DEL]],KEYS[1])";
+        const SCRIPT: &str =
+            "return redis.call([[PTTL]],KEYS[1])==-1 and redis.call([[DEL]],KEYS[1])";
         self.eval(SCRIPT, key)
     }
 
-    /// A command that deletes `key` only if its value still begins with `value`, which must contain only
-    /// letters, digits and colons.
+    /// A command that deletes `key` only if its value still begins with `value`, which must contain
+    /// only letters, digits and colons.
     pub fn delete_if(&self, key: &[u8], value: &str) -> String {
         let found = format!("redis.call([[GETRANGE]],KEYS[1],0,{})", value.len().saturating_sub(1));
         self.eval(&format!("return {found}==[[{value}]] and redis.call([[DEL]],KEYS[1])"), key)
     }
 
-    /// A command that undoes the revocation of `key`, and keeps its TTL. It leaves any other value alone.
+    /// A command that undoes the revocation of `key`, and keeps its TTL. It leaves any other value
+    /// alone.
     pub fn restore_revoked(&self, key: &[u8]) -> String {
-        const SCRIPT: &str = "local v=redis.call([[GET]],KEYS[1]) return v and v:sub(1,8)==[[revoked:]] and \
+        const SCRIPT: &str = "local v=redis.call([[GET]],KEYS[1]) return v and \
+                              v:sub(1,8)==[[revoked:]] and \
                               redis.call([[SET]],KEYS[1],v:sub(9),[[XX]],[[KEEPTTL]])";
         self.eval(SCRIPT, key)
     }
@@ -144,8 +154,8 @@ impl Endpoint {
     }
 }
 
-/// The address to display for a node: its host and port, or the whole address without credentials if it has seeds, a
-/// `confirm` or a `tls_name`.
+/// The address to display for a node: its host and port, or the whole address without credentials
+/// if it has seeds, a `confirm` or a `tls_name`.
 pub fn shown_address(node: &NodeAddress) -> String {
     let has_options = node.is_group() || node.has_confirm() || node.tls_name().is_some();
     if has_options { node.redacted_url() } else { node.to_string() }
@@ -167,8 +177,8 @@ fn host_and_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Joins the commands into one line if any of them prompts for a password. Otherwise the prompt would read the next
-/// pasted line as the password.
+/// Joins the commands into one line if any of them prompts for a password. Otherwise the prompt
+/// would read the next pasted line as the password.
 pub fn pasteable(commands: &[String]) -> Vec<String> {
     match commands.iter().any(|command| command.contains(" --askpass")) {
         true => vec![commands.join("; ")],
@@ -186,11 +196,17 @@ mod tests {
         assert_eq!(Endpoint::of("redis://[::1]:7421").expect("an address").name, "[::1]:7421");
         assert_eq!(cli("redis://[::1]:7421"), "redis-cli -h ::1 -p 7421");
         assert_eq!(cli("redis://me:secret@a"), "redis-cli -h a -p 6379 --user me --askpass");
-        assert_eq!(cli("redis://it%27s:secret@a"), "redis-cli -h a -p 6379 --user 'it'\\''s' --askpass");
+        assert_eq!(
+            cli("redis://it%27s:secret@a"),
+            "redis-cli -h a -p 6379 --user 'it'\\''s' --askpass"
+        );
         let delete = |key: &[u8]| Endpoint::of("redis://a/3").expect("an address").delete(key);
         assert_eq!(delete(b"{a b}:x"), "redis-cli -h a -p 6379 -n 3 DEL '{a b}:x'");
         assert_eq!(pasteable(&["a".to_owned(), "b".to_owned()]), ["a", "b"]);
         assert_eq!(pasteable(&["a --askpass".to_owned(), "b".to_owned()]), ["a --askpass; b"]);
-        assert_eq!(delete(b"a\n"), "redis-cli -h a -p 6379 -n 3 --quoted-input DEL '\"\\x61\\x0a\"'");
+        assert_eq!(
+            delete(b"a\n"),
+            "redis-cli -h a -p 6379 -n 3 --quoted-input DEL '\"\\x61\\x0a\"'"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Finding and parsing the configuration file. Errors never quote its values, which may hold passwords.
+//! Finding and parsing the configuration file. Errors never quote its values, which may hold
+//! passwords.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -49,8 +50,8 @@ impl ConfigFile {
     }
 }
 
-/// The default locations: the user's, then the system's. The current directory is excluded, because a stray
-/// file there could redirect locks to other nodes.
+/// The default locations: the user's, then the system's. The current directory is excluded, because
+/// a stray file there could redirect locks to other nodes.
 pub fn candidates() -> Vec<PathBuf> {
     let mut paths: Vec<_> = user_file().map(|(_, path)| path).into_iter().collect();
     paths.push("/etc/redquorum.toml".into());
@@ -59,50 +60,60 @@ pub fn candidates() -> Vec<PathBuf> {
 
 /// The environment variable that locates the user's file, and that file's path.
 fn user_file() -> Option<(&'static str, PathBuf)> {
-    let places = [("XDG_CONFIG_HOME", "redquorum/config.toml"), ("HOME", ".config/redquorum/config.toml")];
+    let places =
+        [("XDG_CONFIG_HOME", "redquorum/config.toml"), ("HOME", ".config/redquorum/config.toml")];
     places.into_iter().find_map(|(variable, file)| {
         let directory = std::env::var_os(variable).filter(|value| !value.is_empty())?;
         Some((variable, Path::new(&directory).join(file)))
     })
 }
 
-/// Fails if this user may not see whether the user's file exists, as when a service has kept root's `HOME`.
+/// Fails if this user may not see whether the user's file exists, as when a service has kept root's
+/// `HOME`.
 fn check_home() -> Result<(), Failure> {
     let Some((variable, path)) = user_file() else { return Ok(()) };
     if std::fs::symlink_metadata(&path)
         .is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
     {
         let what = format!(
-            "cannot tell whether {} exists: {variable} leads to a directory that this user may not enter",
+            "cannot tell whether {} exists: {variable} leads to a directory that this user may \
+             not enter",
             path.display()
         );
-        let next = format!("set {variable} to this user's own directory, or name the file with --config");
+        let next =
+            format!("set {variable} to this user's own directory, or name the file with --config");
         return Err(Failure::config(what).next(next));
     }
     Ok(())
 }
 
-/// Whether anything exists at `path`. An unreadable file counts, because falling back to the next candidate
-/// could select other nodes.
+/// Whether anything exists at `path`. An unreadable file counts, because falling back to the next
+/// candidate could select other nodes.
 fn exists(path: &Path) -> bool {
     use std::io::ErrorKind::{NotADirectory, NotFound};
 
-    !std::fs::symlink_metadata(path).is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory))
+    !std::fs::symlink_metadata(path)
+        .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory))
 }
 
 fn read(path: &Path) -> Result<Entries, Failure> {
     #[cfg(unix)]
     if is_world_writable(path) {
         let why = "every user may write to it, and could redirect locks to other nodes";
-        return Err(unusable(path, why).next(format!("chmod o-w {}", shell_quote(&path.to_string_lossy()))));
+        return Err(
+            unusable(path, why).next(format!("chmod o-w {}", shell_quote(&path.to_string_lossy())))
+        );
     }
-    let text = read_text(path)
-        .map_err(|error| unusable(path, error).next("fix the file, or name another with --config"))?;
-    parse(&text).map_err(|why| unusable(path, why).next("`redquorum help nodes` shows an example file"))
+    let text = read_text(path).map_err(|error| {
+        unusable(path, error).next("fix the file, or name another with --config")
+    })?;
+    parse(&text)
+        .map_err(|why| unusable(path, why).next("`redquorum help nodes` shows an example file"))
 }
 
 fn parse(text: &str) -> Result<Entries, String> {
-    let line_at = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    let line_at =
+        |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text).map_err(|error| {
         // The error's `Display` would quote the line.
         let number = line_at(error.span().unwrap_or_default().start);
@@ -111,7 +122,8 @@ fn parse(text: &str) -> Result<Entries, String> {
         let hint = if is_typeset {
             "; it has a no-break space, curly quotes or backticks, as in text pasted from a page"
         } else if has_unquoted_address(line) {
-            "; write an address or other text in quotes, as in nodes = [\"host1:6379\", \"host2:6379\"]"
+            "; write an address or other text in quotes, as in nodes = [\"host1:6379\", \
+             \"host2:6379\"]"
         } else {
             ""
         };
@@ -121,12 +133,16 @@ fn parse(text: &str) -> Result<Entries, String> {
     for (key, value) in table {
         let line = line_at(key.span().start);
         let written = key.get_ref();
-        let name = written.to_lowercase().replace('_', "-").replace("restart-guard", "restart-delay");
+        let name =
+            written.to_lowercase().replace('_', "-").replace("restart-guard", "restart-delay");
         let Some(key) = KEYS.iter().find(|key| **key == name) else {
-            let is_word =
-                written.len() < 30 && written.chars().all(|c| c.is_ascii_lowercase() || "-_".contains(c));
+            let is_word = written.len() < 30
+                && written.chars().all(|c| c.is_ascii_lowercase() || "-_".contains(c));
             let shown = if is_word { format!(" `{written}`") } else { String::new() };
-            return Err(format!("line {line}: unknown key{shown}; the keys are {}", KEYS.join(", ")));
+            return Err(format!(
+                "line {line}: unknown key{shown}; the keys are {}",
+                KEYS.join(", ")
+            ));
         };
         if let Some((other, _)) = entries.insert(key, (line, value)) {
             return Err(format!("line {line}: `{key}` is also set on line {other}"));
@@ -139,7 +155,9 @@ fn parse(text: &str) -> Result<Entries, String> {
 fn has_unquoted_address(line: &str) -> bool {
     let unquoted: String = line.split(['"', '\'']).step_by(2).collect();
     let mut words = unquoted.split('#').next().unwrap_or_default().split([' ', '=', ',', '[', ']']);
-    words.any(|word| word.trim_matches(':').contains(':') || word.parse::<std::net::Ipv4Addr>().is_ok())
+    words.any(|word| {
+        word.trim_matches(':').contains(':') || word.parse::<std::net::Ipv4Addr>().is_ok()
+    })
 }
 
 #[cfg(unix)]
@@ -162,22 +180,23 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), "nodes = [\"redis://a\"]").expect("written");
         for (mode, is_read) in [(0o600, true), (0o664, true), (0o666, false), (0o602, false)] {
-            std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(mode)).expect("set");
+            std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(mode))
+                .expect("set");
             assert_eq!(read(file.path()).is_ok(), is_read, "{mode:o}");
         }
     }
 
-    /// Invariant: parsing never panics, and no error shows a password. Tries 20,000 mutations of a valid
-    /// file, or as many as `REDQUORUM_FUZZ` says.
+    /// Invariant: parsing never panics, and no error shows a password. Tries 20,000 mutations of a
+    /// valid file, or as many as `REDQUORUM_FUZZ` says.
     #[test]
     fn any_file_is_read_or_refused_without_showing_a_password() {
         use rand::rngs::StdRng;
         use rand::{RngExt, SeedableRng};
 
-        const VALID: &str = "nodes = [\"redis://user:S3ntinel@a:1/3\", \"rediss://:S3ntinel@b\"]\nprefix = \"app:\"\n\
-                             ttl = \"5s\"\nwait = \"1.5m\"\nrestart-delay = \"1h\"\nno-restart-delay = false\n\
-                             connect-timeout = \"300ms\"\nreply-timeout = \"50 us\"\n\
-                             retry-delay = [\"5ms\", \"1s\"]\ntls-roots = \"/etc/roots.pem\"\n";
+        const VALID: &str = "nodes = [\"redis://user:S3ntinel@a:1/3\", \"rediss://:S3ntinel@b\"]\nprefix = \
+             \"app:\"\nttl = \"5s\"\nwait = \"1.5m\"\nrestart-delay = \"1h\"\nno-restart-delay = \
+             false\nconnect-timeout = \"300ms\"\nreply-timeout = \"50 us\"\nretry-delay = \
+             [\"5ms\", \"1s\"]\ntls-roots = \"/etc/roots.pem\"\n";
         const PIECES: [&str; 24] = [
             "\"",
             "'",
@@ -204,7 +223,8 @@ mod tests {
             "[[nodes]]",
             "\"\"\"",
         ];
-        let count = std::env::var("REDQUORUM_FUZZ").map_or(20_000, |count| count.parse().expect("a number"));
+        let count = std::env::var("REDQUORUM_FUZZ")
+            .map_or(20_000, |count| count.parse().expect("a number"));
         let mut random = StdRng::seed_from_u64(1);
         let mut good = 0;
         let mut bad = 0;
@@ -221,7 +241,10 @@ mod tests {
                 Ok(_) => good += 1,
                 Err(why) => {
                     // Only the complete password counts as a leak.
-                    assert!(!why.contains("S3ntinel") && why.len() < 500, "{number}: {text:?}: {why:?}");
+                    assert!(
+                        !why.contains("S3ntinel") && why.len() < 500,
+                        "{number}: {text:?}: {why:?}"
+                    );
                     bad += 1;
                 }
             }

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use crate::exit::Failure;
 
-/// The size limit for configuration, parts, certificate and password files. A large CA bundle is about a
-/// tenth of it.
+/// The size limit for configuration, parts, certificate and password files. A large CA bundle is
+/// about a tenth of it.
 const MAX_MIB: u64 = 4;
 
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
@@ -36,7 +36,8 @@ pub fn read_text(path: &Path) -> io::Result<String> {
         .ok_or_else(|| io::Error::other("its encoding is not supported: save it as UTF-8"))
 }
 
-/// The error for a file that cannot be used. The path is masked if it is a misplaced address or key.
+/// The error for a file that cannot be used. The path is masked if it is a misplaced address or
+/// key.
 pub fn unusable(path: &Path, why: impl Display) -> Failure {
     match path.to_string_lossy() {
         path if path.contains("://") => Failure::config("expected the path of a file, not a URL"),

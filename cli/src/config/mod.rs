@@ -68,13 +68,14 @@ impl Config {
                 None => "no nodes are configured".to_owned(),
             };
             let next = format!(
-                "name them with --nodes redis://host1,redis://host2,redis://host3, in REDQUORUM_NODES, or as \
-                 nodes = [\"redis://host1\", …] in {}",
+                "name them with --nodes redis://host1,redis://host2,redis://host3, in \
+                 REDQUORUM_NODES, or as nodes = [\"redis://host1\", …] in {}",
                 candidates().first().map_or("a file".to_owned(), |path| path.display().to_string())
             );
             let next = match std::env::var_os(RUN_MARKER) {
                 Some(_) => format!(
-                    "{next}; a `redquorum run` around this passes REDQUORUM_NODES on with --pass-nodes"
+                    "{next}; a `redquorum run` around this passes REDQUORUM_NODES on with \
+                     --pass-nodes"
                 ),
                 None => next,
             };
@@ -92,7 +93,8 @@ impl Config {
             resolver.ignore_in_file("next-nodes");
         }
         let delay = resolver.get("restart-delay", global.restart_delay)?;
-        let is_off = resolver.get("no-restart-delay", global.no_restart_delay.then_some(true))? == Some(true)
+        let is_off = resolver.get("no-restart-delay", global.no_restart_delay.then_some(true))?
+            == Some(true)
             && resolver.origins.of("no-restart-delay") <= resolver.origins.of("restart-delay");
         let config = Self {
             nodes,
@@ -109,7 +111,8 @@ impl Config {
             reply_timeout: resolver.get("reply-timeout", global.reply_timeout)?,
             retry_delay: resolver.get("retry-delay", None)?,
             probe_interval: resolver.get("probe-interval", global.probe_interval)?,
-            no_address_check: resolver.get("no-address-check", global.no_address_check.then_some(true))?
+            no_address_check: resolver
+                .get("no-address-check", global.no_address_check.then_some(true))?
                 == Some(true),
             tls: Tls::read(
                 resolver.get("tls-roots", global.tls_roots.clone())?,
@@ -127,18 +130,21 @@ impl Config {
         Ok(config)
     }
 
-    /// Warns of stray text in the prefix, whatever the verbosity. The library's own warning is not shown, because a command may build
-    /// several clients.
+    /// Warns of stray text in the prefix, whatever the verbosity. The library's own warning is not
+    /// shown, because a command may build several clients.
     ///
-    /// Two cases are errors: an invisible character outside the file, and a variable with plain quotes or spaces around it. No
-    /// other may become one, because clients already run with such prefixes.
+    /// Two cases are errors: an invisible character outside the file, and a variable with plain
+    /// quotes or spaces around it. No other may become one, because clients already run with such
+    /// prefixes.
     fn check_prefix(&self, json: bool) -> Result<(), Failure> {
         let prefix = &self.prefix;
         let Some(stray) = StrayText::in_prefix(prefix) else { return Ok(()) };
         let origin = self.origins.describe("prefix");
         let is_padded = prefix.trim().trim_matches(['"', '\'']) != prefix;
         let refused = match self.origins.of("prefix") {
-            Source::Flag | Source::Environment if stray == StrayText::Invisible => "an invisible character",
+            Source::Flag | Source::Environment if stray == StrayText::Invisible => {
+                "an invisible character"
+            }
             Source::Environment if is_padded => "quotes or spaces around it",
             _ => {
                 log::warn(
@@ -150,11 +156,12 @@ impl Config {
             }
         };
         let what = format!(
-            "{origin}: the prefix {prefix:?} has {refused}, so other clients would not see its locks"
+            "{origin}: the prefix {prefix:?} has {refused}, so other clients would not see its \
+             locks"
         );
         Err(Failure::config(what).next(
-            "check for Windows line endings and quoting; if the other clients have exactly this prefix, set `prefix` in the \
-             configuration file",
+            "check for Windows line endings and quoting; if the other clients have exactly this \
+             prefix, set `prefix` in the configuration file",
         ))
     }
 
@@ -172,8 +179,8 @@ impl Config {
         }
     }
 
-    /// Builds a client for locks with this TTL. If the nodes are down but `wait` has time left, returns a
-    /// lazy client that keeps connecting.
+    /// Builds a client for locks with this TTL. If the nodes are down but `wait` has time left,
+    /// returns a lazy client that keeps connecting.
     pub async fn client(&self, ttl: Duration, wait: Wait) -> Result<Redlock, BuildError> {
         let builder = self.builder().ttl(ttl);
         let began = Instant::now();
@@ -184,8 +191,11 @@ impl Config {
             Wait::Forever => false,
         };
         match builder.clone().build().await {
-            // Retry with a lazy client only if there is time left. Otherwise return this error, which names the cause.
-            Err(error @ BuildError::NotConnected { .. }) if !wait_is_over() && !is_login_refused(&error) => {
+            // Retry with a lazy client only if there is time left. Otherwise return this error,
+            // which names the cause.
+            Err(error @ BuildError::NotConnected { .. })
+                if !wait_is_over() && !is_login_refused(&error) =>
+            {
                 builder.build_lazy()
             }
             built => built,
@@ -194,7 +204,8 @@ impl Config {
 
     /// All nodes in the library's order: the present list, then those that only the next list has.
     pub fn all_nodes(&self) -> impl Iterator<Item = &NodeAddress> {
-        // Compare groups by their whole address, because several groups may have the same Sentinel as their first seed.
+        // Compare groups by their whole address, because several groups may have the same Sentinel
+        // as their first seed.
         let name = |node: &NodeAddress| match node.to_string() {
             name if name.starts_with("sentinel") && name.contains("://") => Some(name),
             _ => Endpoint::of(node).map(|endpoint| endpoint.name.to_lowercase()),
@@ -242,8 +253,8 @@ impl Config {
         if let Some(timeout) = self.reply_timeout {
             builder = builder.reply_timeout(timeout);
         }
-        // The library requires the restart delay to cover the TTL. Read-only commands acquire no locks, so lower the
-        // default TTL if the configured delay is shorter.
+        // The library requires the restart delay to cover the TTL. Read-only commands acquire no
+        // locks, so lower the default TTL if the configured delay is shorter.
         let shorter = match self.delay {
             RestartDelay::Of(delay) => Some(delay).filter(|delay| *delay < TTL),
             RestartDelay::Default | RestartDelay::Off => None,
@@ -261,15 +272,17 @@ impl Config {
     }
 }
 
-/// How long a command tries nodes that refuse connections before `--wait` takes over. Somebody may be waiting for the error.
+/// How long a command tries nodes that refuse connections before `--wait` takes over. Somebody may
+/// be waiting for the error.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The environment variable that lists the values of all enclosing locks, separated by commas. Each value is
-/// unique, so it also identifies the processes of one `run`.
+/// The environment variable that lists the values of all enclosing locks, separated by commas. Each
+/// value is unique, so it also identifies the processes of one `run`.
 pub const RUN_MARKER: &str = "REDQUORUM_RUN";
 
 /// Whether so many nodes reject the credentials that waiting cannot bring a quorum.
 pub fn is_login_refused(error: &BuildError) -> bool {
     let BuildError::NotConnected { nodes, needed, trouble, .. } = error else { return false };
-    trouble.faults().iter().filter(|fault| **fault == NodeFault::LoginRefused).count() + needed > *nodes
+    trouble.faults().iter().filter(|fault| **fault == NodeFault::LoginRefused).count() + needed
+        > *nodes
 }

@@ -19,7 +19,9 @@ impl PasswordFile {
     pub fn open(path: PathBuf) -> Result<Self, Failure> {
         let file = Self { path };
         // The path is not shown: it may be the password itself, given by mistake.
-        file.read().map_err(|error| Failure::config(format!("the password file cannot be used: {error}")))?;
+        file.read().map_err(|error| {
+            Failure::config(format!("the password file cannot be used: {error}"))
+        })?;
         Ok(file)
     }
 
@@ -29,12 +31,14 @@ impl PasswordFile {
         builder.credentials_provider(move |_node| {
             let file = file.clone();
             // A hung disk must not stall the thread that renews the lock.
-            async move { tokio::task::spawn_blocking(move || file.read()).await?.map(Credentials::password) }
+            async move {
+                tokio::task::spawn_blocking(move || file.read()).await?.map(Credentials::password)
+            }
         })
     }
 
-    /// Adds the current password to `info`, for connections that bypass the library. If the file has become
-    /// unreadable, the password is empty and the login fails.
+    /// Adds the current password to `info`, for connections that bypass the library. If the file
+    /// has become unreadable, the password is empty and the login fails.
     pub fn attach(&self, info: ConnectionInfo) -> ConnectionInfo {
         let settings = info.redis_settings().clone().set_password(self.read().unwrap_or_default());
         info.set_redis_settings(settings)

@@ -53,7 +53,8 @@ pub struct Resolver {
 impl Resolver {
     pub fn new(named: Option<PathBuf>) -> Result<Self, Failure> {
         let file = ConfigFile::find(named.or_else(|| variable("config").map(PathBuf::from)))?;
-        let origins = Origins { file: file.as_ref().map(|file| file.path.clone()), ..Origins::default() };
+        let origins =
+            Origins { file: file.as_ref().map(|file| file.path.clone()), ..Origins::default() };
         Ok(Self { file, origins })
     }
 
@@ -64,10 +65,14 @@ impl Resolver {
     }
 
     /// Returns the value from the source with the highest precedence, and records that source.
-    pub fn get<T: Setting>(&mut self, key: &'static str, flag: Option<T>) -> Result<Option<T>, Failure> {
+    pub fn get<T: Setting>(
+        &mut self,
+        key: &'static str,
+        flag: Option<T>,
+    ) -> Result<Option<T>, Failure> {
         // A blank variable counts as unset, except for the prefix.
-        let variable =
-            variable(key).filter(|value| key == "prefix" || !value.to_string_lossy().trim().is_empty());
+        let variable = variable(key)
+            .filter(|value| key == "prefix" || !value.to_string_lossy().trim().is_empty());
         let (source, value) = if let Some(value) = flag {
             (Source::Flag, value)
         } else if let Some(value) = variable {
@@ -88,11 +93,15 @@ impl Resolver {
         Ok(Some(value))
     }
 
-    /// Resolves a node list whose flag may be repeated. It is parsed here because clap's errors would quote
-    /// the addresses, including passwords.
-    pub fn nodes(&mut self, key: &'static str, flags: &[String]) -> Result<Vec<NodeAddress>, Failure> {
-        let flag =
-            NodeAddress::parse_list(&flags.join(",")).map_err(|why| invalid(format!("--{key}"), why))?;
+    /// Resolves a node list whose flag may be repeated. It is parsed here because clap's errors
+    /// would quote the addresses, including passwords.
+    pub fn nodes(
+        &mut self,
+        key: &'static str,
+        flags: &[String],
+    ) -> Result<Vec<NodeAddress>, Failure> {
+        let flag = NodeAddress::parse_list(&flags.join(","))
+            .map_err(|why| invalid(format!("--{key}"), why))?;
         Ok(self.get(key, Some(flag).filter(|nodes| !nodes.is_empty()))?.unwrap_or_default())
     }
 }
@@ -105,18 +114,20 @@ fn variable_name(key: &str) -> String {
     format!("REDQUORUM_{}", key.to_uppercase().replace('-', "_"))
 }
 
-/// Treats an empty variable as unset, because scripts and service units often pass on variables without a
-/// value.
+/// Treats an empty variable as unset, because scripts and service units often pass on variables
+/// without a value.
 fn variable(key: &str) -> Option<OsString> {
     std::env::var_os(variable_name(key)).filter(|value| !value.is_empty())
 }
 
-/// A type of setting. Environment variables arrive as TOML strings. Errors must not quote the value.
+/// A type of setting. Environment variables arrive as TOML strings. Errors must not quote the
+/// value.
 pub trait Setting: Sized {
     fn parse(value: &Value) -> Result<Self, String>;
 }
 
-/// Converts a single setting to text, and strips the white space and quotes that an env file may leave around it.
+/// Converts a single setting to text, and strips the white space and quotes that an env file may
+/// leave around it.
 fn scalar(value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.trim().trim_matches(['"', '\'']).to_lowercase()),
@@ -170,16 +181,18 @@ impl Setting for [Duration; 2] {
             Value::Array(values) => values.iter().map(Duration::parse).collect(),
             value => scalar(value)?.split(',').map(parse_duration).collect(),
         };
-        durations?.try_into().map_err(|_| "expected two durations, the shortest and the longest".to_owned())
+        durations?
+            .try_into()
+            .map_err(|_| "expected two durations, the shortest and the longest".to_owned())
     }
 }
 
 impl Setting for Vec<NodeAddress> {
     fn parse(value: &Value) -> Result<Self, String> {
         let nodes = match value {
-            Value::Array(values) => {
-                NodeAddress::parse_each(values.iter().map(String::parse).collect::<Result<Vec<_>, _>>()?)
-            }
+            Value::Array(values) => NodeAddress::parse_each(
+                values.iter().map(String::parse).collect::<Result<Vec<_>, _>>()?,
+            ),
             value => NodeAddress::parse_list(&String::parse(value)?),
         };
         nodes.map_err(|error| error.to_string())

@@ -20,7 +20,10 @@ impl PemFile {
     fn read(path: &Path, label: &str) -> Result<Self, Failure> {
         let contents = read_bytes(path).map_err(|error| unusable(path, error))?;
         if !String::from_utf8_lossy(&contents).contains(&format!("{label}-----")) {
-            return Err(unusable(path, format!("it has no {} in PEM format", label.to_lowercase())));
+            return Err(unusable(
+                path,
+                format!("it has no {} in PEM format", label.to_lowercase()),
+            ));
         }
         Ok(Self {
             path: std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
@@ -29,10 +32,13 @@ impl PemFile {
         })
     }
 
-    /// Whether the file can be read again. A pipe such as `<(vault …)` cannot, and on some systems no inherited descriptor can.
+    /// Whether the file can be read again. A pipe such as `<(vault …)` cannot, and on some systems
+    /// no inherited descriptor can.
     #[cfg(feature = "tls")]
     fn is_rereadable(&self) -> bool {
-        self.path.is_file() && !self.path.starts_with("/dev/fd") && !self.path.starts_with("/dev/stdin")
+        self.path.is_file()
+            && !self.path.starts_with("/dev/fd")
+            && !self.path.starts_with("/dev/stdin")
     }
 }
 
@@ -55,7 +61,8 @@ impl Tls {
         if key.is_some() && cert.is_none() {
             return Err(Failure::config("tls-key is set without tls-cert"));
         }
-        let read = |path: Option<&PathBuf>, label| path.map(|path| PemFile::read(path, label)).transpose();
+        let read =
+            |path: Option<&PathBuf>, label| path.map(|path| PemFile::read(path, label)).transpose();
         let tls = Self {
             roots: read(roots.as_ref(), "CERTIFICATE")?,
             cert: read(cert.as_ref(), "CERTIFICATE")?,

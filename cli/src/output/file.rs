@@ -14,14 +14,15 @@ pub const MODE_PUBLIC: u32 = 0o644;
 /// A temporary file that is renamed to its destination by [`Self::finish`], or removed on drop.
 pub struct AtomicFile {
     file: File,
-    /// The temporary path. `None` for a device or pipe, which is written directly because it must not be
-    /// replaced.
+    /// The temporary path. `None` for a device or pipe, which is written directly because it must
+    /// not be replaced.
     path: Option<PathBuf>,
     destination: PathBuf,
 }
 
 impl AtomicFile {
-    /// Creates the temporary file, so that an unwritable destination is detected before any work is done.
+    /// Creates the temporary file, so that an unwritable destination is detected before any work is
+    /// done.
     pub fn new(destination: &Path, mode: u32) -> Result<Self, Failure> {
         // Resolve symlinks, so that the target is replaced and not the link.
         let destination = fs::canonicalize(destination).unwrap_or_else(|_| destination.to_owned());
@@ -93,7 +94,9 @@ mod tests {
             let pipe = pipe.clone();
             move || fs::read_to_string(pipe).expect("a text")
         });
-        AtomicFile::new(&pipe, MODE_PUBLIC).and_then(|draft| draft.finish(b"text")).expect("written");
+        AtomicFile::new(&pipe, MODE_PUBLIC)
+            .and_then(|draft| draft.finish(b"text"))
+            .expect("written");
         assert_eq!(reader.join().expect("read"), "text");
         assert!(!fs::metadata(&pipe).expect("a pipe").is_file());
         assert!(
@@ -103,7 +106,9 @@ mod tests {
 
         fs::write(&file, "old").expect("a file");
         std::os::unix::fs::symlink(&file, &link).expect("a link");
-        AtomicFile::new(&link, MODE_PRIVATE).and_then(|draft| draft.finish(b"new")).expect("written");
+        AtomicFile::new(&link, MODE_PRIVATE)
+            .and_then(|draft| draft.finish(b"new"))
+            .expect("written");
         assert!(fs::symlink_metadata(&link).expect("a link").is_symlink());
         assert_eq!(fs::read_to_string(&file).expect("a file"), "new");
     }

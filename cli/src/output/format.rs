@@ -23,7 +23,8 @@ pub fn timestamp() -> String {
 /// Text from a server is truncated to this many characters.
 const MAX_SERVER_TEXT_CHARS: usize = 240;
 
-/// Makes text from a server safe to print: truncated, on one line, and with control characters escaped.
+/// Makes text from a server safe to print: truncated, on one line, and with control characters
+/// escaped.
 pub fn sanitize(text: &str) -> String {
     match text.char_indices().nth(MAX_SERVER_TEXT_CHARS) {
         Some((end, _)) => escape_controls(&text[..end]) + "…",
@@ -31,8 +32,8 @@ pub fn sanitize(text: &str) -> String {
     }
 }
 
-/// Escapes line breaks, terminal control codes and invisible characters, which lock names and paths may
-/// contain.
+/// Escapes line breaks, terminal control codes and invisible characters, which lock names and paths
+/// may contain.
 pub fn escape_controls(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for character in text.chars() {
@@ -78,8 +79,9 @@ pub fn needs_escape(character: char) -> bool {
 
 /// Wraps text at spaces only, so that addresses and flags stay whole. Empty text has no lines.
 pub fn wrap(text: &str, width: usize) -> Vec<String> {
-    let options =
-        textwrap::Options::new(width).break_words(false).word_splitter(textwrap::WordSplitter::NoHyphenation);
+    let options = textwrap::Options::new(width)
+        .break_words(false)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation);
     textwrap::fill(text, options).lines().map(str::to_owned).collect()
 }
 
@@ -138,7 +140,10 @@ mod tests {
 
     #[test]
     fn os_error_numbers_are_stripped() {
-        assert_eq!(strip_errno("n1 refused (os error 111); n2 gone (os error 32)"), "n1 refused; n2 gone");
+        assert_eq!(
+            strip_errno("n1 refused (os error 111); n2 gone (os error 32)"),
+            "n1 refused; n2 gone"
+        );
         assert_eq!(strip_errno("all is well"), "all is well");
     }
 

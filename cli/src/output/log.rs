@@ -1,4 +1,5 @@
-//! Shows the library's log on standard error: all of it on request, and by default the warnings that matter to a user.
+//! Shows the library's log on standard error: all of it on request, and by default the warnings
+//! that matter to a user.
 
 use std::fmt::{Debug, Write as _};
 use std::io;
@@ -15,12 +16,13 @@ use super::format::{escape_controls, with_flag_names};
 use crate::output::json::Event;
 use crate::output::stderr;
 
-/// The tracing field that marks a library warning about a possible second holder, or about a lasting loss of fault
-/// tolerance.
+/// The tracing field that marks a library warning about a possible second holder, or about a
+/// lasting loss of fault tolerance.
 pub const SAFETY: &str = "safety";
 /// The tracing field that marks the library's warning about address options that have no effect.
 pub const IGNORED_OPTIONS: &str = "ignored_options";
-/// The tracing field that marks the library's warning about a list that gives only some nodes a setting.
+/// The tracing field that marks the library's warning about a list that gives only some nodes a
+/// setting.
 pub const DIFFERENCES: &str = "differences";
 
 /// The tracing field with the name of a [`Hazard`].
@@ -75,8 +77,8 @@ impl<S> Filter<S> for Except {
     }
 }
 
-/// Installs the tracing subscriber. Events with one of the `shown` fields are printed as warnings regardless
-/// of `verbose` and RUST_LOG.
+/// Installs the tracing subscriber. Events with one of the `shown` fields are printed as warnings
+/// regardless of `verbose` and RUST_LOG.
 pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks: bool) {
     let selection = Selection { fields: shown, takes_locks };
     let directives = match verbose {
@@ -95,7 +97,10 @@ pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks
     let lines = if json { lines.without_time().boxed() } else { lines.boxed() };
     let _ = tracing_subscriber::registry()
         .with(lines.with_filter(filter.and(Except(selection))))
-        .with(Warnings { json, selection }.with_filter(filter_fn(move |event| selection.has_field(event))))
+        .with(
+            Warnings { json, selection }
+                .with_filter(filter_fn(move |event| selection.has_field(event))),
+        )
         .try_init();
 }
 
@@ -103,7 +108,9 @@ pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks
 pub fn warn(json: bool, event: &Event, text: &str) {
     match json {
         true => stderr::event(event, None, text),
-        false => stderr::enqueue(format!("redquorum: warning: {}\n", escape_controls(text)).as_bytes()),
+        false => {
+            stderr::enqueue(format!("redquorum: warning: {}\n", escape_controls(text)).as_bytes())
+        }
     }
 }
 

@@ -43,6 +43,9 @@ mod tests {
     fn labels_are_escaped() {
         let mut metrics = Metrics::default();
         metrics.add("x", "Any", [(&[("key", "a\"b\\c\nd".to_owned())][..], 0.5), (&[], 2.0)]);
-        assert_eq!(metrics.text, "# HELP x Any.\n# TYPE x gauge\nx{key=\"a\\\"b\\\\c\\nd\"} 0.5\nx 2\n");
+        assert_eq!(
+            metrics.text,
+            "# HELP x Any.\n# TYPE x gauge\nx{key=\"a\\\"b\\\\c\\nd\"} 0.5\nx 2\n"
+        );
     }
 }

@@ -91,7 +91,11 @@ impl Output {
             text += &format!("\n{} {}", self.paint_error(Tone::Strong, "  nodes:"), nodes);
         }
         if let Some(next) = failure.next.as_ref().filter(|_| is_fault || verbose) {
-            text += &format!("\n{} {}", self.paint_error(Tone::Strong, "  next:"), escape_controls(next));
+            text += &format!(
+                "\n{} {}",
+                self.paint_error(Tone::Strong, "  next:"),
+                escape_controls(next)
+            );
         }
         self.say(if is_fault { Tone::Bad } else { Tone::Faint }, &text);
     }
@@ -114,7 +118,8 @@ impl Output {
         self.show_within(table, width())
     }
 
-    /// Like [`Self::show`], but does not wrap rows if stdout is redirected, so that scripts can grep them.
+    /// Like [`Self::show`], but does not wrap rows if stdout is redirected, so that scripts can
+    /// grep them.
     pub fn show_records(&self, table: &Table) -> Result<(), Failure> {
         self.show_within(table, if io::stdout().is_terminal() { width() } else { u16::MAX })
     }

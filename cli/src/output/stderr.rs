@@ -1,8 +1,8 @@
 //! Non-blocking output to stderr.
 //!
-//! Lock handling must never wait for a reader, so lines are queued and written by a dedicated thread. If
-//! stderr is closed, full or slow, or is a terminal that suspends background writers, the worst outcome is
-//! that lines are dropped.
+//! Lock handling must never wait for a reader, so lines are queued and written by a dedicated
+//! thread. If stderr is closed, full or slow, or is a terminal that suspends background writers,
+//! the worst outcome is that lines are dropped.
 
 use crate::output::json::Event;
 use std::collections::VecDeque;
@@ -49,7 +49,9 @@ impl Queue {
         if let lost @ 1.. = std::mem::take(&mut self.lost) {
             let notice = match self.json {
                 true => Event::LinesLost { lines: lost }.line(None, "standard error was not read"),
-                false => format!("redquorum: {lost} lines are missing here: standard error was not read\n"),
+                false => format!(
+                    "redquorum: {lost} lines are missing here: standard error was not read\n"
+                ),
             };
             self.bytes += notice.len();
             self.lines.push_back(notice.into_bytes());
@@ -83,8 +85,10 @@ pub fn enqueue(lines: &[u8]) {
     let mut queue = queue();
     queue.push(lines);
     if queue.thread == Thread::NotStarted {
-        let started =
-            std::thread::Builder::new().name("stderr".to_owned()).stack_size(64 * 1024).spawn(write);
+        let started = std::thread::Builder::new()
+            .name("stderr".to_owned())
+            .stack_size(64 * 1024)
+            .spawn(write);
         queue.thread = if started.is_ok() { Thread::Waiting } else { Thread::Unavailable };
     }
     if queue.thread == Thread::Unavailable {
@@ -111,8 +115,8 @@ pub fn flush(limit: Duration) {
 
 /// The writer thread's main loop.
 fn write() {
-    // Block signals, so that a write neither suspends the process (SIGTTOU, in the background) nor kills it
-    // (SIGXFSZ).
+    // Block signals, so that a write neither suspends the process (SIGTTOU, in the background) nor
+    // kills it (SIGXFSZ).
     #[cfg(unix)]
     let _ = nix::sys::signal::SigSet::all().thread_block();
     let mut queue = queue();
@@ -155,16 +159,19 @@ fn write_whole(line: &[u8]) {
     let _ = io::Write::write_all(&mut io::stderr(), line);
 }
 
-/// The fallback without a writer thread. A pipe that polls as writable accepts 512 bytes without blocking.
+/// The fallback without a writer thread. A pipe that polls as writable accepts 512 bytes without
+/// blocking.
 #[cfg(unix)]
 fn write_if_ready(line: &[u8]) {
     use rustix::event::{PollFd, PollFlags, poll};
 
     let stderr = io::stderr();
-    let ready = poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], Some(&rustix::time::Timespec::default()));
+    let ready =
+        poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], Some(&rustix::time::Timespec::default()));
     if matches!(ready, Ok(1..)) {
-        let _ =
-            crate::signals::sigttou::blocked(|| rustix::io::write(&stderr, line.get(..512).unwrap_or(line)));
+        let _ = crate::signals::sigttou::blocked(|| {
+            rustix::io::write(&stderr, line.get(..512).unwrap_or(line))
+        });
     }
 }
 

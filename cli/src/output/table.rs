@@ -28,7 +28,8 @@ pub fn plain(text: impl AsRef<str>) -> Cell {
 
 /// Whether the text is a number and a short unit, which stay on one line.
 fn is_quantity(text: &str) -> bool {
-    text.split_once(' ').is_some_and(|(number, unit)| number.parse::<f64>().is_ok() && unit.len() <= 2)
+    text.split_once(' ')
+        .is_some_and(|(number, unit)| number.parse::<f64>().is_ok() && unit.len() <= 2)
 }
 
 impl Table {
@@ -45,19 +46,24 @@ impl Table {
 
     pub fn lines(&self, width: u16, coloured: bool) -> Vec<String> {
         let mut table = self.0.clone();
-        // Allow one extra gap, because the padding after the last column is trimmed from the output.
+        // Allow one extra gap, because the padding after the last column is trimmed from the
+        // output.
         let room = width.saturating_add(GAP);
-        let wanted: u32 =
-            table.column_max_content_widths().into_iter().map(|text| u32::from(text) + u32::from(GAP)).sum();
-        // Enable wrapping only if the table is too wide. comfy-table's dynamic arrangement would otherwise shrink
-        // columns even though everything fits.
+        let wanted: u32 = table
+            .column_max_content_widths()
+            .into_iter()
+            .map(|text| u32::from(text) + u32::from(GAP))
+            .sum();
+        // Enable wrapping only if the table is too wide. comfy-table's dynamic arrangement would
+        // otherwise shrink columns even though everything fits.
         if width < u16::MAX && wanted > room.into() {
             table.set_content_arrangement(ContentArrangement::Dynamic).set_width(room);
         }
         for column in table.column_iter_mut() {
-            // Keep a column as wide as its longest word, so that an address is not split while other columns can wrap
-            // at spaces.
-            let cells: Vec<_> = self.0.column_cells_iter(column.index).flatten().map(Cell::content).collect();
+            // Keep a column as wide as its longest word, so that an address is not split while
+            // other columns can wrap at spaces.
+            let cells: Vec<_> =
+                self.0.column_cells_iter(column.index).flatten().map(Cell::content).collect();
             let words = cells
                 .iter()
                 .flat_map(|text| text.splitn(if is_quantity(text) { 1 } else { usize::MAX }, ' '));
@@ -82,7 +88,10 @@ mod tests {
 
     fn lines(width: u16, colours: bool) -> Vec<String> {
         let mut table = Table::new(&["node", "state"]);
-        table.row([plain("10.0.0.1:6379"), cell(Tone::Bad, "down: connection refused by the server there")]);
+        table.row([
+            plain("10.0.0.1:6379"),
+            cell(Tone::Bad, "down: connection refused by the server there"),
+        ]);
         table.lines(width, colours)
     }
 

@@ -1,7 +1,8 @@
 //! Handling of termination signals, from the first moment of the process.
 //!
-//! The kernel discards a signal for PID 1 of a container if it has no handler, but keeps a blocked one
-//! pending. So termination signals are blocked first of all, and unblocked once their handlers are installed.
+//! The kernel discards a signal for PID 1 of a container if it has no handler, but keeps a blocked
+//! one pending. So termination signals are blocked first of all, and unblocked once their handlers
+//! are installed.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -40,8 +41,8 @@ pub fn unblock() {
     }
 }
 
-/// Makes a write beyond `ulimit -f` return an error instead of killing the process. A handler is used
-/// because, unlike an ignored signal, it is not inherited by the command.
+/// Makes a write beyond `ulimit -f` return an error instead of killing the process. A handler is
+/// used because, unlike an ignored signal, it is not inherited by the command.
 pub fn catch_sigxfsz(ignored: &SigSet) -> io::Result<()> {
     let sigxfsz = Signal::SIGXFSZ;
     if !ignored.contains(sigxfsz) {
@@ -52,7 +53,8 @@ pub fn catch_sigxfsz(ignored: &SigSet) -> io::Result<()> {
 
 static IGNORES_TERMINATION: AtomicBool = AtomicBool::new(false);
 
-/// Lets the work run to completion despite termination signals. Call it before a step that cannot be undone.
+/// Lets the work run to completion despite termination signals. Call it before a step that cannot
+/// be undone.
 pub fn ignore_termination() {
     IGNORES_TERMINATION.store(true, Ordering::Relaxed);
 }
@@ -60,15 +62,17 @@ pub fn ignore_termination() {
 /// If set, a termination signal sets this flag and lets the work finish, instead of cancelling it.
 static WIND_DOWN: OnceLock<&AtomicBool> = OnceLock::new();
 
-/// Makes later termination signals set `flag` instead of cancelling the work. The work must then end soon. The exit
-/// code still reports the signal.
+/// Makes later termination signals set `flag` instead of cancelling the work. The work must then
+/// end soon. The exit code still reports the signal.
 pub fn wind_down_on_termination(flag: &'static AtomicBool) {
     let _ = WIND_DOWN.set(flag);
 }
 
-/// Runs `work` until it completes or a termination signal arrives. After signal n the exit code is 128 + n.
-/// Signals that were ignored at startup stay ignored.
-pub async fn until_terminated(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
+/// Runs `work` until it completes or a termination signal arrives. After signal n the exit code is
+/// 128 + n. Signals that were ignored at startup stay ignored.
+pub async fn until_terminated(
+    work: impl Future<Output = Result<u8, Failure>>,
+) -> Result<u8, Failure> {
     let ignored = ignored();
     catch_sigxfsz(&ignored)?;
     let mut listening = Vec::new();
@@ -131,14 +135,20 @@ mod tests {
     /// Invariant: a termination signal interrupts the work, except after `ignore_termination`.
     #[test]
     fn sigterm_interrupts_the_work_unless_termination_is_ignored() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let code = |is_irreversible: bool| {
             let work = async move {
                 if is_irreversible {
                     ignore_termination();
                 }
                 raise(Signal::SIGTERM).expect("a signal");
-                tokio::time::sleep(Duration::from_millis(if is_irreversible { 200 } else { 60_000 })).await;
+                tokio::time::sleep(Duration::from_millis(if is_irreversible {
+                    200
+                } else {
+                    60_000
+                }))
+                .await;
                 Ok(7)
             };
             runtime.block_on(until_terminated(work)).expect("a code")

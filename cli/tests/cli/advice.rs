@@ -27,7 +27,9 @@ fn attempts_to_free_a_lock_by_its_name_point_to_revoke() {
         assert_eq!(code(&output), exit::USAGE, "{output:?}");
         err(&output).contains("redquorum revoke KEY")
     };
-    for line in ["unlock job", "release job", "release run", "--json release job", "--prefix a unlock job"] {
+    for line in
+        ["unlock job", "release job", "release run", "--json release job", "--prefix a unlock job"]
+    {
         assert!(points_to_revoke(line), "{line}");
     }
     for line in ["status release job", "run unlock"] {
@@ -47,8 +49,9 @@ fn an_inaccessible_home_is_named_as_the_cause() {
         }
         // A relative path works even if that user may not enter the checkout.
         wrap(&mut command, &cli_at("./redquorum", &["config"]));
-        command
-            .current_dir(std::path::Path::new(env!("CARGO_BIN_EXE_redquorum")).parent().expect("a folder"));
+        command.current_dir(
+            std::path::Path::new(env!("CARGO_BIN_EXE_redquorum")).parent().expect("a folder"),
+        );
         command.env_remove("XDG_CONFIG_HOME").env(variable, home.dir());
         (variable, run_to_end(command))
     });
@@ -77,11 +80,13 @@ fn a_run_on_new_nodes_says_when_the_restart_delay_ends() {
 #[test]
 fn quartz_days_in_a_schedule_are_refused_with_an_alternative() {
     let is_advised = |schedule: &str| {
-        let output = run_to_end(cli_without_nodes(&["run", "--schedule", schedule, "job", "--", "true"]));
+        let output =
+            run_to_end(cli_without_nodes(&["run", "--schedule", schedule, "job", "--", "true"]));
         assert_eq!(code(&output), exit::USAGE, "{output:?}");
         err(&output).contains("--every month")
     };
-    for schedule in ["0 0 L * *", "0 0 15,l * *", "0 0 L-2 * *", "0 0 15W * *", "0 0 * * 5L", "0 0 * * fri#2"]
+    for schedule in
+        ["0 0 L * *", "0 0 15,l * *", "0 0 L-2 * *", "0 0 15W * *", "0 0 * * 5L", "0 0 * * fri#2"]
     {
         assert!(is_advised(schedule), "{schedule}");
     }
@@ -105,7 +110,10 @@ fn mistakes_in_the_nodes_of_a_file_are_named() {
 
         let output = run_to_end(command);
 
-        assert!(code(&output) == exit::CONFIG && err(&output).contains(cause), "{nodes}: {output:?}");
+        assert!(
+            code(&output) == exit::CONFIG && err(&output).contains(cause),
+            "{nodes}: {output:?}"
+        );
         assert!(!err(&output).contains("Zebra"), "{output:?}");
     }
 }
@@ -115,10 +123,13 @@ fn mistakes_in_the_nodes_of_a_file_are_named() {
 fn the_documented_stop_hook_needs_no_permission_to_execute() {
     let read = |path| std::fs::read_to_string(harness::top().join(path)).expect("a file");
     let (scratch, group) = (Scratch::new(), harness::Group::stable(2, 1));
-    std::fs::write(scratch.path("stop-hook.sh"), read("deploy/sentinel/stop-hook.sh")).expect("a copy");
-    let manual =
-        read("deploy/README.md").replace("/scripts/", "./").replace("mymaster", harness::Group::NAME);
-    let list = manual.lines().find_map(|line| line.trim().strip_prefix("command: [")?.strip_suffix(']'));
+    std::fs::write(scratch.path("stop-hook.sh"), read("deploy/sentinel/stop-hook.sh"))
+        .expect("a copy");
+    let manual = read("deploy/README.md")
+        .replace("/scripts/", "./")
+        .replace("mymaster", harness::Group::NAME);
+    let list =
+        manual.lines().find_map(|line| line.trim().strip_prefix("command: [")?.strip_suffix(']'));
 
     let mut hook = std::process::Command::new("env");
     hook.args(list.expect("a command").split(", ")).current_dir(scratch.dir());
@@ -135,7 +146,10 @@ fn the_command_that_promotes_a_replica_comes_with_a_warning() {
     replica.command(&["REPLICAOF", "127.0.0.1", &primary[0].port().to_string()]);
 
     let shown = out(&call(&replica, "--json doctor --only replica", exit::DANGER));
-    assert!(shown.contains("REPLICAOF NO ONE") && shown.contains("could then have two holders"), "{shown}");
+    assert!(
+        shown.contains("REPLICAOF NO ONE") && shown.contains("could then have two holders"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -143,7 +157,8 @@ fn a_restart_delay_that_a_forbidden_clock_causes_names_it() {
     let cluster = ServerSet::start(1);
     cluster.command(&["ACL", "SETUSER", "default", "-time"]);
 
-    let line = ["doctor", "--only", "too-young", "--restart-delay", "1h", "--nodes", &cluster[0].url()];
+    let line =
+        ["doctor", "--only", "too-young", "--restart-delay", "1h", "--nodes", &cluster[0].url()];
     let output = run_to_end(cli_without_nodes(&line));
     assert!(out(&output).contains("+time"), "{output:?}");
 }
@@ -154,7 +169,10 @@ fn a_wait_for_a_full_node_names_the_cause() {
     cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
 
     let shown = err(&call(&cluster, "run --wait 10s job -- true", exit::NO_QUORUM));
-    assert!(shown.lines().any(|line| line.contains("waiting for lock") && line.contains("OOM")), "{shown}");
+    assert!(
+        shown.lines().any(|line| line.contains("waiting for lock") && line.contains("OOM")),
+        "{shown}"
+    );
 }
 
 /// Checks what `doctor` advises for a node whose server runs, but which it cannot reach.
@@ -191,19 +209,24 @@ fn a_refused_certificate_gets_advice_on_certificates() {
     }
     let file = |server: &Server, name| server.ca().with_file_name(name).display().to_string();
     let other = Server::builder().tls().start();
-    let [other_roots, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|name| file(&other, name));
+    let [other_roots, cert, key] =
+        ["ca.pem", "server.pem", "server.key"].map(|name| file(&other, name));
 
-    for (kind, advice, advice_with_other_roots) in
-        [(Certificate::OtherName, "tls_name=", "--tls-roots"), (Certificate::Expired, "renew", "renew")]
-    {
+    for (kind, advice, advice_with_other_roots) in [
+        (Certificate::OtherName, "tls_name=", "--tls-roots"),
+        (Certificate::Expired, "renew", "renew"),
+    ] {
         let server = Server::builder().tls_with(kind).start();
         assert_advice(server.url(), &["--tls-roots", &file(&server, "ca.pem")], advice);
         assert_advice(server.url(), &["--tls-roots", &other_roots], advice_with_other_roots);
     }
     for protocol in ["TLSv1.2", "TLSv1.3"] {
-        let server =
-            Server::builder().tls().args(["--tls-auth-clients", "yes", "--tls-protocols", protocol]).start();
-        let flags = ["--tls-roots", &file(&server, "ca.pem"), "--tls-cert", &cert, "--tls-key", &key];
+        let server = Server::builder()
+            .tls()
+            .args(["--tls-auth-clients", "yes", "--tls-protocols", protocol])
+            .start();
+        let flags =
+            ["--tls-roots", &file(&server, "ca.pem"), "--tls-cert", &cert, "--tls-key", &key];
         assert_advice(server.url(), &flags[..2], "--tls-cert");
         assert_advice(server.url(), &flags, "--tls-cert");
     }

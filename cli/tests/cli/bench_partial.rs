@@ -73,7 +73,8 @@ impl Bench {
     fn wait_for_turns(&self) {
         let mut holders = BTreeSet::new();
         eventually("contenders take turns", || {
-            for key in bench_keys(&self.cluster[0]).iter().filter(|key| key.split(':').count() == 2) {
+            for key in bench_keys(&self.cluster[0]).iter().filter(|key| key.split(':').count() == 2)
+            {
                 let holder = self.cluster[0].get(key);
                 if holder == self.cluster[1].get(key) {
                     holders.extend(holder);
@@ -101,7 +102,10 @@ impl Bench {
         assert!(self.scratch.read("html").contains("Partial results"));
         let csv = self.scratch.read("csv");
         let (head, rows) = csv.split_once('\n').expect("a header");
-        assert!(head.ends_with(",partial") && rows.lines().all(|row| row.ends_with(reason)), "{csv}");
+        assert!(
+            head.ends_with(",partial") && rows.lines().all(|row| row.ends_with(reason)),
+            "{csv}"
+        );
     }
 
     #[track_caller]
@@ -127,9 +131,13 @@ fn bench_keys(server: &Server) -> Vec<String> {
 
 #[track_caller]
 fn partial_json(output: &Output, part: Part, reason: &str) -> Value {
-    let value: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    let value: Value =
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     assert_as("bench", &value);
-    assert!(value["partial"]["part"] == part.name() && value["partial"]["reason"] == reason, "{value:#}");
+    assert!(
+        value["partial"]["part"] == part.name() && value["partial"]["reason"] == reason,
+        "{value:#}"
+    );
     value
 }
 
@@ -143,7 +151,10 @@ fn ctrl_c_in_each_part_gives_a_partial_report_and_leaves_no_key() {
 
         let output = running.end();
         let shown = out(&output);
-        assert!(code(&output) == exit::INTERRUPTED && shown.starts_with("Partial results"), "{output:?}");
+        assert!(
+            code(&output) == exit::INTERRUPTED && shown.starts_with("Partial results"),
+            "{output:?}"
+        );
         assert!(
             shown.contains(&format!("{} locks with one client", bench.granted(Part::OneClient))),
             "{shown}"

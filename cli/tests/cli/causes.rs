@@ -1,4 +1,5 @@
-//! The cause of a failure decides the exit code and the advice. A name that looks like a cause does not.
+//! The cause of a failure decides the exit code and the advice. A name that looks like a cause does
+//! not.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -11,8 +12,10 @@ use crate::support::*;
 fn run_waits_for_a_node_whatever_its_name() {
     let scratch = Scratch::new();
     let socket = scratch.path("authentication-redis").display().to_string();
-    let mut running =
-        spawn(cli_with(&[format!("unix://{socket}")], &["run", "--wait", "60s", "job", "--", "true"]));
+    let mut running = spawn(cli_with(
+        &[format!("unix://{socket}")],
+        &["run", "--wait", "60s", "job", "--", "true"],
+    ));
     running.wait_for_stderr("waiting for");
 
     let server = Server::start();

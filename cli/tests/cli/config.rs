@@ -3,8 +3,8 @@
 use crate::support::*;
 use harness::ServerSet;
 
-/// Flags override the environment, which overrides a file. An error in a file names the file and line, but
-/// shows no contents.
+/// Flags override the environment, which overrides a file. An error in a file names the file and
+/// line, but shows no contents.
 #[test]
 fn nodes_come_from_flags_environment_or_a_file() {
     let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
@@ -30,7 +30,9 @@ fn nodes_come_from_flags_environment_or_a_file() {
     assert_eq!(code(&wrong), exit::CONFIG);
     let message = err(&wrong);
     assert!(
-        message.contains("config.toml") && message.contains("line 2") && !message.contains("hunter2"),
+        message.contains("config.toml")
+            && message.contains("line 2")
+            && !message.contains("hunter2"),
         "{message}"
     );
     let mut missing = cli_without_nodes(&["nodes"]);
@@ -45,13 +47,14 @@ fn nodes_come_from_flags_environment_or_a_file() {
     assert_eq!(code(&run_to_end(users)), 0);
 }
 
-/// Invariant: if the user's file exists but is unreadable or lists no node, the CLI does not silently fall
-/// back to other nodes.
+/// Invariant: if the user's file exists but is unreadable or lists no node, the CLI does not
+/// silently fall back to other nodes.
 #[cfg(unix)]
 #[test]
 fn an_unreadable_config_file_is_not_skipped() {
     let scratch = Scratch::new();
-    let [link, folder, empty] = ["link", "folder", "empty"].map(|name| scratch.path(name).join("redquorum"));
+    let [link, folder, empty] =
+        ["link", "folder", "empty"].map(|name| scratch.path(name).join("redquorum"));
     for home in [&link, &folder, &empty] {
         std::fs::create_dir_all(home).expect("make a directory");
     }
@@ -116,18 +119,30 @@ fn an_empty_variable_counts_as_unset() {
         let shown: serde_json::Value = serde_json::from_str(&out(&output)).expect("JSON");
         let value = |name: &str| {
             let settings = shown.as_array().expect("settings");
-            settings.iter().find(|shown| shown["setting"] == name).expect("a setting")["value"].clone()
+            settings.iter().find(|shown| shown["setting"] == name).expect("a setting")["value"]
+                .clone()
         };
-        assert_eq!((value("nodes"), value("prefix")), ("a:6379".into(), prefix.into()), "{shown:#}");
+        assert_eq!(
+            (value("nodes"), value("prefix")),
+            ("a:6379".into(), prefix.into()),
+            "{shown:#}"
+        );
     }
 }
 
 /// `redquorum --json config` with this file, these variables and these flags.
-fn config(file: impl AsRef<[u8]>, variables: &[(&str, &str)], flags: &[&str]) -> std::process::Output {
+fn config(
+    file: impl AsRef<[u8]>,
+    variables: &[(&str, &str)],
+    flags: &[&str],
+) -> std::process::Output {
     let scratch = Scratch::new();
     std::fs::write(scratch.path("config.toml"), file).expect("a file");
     let mut command = cli_without_nodes(&["--json", "config"]);
-    command.args(flags).env("REDQUORUM_CONFIG", scratch.path("config.toml")).envs(variables.iter().copied());
+    command
+        .args(flags)
+        .env("REDQUORUM_CONFIG", scratch.path("config.toml"))
+        .envs(variables.iter().copied());
     run_to_end(command)
 }
 
@@ -154,8 +169,7 @@ fn old_restart_delay_flags_work_as_hidden_aliases() {
 
 #[test]
 fn config_files_may_use_common_spellings_and_encodings() {
-    let text =
-        "nodes = \"a:1, redis://b/3,\"\r\nttl = 30\r\nRESTART_DELAY = '1m30s'\r\nwait = \"forever\"\r\n";
+    let text = "nodes = \"a:1, redis://b/3,\"\r\nttl = 30\r\nRESTART_DELAY = '1m30s'\r\nwait = \"forever\"\r\n";
     let marked = format!("\u{feff}{text}");
     let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for file in [text.into(), marked.into_bytes(), utf16] {
@@ -167,10 +181,16 @@ fn config_files_may_use_common_spellings_and_encodings() {
 
 #[test]
 fn variables_override_the_file() {
-    let variables =
-        [("REDQUORUM_TTL", "30\r"), ("REDQUORUM_NODES", "\"a:1,b:2\"\r"), ("REDQUORUM_RESTART_DELAY", "1m")];
-    let output =
-        config("ttl = 5\nno-restart-delay = true\nnodes = 'c:3'\nnext-nodes = 'd:4'", &variables, &[]);
+    let variables = [
+        ("REDQUORUM_TTL", "30\r"),
+        ("REDQUORUM_NODES", "\"a:1,b:2\"\r"),
+        ("REDQUORUM_RESTART_DELAY", "1m"),
+    ];
+    let output = config(
+        "ttl = 5\nno-restart-delay = true\nnodes = 'c:3'\nnext-nodes = 'd:4'",
+        &variables,
+        &[],
+    );
     let values = ["ttl", "nodes", "next-nodes", "restart-delay"].map(|name| setting(&output, name));
     assert_eq!(values, ["30s", "a:1, b:2", "", "60s"]);
 }
@@ -180,7 +200,11 @@ fn bad_settings_are_refused_with_their_source_and_cause() {
     for (file, variable, expected) in [
         ("ttl = 1\n\n\nndoes = 'Zebra'", None, "line 4: unknown key `ndoes`"),
         ("\nttl = 'Zebra'", None, "line 2: ttl: expected a duration"),
-        ("nodes = ['a:1', 'redis://b?db=3']", None, "node 2: the query does not select a database: write /3"),
+        (
+            "nodes = ['a:1', 'redis://b?db=3']",
+            None,
+            "node 2: the query does not select a database: write /3",
+        ),
         ("ttl\u{a0}= 1", None, "no-break space"),
         ("tls-cert = ''", None, "line 1: tls-cert: expected the path of a file"),
         ("tls-key = 'client.key'", None, "without tls-cert"),
@@ -194,7 +218,9 @@ fn bad_settings_are_refused_with_their_source_and_cause() {
         let output = config(file, variable.as_slice(), &[]);
         let message = event(&output, "error")["message"].as_str().expect("text").to_owned();
         assert!(
-            code(&output) == exit::CONFIG && message.contains(expected) && !message.contains("Zebra"),
+            code(&output) == exit::CONFIG
+                && message.contains(expected)
+                && !message.contains("Zebra"),
             "{message}"
         );
     }
@@ -210,8 +236,13 @@ fn an_ignored_address_option_causes_a_warning() {
 
 #[test]
 fn oversized_input_files_are_refused() {
-    for [command, flag] in [["config", "--config"], ["config", "--tls-roots"], ["release", "--parts"]] {
+    for [command, flag] in
+        [["config", "--config"], ["config", "--tls-roots"], ["release", "--parts"]]
+    {
         let output = run_to_end(cli_without_nodes(&[command, flag, "/dev/zero"]));
-        assert!(code(&output) == exit::CONFIG && err(&output).contains("4 MiB"), "{flag}: {output:?}");
+        assert!(
+            code(&output) == exit::CONFIG && err(&output).contains("4 MiB"),
+            "{flag}: {output:?}"
+        );
     }
 }

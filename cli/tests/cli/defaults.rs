@@ -1,4 +1,5 @@
-//! The CLI with nothing but its nodes: every kind of lock on new servers, after restarts, reconnects and on a slow link.
+//! The CLI with nothing but its nodes: every kind of lock on new servers, after restarts,
+//! reconnects and on a slow link.
 
 use std::time::Duration;
 
@@ -16,19 +17,22 @@ const KINDS: [&[&str]; 7] = [
     &["--once", "1d"],
 ];
 
-/// Runs a command under each kind of lock, all at once, and calls `disturb` while they hold their locks.
+/// Runs a command under each kind of lock, all at once, and calls `disturb` while they hold their
+/// locks.
 fn run_each_kind(urls: &[String], disturb: impl FnOnce()) {
     let scratch = Scratch::new();
     let start = |(index, kind): (usize, &&[&str])| {
         let key = format!("{}:{index}", scratch.dir().display());
         let script = format!("echo > {index}; until [ -e done ]; do sleep 0.5; done");
-        let mut command = cli_with(urls, &[&["run"], *kind, &[&key, "--", "sh", "-c", &script]].concat());
+        let mut command =
+            cli_with(urls, &[&["run"], *kind, &[&key, "--", "sh", "-c", &script]].concat());
         command.current_dir(scratch.dir());
         spawn(command)
     };
     let mut runs: Vec<_> = KINDS.iter().enumerate().map(start).collect();
     for (index, run) in runs.iter_mut().enumerate() {
-        let has_begun = || scratch.path(&index.to_string()).exists() || run.ends_within(Duration::ZERO);
+        let has_begun =
+            || scratch.path(&index.to_string()).exists() || run.ends_within(Duration::ZERO);
         eventually("the command runs", has_begun);
     }
     disturb();
@@ -43,16 +47,26 @@ fn run_each_kind(urls: &[String], disturb: impl FnOnce()) {
 fn defaults_work_on_new_servers_and_after_a_reconnect() {
     let cluster = ServerSet::just_started(5);
     run_each_kind(&cluster.urls(), || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]));
-    // Servers report their uptime in whole seconds, so a new process may find them too young for a little longer.
+    // Servers report their uptime in whole seconds, so a new process may find them too young for a
+    // little longer.
     let uptime = |server: &Server| server.info("server", "uptime_in_seconds")?.parse::<u64>().ok();
-    eventually("any client counts the servers", || cluster.iter().all(|server| uptime(server) >= Some(13)));
+    eventually("any client counts the servers", || {
+        cluster.iter().all(|server| uptime(server) >= Some(13))
+    });
 
     let scratch = Scratch::new();
     // On a busy machine, several commands in a row outlast the TTL.
     let extend = "extend --parts p";
-    for line in
-        ["acquire job --parts p", extend, "status job", extend, "list", extend, "release --parts p", "nodes"]
-    {
+    for line in [
+        "acquire job --parts p",
+        extend,
+        "status job",
+        extend,
+        "list",
+        extend,
+        "release --parts p",
+        "nodes",
+    ] {
         let mut command = cli_with(&cluster.urls(), &line.split(' ').collect::<Vec<_>>());
         command.current_dir(scratch.dir());
         let output = run_to_end(command);
@@ -60,7 +74,8 @@ fn defaults_work_on_new_servers_and_after_a_reconnect() {
     }
 }
 
-/// The commands outlast a TTL after a minority has restarted, and new ones start after all nodes have.
+/// The commands outlast a TTL after a minority has restarted, and new ones start after all nodes
+/// have.
 #[test]
 fn defaults_work_after_a_restart() {
     let cluster = ServerSet::start(5);

@@ -24,7 +24,8 @@ const STEPS: [&str; 11] = [
 
 /// Runs it on these nodes, or in memory if there are none.
 fn demo(nodes: &[String]) -> Output {
-    let mut command = cli_without_nodes(if nodes.is_empty() { &["demo"] } else { &["demo", "--real"] });
+    let mut command =
+        cli_without_nodes(if nodes.is_empty() { &["demo"] } else { &["demo", "--real"] });
     command.env("REDQUORUM_NODES", nodes.join(" "));
     run_to_end(command)
 }
@@ -41,7 +42,8 @@ fn assert_passes_without(output: &Output, parts: &[&str]) {
     for step in STEPS {
         assert!(shown.contains(step), "{step:?} is missing from:\n{shown}");
     }
-    let skipped = shown.split("Skipped: ").skip(1).filter_map(|rest| rest.split(" needs scripts").next());
+    let skipped =
+        shown.split("Skipped: ").skip(1).filter_map(|rest| rest.split(" needs scripts").next());
     assert_eq!(skipped.collect::<Vec<_>>(), parts, "{shown}");
     assert!(shown.contains("All checks passed"), "{shown}");
     assert!(!shown.contains('\x1b'), "no colours without a terminal:\n{shown}");
@@ -75,7 +77,10 @@ fn demo_skips_steps_that_need_denied_scripts() {
         for server in cluster.iter().take(denying) {
             server.command(&["ACL", "SETUSER", "default", "-@scripting"]);
         }
-        assert_passes_without(&demo(&cluster.urls()), &["the wait queue", "a read lock", "an election"]);
+        assert_passes_without(
+            &demo(&cluster.urls()),
+            &["the wait queue", "a read lock", "an election"],
+        );
         for server in cluster.iter() {
             assert_eq!(server.keys(), [""; 0], "the demo leaves nothing behind");
         }

@@ -11,14 +11,14 @@ use crate::support::*;
 use crate::terminal::Terminal;
 
 /// Works until its file is removed, at the latest with the test's directory.
-const WORKER: &str =
-    "exec >/dev/null 2>&1; echo $PPID > shell; echo $$ > pid; while [ -e pid ]; do sleep 0.05; done";
+const WORKER: &str = "exec >/dev/null 2>&1; echo $PPID > shell; echo $$ > pid; while [ -e pid ]; do sleep 0.05; done";
 
 /// Like [`WORKER`], but no stop signal ends it.
 const STUBBORN: &str = "trap '' TERM HUP; . ./worker";
 
 /// Like [`STUBBORN`], and lists the signals that it gets.
-const RECORDER: &str = "trap 'echo TERM >> signals' TERM; trap 'echo HUP >> signals' HUP; . ./worker";
+const RECORDER: &str =
+    "trap 'echo TERM >> signals' TERM; trap 'echo HUP >> signals' HUP; . ./worker";
 
 struct Host {
     cluster: ServerSet,
@@ -34,9 +34,11 @@ impl Host {
         Self { cluster: ServerSet::start(1), scratch }
     }
 
-    /// A `run` of a shell that starts a worker with `line`. The last command keeps the shell from using `exec`.
+    /// A `run` of a shell that starts a worker with `line`. The last command keeps the shell from
+    /// using `exec`.
     fn command(&self, flags: &[&str], line: &str) -> Command {
-        let mut command = cli(&self.cluster, &[&["run"], flags, &["job", "--", "sh", "-c"]].concat());
+        let mut command =
+            cli(&self.cluster, &[&["run"], flags, &["job", "--", "sh", "-c"]].concat());
         command.arg(format!("cd $0; {line}; true")).arg(self.scratch.dir());
         command
     }
@@ -67,7 +69,8 @@ impl Host {
 
 #[test]
 fn the_lock_outlasts_a_worker_whose_shell_dies_of_a_stop_signal() {
-    for (signal, is_for_shell) in [(Signal::SIGTERM, false), (Signal::SIGHUP, false), (Signal::SIGTERM, true)]
+    for (signal, is_for_shell) in
+        [(Signal::SIGTERM, false), (Signal::SIGHUP, false), (Signal::SIGTERM, true)]
     {
         let host = Host::new();
         let mut running = host.start(&["--json"], "sh stubborn");
@@ -105,7 +108,8 @@ fn one_stop_signal_ends_processes_outside_the_group() {
     }
 }
 
-/// A worker may need its agent to finish, and many programs take a second SIGTERM as an order to abort.
+/// A worker may need its agent to finish, and many programs take a second SIGTERM as an order to
+/// abort.
 #[test]
 fn a_daemon_gets_one_signal_after_the_group_has_ended_and_keeps_the_lock() {
     let host = Host::new();
@@ -129,7 +133,8 @@ fn a_daemon_gets_one_signal_after_the_group_has_ended_and_keeps_the_lock() {
 
 #[test]
 fn a_worker_whose_shell_died_of_a_reload_can_be_reloaded_again() {
-    for (flags, line) in [(&[][..], "sh recorder"), (&["--wait-for-all"], "(setsid sh recorder &)")] {
+    for (flags, line) in [(&[][..], "sh recorder"), (&["--wait-for-all"], "(setsid sh recorder &)")]
+    {
         let host = Host::new();
         let mut running = host.start(flags, &format!("echo $$ > leader; {line}"));
         let has_leader_ended = || !is_alive(host.scratch.pid("leader"));
@@ -138,9 +143,13 @@ fn a_worker_whose_shell_died_of_a_reload_can_be_reloaded_again() {
         for reloads in 1..=2 {
             running.signal(Signal::SIGHUP);
 
-            eventually("it is signalled", || host.scratch.read("signals").lines().count() >= reloads);
+            eventually("it is signalled", || {
+                host.scratch.read("signals").lines().count() >= reloads
+            });
             eventually("the shell has ended", has_leader_ended);
-            assert!(!running.ends_within(Duration::from_millis(300)) && host.cluster[0].exists("job"));
+            assert!(
+                !running.ends_within(Duration::from_millis(300)) && host.cluster[0].exists("job")
+            );
             assert_eq!(host.scratch.read("signals"), "HUP\n".repeat(reloads), "{line}");
         }
     }

@@ -75,26 +75,29 @@ fn each_missing_permission_is_reported() {
     }
 }
 
-/// Invariant: twenty healthy setups cause no findings. They cover each installed server version, alone and
-/// mixed. Some use a configuration file, other users, a prefix, or Unix sockets.
+/// Invariant: twenty healthy setups cause no findings. They cover each installed server version,
+/// alone and mixed. Some use a configuration file, other users, a prefix, or Unix sockets.
 #[test]
 #[ignore = "takes a minute; part of make soak"]
 fn twenty_healthy_setups_have_no_findings() {
-    let list = std::fs::read_to_string(harness::top().join("target/servers/matrix.txt")).unwrap_or_default();
+    let list = std::fs::read_to_string(harness::top().join("target/servers/matrix.txt"))
+        .unwrap_or_default();
     let mut programs: Vec<_> = list.lines().filter_map(|line| line.split_once(' ')).collect();
     programs.retain(|(_, program)| std::path::Path::new(program).is_file());
     assert!(programs.len() > 1, "scripts/servers.sh matrix gets different servers");
     for set in 0..harness::soak_size::<usize>(20).max(2) {
         let is_mixed = set % 2 == 1;
-        let program = |node: usize| programs[(set / 2 + if is_mixed { node } else { 0 }) % programs.len()];
+        let program =
+            |node: usize| programs[(set / 2 + if is_mixed { node } else { 0 }) % programs.len()];
         let cluster = ServerSet::start_with(if set % 3 == 0 { 5 } else { 3 }, |node| {
             let server = good().binary(program(node).1);
             if set % 4 < 2 { server.config_file() } else { server }
         });
         let (urls, prefix): (Vec<_>, &[&str]) = match set % 5 {
-            0 => {
-                (cluster.iter().map(|server| as_app(server, &permissions())).collect(), &["--prefix", "app:"])
-            }
+            0 => (
+                cluster.iter().map(|server| as_app(server, &permissions())).collect(),
+                &["--prefix", "app:"],
+            ),
             1 => (cluster.iter().map(Server::unix_url).collect(), &[]),
             2 => (cluster.urls(), &["--prefix", "it's *:"]),
             _ => (cluster.urls(), &[]),
@@ -122,8 +125,10 @@ fn twenty_healthy_setups_have_no_findings() {
 fn unsafe_settings_are_reported() {
     let cluster = good_set();
     let urls = cluster.urls();
-    let used: u64 =
-        cluster[1].info("memory", "used_memory").and_then(|used| used.parse().ok()).expect("a number");
+    let used: u64 = cluster[1]
+        .info("memory", "used_memory")
+        .and_then(|used| used.parse().ok())
+        .expect("a number");
     let nearly = (used + used / 20).to_string();
     for (settings, code, fault) in [
         (&[("maxmemory-policy", "allkeys-lru", "noeviction")][..], exit::WARNING, "eviction-armed"),
@@ -150,12 +155,13 @@ fn unsafe_settings_are_reported() {
     assert_found(&urls, &[], 0, &[]);
 }
 
-/// Invariant: an implausible or malformed fencing counter is reported, whatever its name, and the suggested
-/// commands fix it.
+/// Invariant: an implausible or malformed fencing counter is reported, whatever its name, and the
+/// suggested commands fix it.
 #[test]
 fn forged_fencing_counters_are_reported() {
     let cluster = good_set();
-    let names = ["{plain}:redquorum:fence", "{it's $(odd)}:redquorum:fence", "{new\nline}:redquorum:fence"];
+    let names =
+        ["{plain}:redquorum:fence", "{it's $(odd)}:redquorum:fence", "{new\nline}:redquorum:fence"];
     for name in names {
         cluster[1].command(&["ZADD", name, "8999999999999996", "n"]);
         cluster[0].command(&["ZADD", name, "1700000000000000", "n"]);
@@ -192,7 +198,8 @@ fn forged_fencing_counters_are_reported() {
 fn unreachable_nodes_and_rejected_logins_are_reported() {
     let cluster = good_set();
     let locked = good().args(["--requirepass", "s3cret"]).start();
-    let mut admin = redis::Client::open(locked.url_with(None, Some("s3cret"), 0)).expect("an address");
+    let mut admin =
+        redis::Client::open(locked.url_with(None, Some("s3cret"), 0)).expect("an address");
     redis::cmd("ACL")
         .arg(&["SETUSER", "app", "on", ">0ther", "~*", "&*", "+@all"])
         .exec(&mut admin)
@@ -215,14 +222,20 @@ fn unreachable_nodes_and_rejected_logins_are_reported() {
     assert_found(&cluster.urls(), &[], exit::DANGER, &["unreachable", "no-majority"]);
 }
 
-/// Nodes that are not what a lock needs: the same one twice, a copy, a replica, in cluster mode, too few, an even number.
+/// Nodes that are not what a lock needs: the same one twice, a copy, a replica, in cluster mode,
+/// too few, an even number.
 #[test]
 fn invalid_node_lists_are_reported() {
     let cluster = good_set();
     let again = format!("redis://localhost:{}", cluster[0].port());
     let (first, second) = (cluster[0].url(), cluster[1].url());
     assert_found(&[first.clone(), second.clone(), again], &[], exit::DANGER, &["same-server"]);
-    assert_found(&[first.clone(), second.clone(), format!("{first}/3")], &[], exit::DANGER, &["same-server"]);
+    assert_found(
+        &[first.clone(), second.clone(), format!("{first}/3")],
+        &[],
+        exit::DANGER,
+        &["same-server"],
+    );
     assert_found(std::slice::from_ref(&first), &[], exit::WARNING, &["one-node"]);
     let fourth = good().start();
     assert_found(&[cluster.urls(), vec![fourth.url()]].concat(), &[], exit::WARNING, &["even"]);
@@ -248,10 +261,14 @@ fn invalid_node_lists_are_reported() {
     // It is a copy, and its primary has a replica: that is one fault, not three.
     assert_found(&cluster.urls(), &[], exit::DANGER, &["replica"]);
     let (_, _, value) = diagnose(&cluster.urls(), &[]);
-    assert!(value["findings"][0]["what"].as_str().is_some_and(|what| what.ends_with(&port)), "{value:#}");
+    assert!(
+        value["findings"][0]["what"].as_str().is_some_and(|what| what.ends_with(&port)),
+        "{value:#}"
+    );
 }
 
-/// A total outage is a danger, whatever its cause. A node that can never vote is not reported as voting soon.
+/// A total outage is a danger, whatever its cause. A node that can never vote is not reported as
+/// voting soon.
 #[test]
 fn total_outages_are_reported_as_a_danger() {
     let clustered = ServerSet::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
@@ -267,7 +284,8 @@ fn total_outages_are_reported_as_a_danger() {
 
     let cluster = good_set();
     if cluster[0].version().at_least((7, 0), (0, 0)) {
-        let rules = ["ACL", "SETUSER", "app", "reset", "on", ">s3cret", "~*", "&*", "+@all", "-set"];
+        let rules =
+            ["ACL", "SETUSER", "app", "reset", "on", ">s3cret", "~*", "&*", "+@all", "-set"];
         let url = |server: &Server| {
             server.command(&rules);
             server.url_with(Some("app"), Some("s3cret"), 0)
@@ -306,8 +324,8 @@ fn doctor_and_the_nodes_subcommand_give_the_same_cause_for_an_outage() {
     }
 }
 
-/// Each cause is reported once, even if its server is listed under two addresses. Ignored findings do not
-/// affect the exit code.
+/// Each cause is reported once, even if its server is listed under two addresses. Ignored findings
+/// do not affect the exit code.
 #[test]
 fn findings_are_deduplicated_and_can_be_ignored() {
     let cluster = good_set();
@@ -319,7 +337,11 @@ fn findings_are_deduplicated_and_can_be_ignored() {
         let findings = value["findings"].as_array().expect("findings");
         findings.iter().filter(|finding| finding["fault"] == fault).count()
     };
-    assert_eq!((count("fsync"), count("idle-timeout"), count("same-server")), (1, 1, 1), "{value:#}");
+    assert_eq!(
+        (count("fsync"), count("idle-timeout"), count("same-server")),
+        (1, 1, 1),
+        "{value:#}"
+    );
 
     let urls = cluster.urls();
     assert_found(&urls, &["--only", "fsync"], exit::WARNING, &["fsync"]);
@@ -339,19 +361,30 @@ fn missing_persistence_and_recent_data_loss_are_reported() {
     let cluster = ServerSet::start(3);
     assert_found(&cluster.urls(), &[], exit::WARNING, &["no-append-only-file"]);
     cluster.iter().for_each(Server::restart);
-    assert_found(&cluster.urls(), &[], exit::DANGER, &["no-append-only-file", "too-young", "no-majority"]);
+    assert_found(
+        &cluster.urls(),
+        &[],
+        exit::DANGER,
+        &["no-append-only-file", "too-young", "no-majority"],
+    );
 }
 
 #[test]
 fn equal_findings_are_merged_in_the_text_but_not_in_json() {
-    // With one old node, the finding about the quorum does not stand for those about the young ones.
-    let server = |index| if index == 4 { Server::builder() } else { Server::builder().just_started() };
+    // With one old node, the finding about the quorum does not stand for those about the young
+    // ones.
+    let server =
+        |index| if index == 4 { Server::builder() } else { Server::builder().just_started() };
     let cluster = ServerSet::start_with(5, server);
     let text = out(&run_to_end(cli(&cluster, &["doctor", "--ttl", "100s"])));
     let (_, _, value) = diagnose(&cluster.urls(), &["--ttl", "100s"]);
 
     for merged in ["n4 does not vote", "n4, n5 keeps no append-only file"] {
-        assert_eq!(text.matches(&format!("warning each of n1, n2, n3, {merged}")).count(), 1, "{text}");
+        assert_eq!(
+            text.matches(&format!("warning each of n1, n2, n3, {merged}")).count(),
+            1,
+            "{text}"
+        );
     }
     assert!(cluster.iter().all(|server| text.contains(&format!("-p {}", server.port()))), "{text}");
     assert_eq!(value["findings"].as_array().map(Vec::len), Some(10), "{value:#}");
@@ -365,7 +398,8 @@ fn availability_depends_only_on_whether_nodes_grant() {
     assert_found(&[group[0].url()], &[&only[..], &["--no-restart-delay"]].concat(), 0, &[]);
 
     // Neither hidden settings nor another danger hide an outage, or count as one.
-    let server = Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]).start();
+    let server =
+        Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]).start();
     server.command(&["ACL", "SETUSER", "default", "-config"]);
     assert_found(&[server.url()], &only, 0, &[]);
     server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -379,8 +413,8 @@ fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
     findings.iter().find(|finding| finding["fault"] == fault).unwrap_or_else(|| panic!("{value:#}"))
 }
 
-/// Nodes in their restart delay form no quorum. `doctor` reports when they will, and does not claim that they
-/// lost data.
+/// Nodes in their restart delay form no quorum. `doctor` reports when they will, and does not claim
+/// that they lost data.
 #[test]
 fn nodes_in_their_restart_delay_form_no_quorum() {
     let cluster = ServerSet::start_with(3, |_| good().just_started());
@@ -390,10 +424,13 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
     let majority = finding(&value, "no-majority");
     let what = majority["what"].as_str().expect("text");
     assert!(what.starts_with("0 of 3 nodes vote now, need 2: a quorum can vote in"), "{what}");
-    for fix in [majority, finding(&value, "too-young")].map(|finding| finding["mend"].as_str().expect("text"))
+    for fix in [majority, finding(&value, "too-young")]
+        .map(|finding| finding["mend"].as_str().expect("text"))
     {
         assert!(
-            fix.contains("just set up") && fix.starts_with("wait") && !fix.contains("--no-restart-delay"),
+            fix.contains("just set up")
+                && fix.starts_with("wait")
+                && !fix.contains("--no-restart-delay"),
             "{fix}"
         );
     }
@@ -424,9 +461,14 @@ fn essential_and_optional_permissions_are_reported_separately() {
     let cluster = good_set();
     let as_user = |rules: &[&str]| {
         let command =
-            [&["ACL", "SETUSER", "app", "reset", "on", ">s3cret", "~*", "&*", "+@all"], rules].concat();
+            [&["ACL", "SETUSER", "app", "reset", "on", ">s3cret", "~*", "&*", "+@all"], rules]
+                .concat();
         cluster[1].command(&command);
-        vec![cluster[0].url(), cluster[1].url_with(Some("app"), Some("s3cret"), 0), cluster[2].url()]
+        vec![
+            cluster[0].url(),
+            cluster[1].url_with(Some("app"), Some("s3cret"), 0),
+            cluster[2].url(),
+        ]
     };
     assert_found(&as_user(&[]), &[], 0, &[]);
     let able = cluster[1].version().at_least((8, 4), (8, 1));
@@ -453,7 +495,8 @@ fn renamed_commands_are_reported() {
     assert_found(&with(&publish), &[], exit::WARNING, &["line-command-refused"]);
 }
 
-/// A replica that was promoted, which is no danger by itself, and an address that leads to two servers.
+/// A replica that was promoted, which is no danger by itself, and an address that leads to two
+/// servers.
 #[test]
 fn promoted_replicas_and_load_balancers_are_reported() {
     let cluster = good_set();
@@ -475,8 +518,9 @@ fn promoted_replicas_and_load_balancers_are_reported() {
 fn a_node_near_maxclients_is_reported() {
     let cluster = good_set();
     cluster[1].command(&["CONFIG", "SET", "maxclients", "12"]);
-    let busy: Vec<_> =
-        (0..8).map(|_| TcpStream::connect(("127.0.0.1", cluster[1].port())).expect("connect")).collect();
+    let busy: Vec<_> = (0..8)
+        .map(|_| TcpStream::connect(("127.0.0.1", cluster[1].port())).expect("connect"))
+        .collect();
     eventually("all are accepted", || cluster[1].connected_clients() >= 8);
     assert_found(&cluster.urls(), &[], exit::WARNING, &["few-clients-left"]);
     drop(busy);
@@ -505,7 +549,8 @@ fn clock_offset_and_drift_are_reported() {
     let cluster = good_set();
     // The markers are made by nodes whose clocks are right.
     assert_found(&cluster.urls(), &[], 0, &[]);
-    let ahead = |index: usize, seconds: f64, rate: f64| shifted_clock(&cluster[index], seconds, rate);
+    let ahead =
+        |index: usize, seconds: f64, rate: f64| shifted_clock(&cluster[index], seconds, rate);
     let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
     assert_found(&with(ahead(2, 30.0, 0.0)), &[], exit::WARNING, &["clock-offset"]);
     assert_found(&with(ahead(2, -30.0, 0.0)), &[], exit::WARNING, &["clock-offset"]);
@@ -528,8 +573,9 @@ fn clock_offset_and_drift_are_reported() {
 fn the_clock_rate_of_a_single_node_is_compared_with_this_machine() {
     let cluster = ServerSet::start_with(1, |_| good());
     let fast = shifted_clock(&cluster[0], 0.0, 0.2);
-    let reports =
-        |url| diagnose(&[url], &["--clocks", "1s", "--only", "clock-rate"]).1.contains("clock-rate");
+    let reports = |url| {
+        diagnose(&[url], &["--clocks", "1s", "--only", "clock-rate"]).1.contains("clock-rate")
+    };
     assert!(!reports(cluster[0].url()));
     assert!(reports(fast));
 }
@@ -546,7 +592,10 @@ fn a_port_that_replies_with_a_tls_alert_gets_advice_on_the_scheme() {
 
     let (.., value) = diagnose(&[url], &["--only", "unreachable"]);
 
-    assert!(value["findings"][0]["mend"].as_str().is_some_and(|fix| fix.contains("rediss://")), "{value:#}");
+    assert!(
+        value["findings"][0]["mend"].as_str().is_some_and(|fix| fix.contains("rediss://")),
+        "{value:#}"
+    );
 }
 
 #[test]
@@ -574,13 +623,18 @@ fn the_list_flag_shows_every_check() {
     let listed: Value =
         serde_json::from_str(&out(&run_to_end(cli_without_nodes(&["--json", "doctor", "--list"]))))
             .expect("JSON");
-    let names: Vec<_> =
-        listed.as_array().expect("a list").iter().filter_map(|fault| fault["fault"].as_str()).collect();
+    let names: Vec<_> = listed
+        .as_array()
+        .expect("a list")
+        .iter()
+        .filter_map(|fault| fault["fault"].as_str())
+        .collect();
     assert!(names.len() >= 15, "{names:?}");
     assert!(names.iter().all(|name| shown.contains(name)));
 }
 
-/// The url of a proxy whose `TIME` is `ahead` by so many seconds, and gains `rate` seconds a second.
+/// The url of a proxy whose `TIME` is `ahead` by so many seconds, and gains `rate` seconds a
+/// second.
 fn shifted_clock(server: &Server, ahead: f64, rate: f64) -> String {
     const SHIFTED_TIME: &str = "local time = redis.call('TIME') \
         local micros = time[2] + ARGV[1] \
@@ -610,7 +664,9 @@ fn clients_at_other_reconfiguration_steps_are_reported() {
             "sleep",
             "600",
         ]);
-        command.env("REDQUORUM_NODES", lists[0].join(",")).env("REDQUORUM_NEXT_NODES", lists[1].join(","));
+        command
+            .env("REDQUORUM_NODES", lists[0].join(","))
+            .env("REDQUORUM_NEXT_NODES", lists[1].join(","));
         spawn(command)
     };
     let next = new.join(",");
@@ -624,7 +680,9 @@ fn clients_at_other_reconfiguration_steps_are_reported() {
     let ahead = held([&new, &[]]);
     let seen = || diagnose(&new, &["--only", "other-lists"]);
     eventually("a client has none of its lists", || (seen().0, seen().1.len()) == (0, 1));
-    eventually("two clients have no list in common", || is(exit::DANGER, &["step-open", "step-skipped"]));
+    eventually("two clients have no list in common", || {
+        is(exit::DANGER, &["step-open", "step-skipped"])
+    });
     drop((behind, ahead));
     eventually("all clients have both lists", || is(0, &[]));
     assert_eq!(
@@ -653,13 +711,27 @@ fn a_reconfiguration_step_does_not_pass_beside_a_client_with_another_prefix() {
     let shown = |flags| out(&run_to_end(cli_with(old, &[&["doctor"], &step(flags)[..]].concat())));
 
     let (code, found, value) = diagnose(old, &step(&[]));
-    assert_eq!((code, Vec::from_iter(found)), (exit::WARNING, vec!["other-prefix".to_owned()]), "{value:#}");
-    assert!(value["clients_checked"][0].is_null() && value["clients_skipped"][0].is_string(), "{value:#}");
+    assert_eq!(
+        (code, Vec::from_iter(found)),
+        (exit::WARNING, vec!["other-prefix".to_owned()]),
+        "{value:#}"
+    );
+    assert!(
+        value["clients_checked"][0].is_null() && value["clients_skipped"][0].is_string(),
+        "{value:#}"
+    );
     assert!(shown(&[]).contains("skipped 1 client with another prefix"), "{}", shown(&[]));
 
     let (code, found, value) = diagnose(old, &step(&["--prefix", "billing:"]));
-    assert_eq!((code, Vec::from_iter(found)), (exit::WARNING, vec!["step-open".to_owned()]), "{value:#}");
-    assert!(value["clients_checked"][0].is_string() && value["clients_skipped"][0].is_null(), "{value:#}");
+    assert_eq!(
+        (code, Vec::from_iter(found)),
+        (exit::WARNING, vec!["step-open".to_owned()]),
+        "{value:#}"
+    );
+    assert!(
+        value["clients_checked"][0].is_string() && value["clients_skipped"][0].is_null(),
+        "{value:#}"
+    );
     assert!(shown(&["--prefix", "billing:"]).contains("checked 1 client with this prefix"));
 
     assert_eq!(
@@ -679,7 +751,12 @@ fn the_last_reconfiguration_step_does_not_pass_beside_a_client_with_only_the_old
     let step = ["--only", "step-open,step-skipped"];
 
     assert_found(&urls[1..], &step, exit::WARNING, &["other-prefix"]);
-    assert_found(&urls[1..], &[&step[..], &["--prefix", "billing:"]].concat(), exit::WARNING, &["step-open"]);
+    assert_found(
+        &urls[1..],
+        &[&step[..], &["--prefix", "billing:"]].concat(),
+        exit::WARNING,
+        &["step-open"],
+    );
 }
 
 /// A list's fingerprint depends on the spelling of its addresses.
@@ -687,7 +764,8 @@ fn the_last_reconfiguration_step_does_not_pass_beside_a_client_with_only_the_old
 fn a_reconfiguration_step_does_not_pass_beside_a_client_that_spells_its_nodes_differently() {
     let cluster = ServerSet::start(4);
     let urls = cluster.urls();
-    let by_name: Vec<_> = urls[..3].iter().map(|url| url.replace("127.0.0.1", "localhost")).collect();
+    let by_name: Vec<_> =
+        urls[..3].iter().map(|url| url.replace("127.0.0.1", "localhost")).collect();
     let _service = service_with_one_list(&by_name, "", &cluster[0]);
 
     let flags = ["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"];
@@ -703,8 +781,9 @@ fn the_summary_counts_only_checks_that_were_completed() {
         (&["--only", "versions-differ,one-node"], 2),
         (&["--only", "one-node", "--ignore", "one-node"], 0),
     ] {
-        let diagnose =
-            |json: &[&str]| run_to_end(cli(&cluster, &[json, &["doctor", "--clocks", "0"], flags].concat()));
+        let diagnose = |json: &[&str]| {
+            run_to_end(cli(&cluster, &[json, &["doctor", "--clocks", "0"], flags].concat()))
+        };
         let value: Value = serde_json::from_str(&out(&diagnose(&["--json"]))).expect("JSON");
         assert_eq!(value["looked_for"], expected, "{flags:?}: {value}");
         let message = out(&diagnose(&[]));
@@ -712,7 +791,8 @@ fn the_summary_counts_only_checks_that_were_completed() {
     }
 }
 
-/// For TLS to a plain port, the advice is to change the URL scheme. Starting the server would not help.
+/// For TLS to a plain port, the advice is to change the URL scheme. Starting the server would not
+/// help.
 #[test]
 fn tls_to_a_plain_port_gets_advice_to_change_the_scheme() {
     if !cfg!(feature = "tls") {
@@ -725,12 +805,16 @@ fn tls_to_a_plain_port_gets_advice_to_change_the_scheme() {
     assert!(finding["mend"].as_str().is_some_and(|fix| fix.contains("rediss://")), "{finding}");
 }
 
-/// The check before the last step of a change of nodes must not pass on servers that hide their clients.
+/// The check before the last step of a change of nodes must not pass on servers that hide their
+/// clients.
 #[test]
 fn a_check_that_cannot_be_made_does_not_pass() {
     let gate = |cluster: &ServerSet| {
         let urls = cluster.urls();
-        diagnose(&urls[..3], &["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"])
+        diagnose(
+            &urls[..3],
+            &["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"],
+        )
     };
     let (code, _, value) =
         gate(&ServerSet::start_with(4, |_| good().args(["--rename-command", "CLIENT", ""])));
@@ -758,14 +842,17 @@ fn a_sharded_cluster_is_reported() {
     for (shard, slots) in shards.iter().zip([0..8_192, 8_192..16_384]) {
         let slots: Vec<_> = slots.map(|slot: u16| slot.to_string()).collect();
         shard.command(
-            &["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect::<Vec<_>>(),
+            &["CLUSTER", "ADDSLOTS"]
+                .into_iter()
+                .chain(slots.iter().map(String::as_str))
+                .collect::<Vec<_>>(),
         );
     }
     shards[0].command(&["CLUSTER", "MEET", "127.0.0.1", &shards[1].port().to_string()]);
     eventually("the cluster is up", || {
-        shards
-            .iter()
-            .all(|shard| format!("{:?}", shard.command(&["CLUSTER", "INFO"])).contains("cluster_state:ok"))
+        shards.iter().all(|shard| {
+            format!("{:?}", shard.command(&["CLUSTER", "INFO"])).contains("cluster_state:ok")
+        })
     });
     for shard in shards.iter() {
         assert_found(
@@ -774,7 +861,8 @@ fn a_sharded_cluster_is_reported() {
             exit::DANGER,
             &["sharded-cluster"],
         );
-        let output = run_to_end(cli_with(&[shard.url()], &["run", "--nonblock", "job", "--", "true"]));
+        let output =
+            run_to_end(cli_with(&[shard.url()], &["run", "--nonblock", "job", "--", "true"]));
         assert!(code(&output) == exit::NO_QUORUM && err(&output).contains("Cluster"), "{output:?}");
     }
 }
@@ -829,14 +917,20 @@ fn kvrocks_is_not_reported_as_an_outdated_redis() {
     assert!(out(&run_to_end(cli_with(&urls, &["nodes"]))).contains("Kvrocks 2."));
 }
 
-/// Every new client waits for such a server, so the doctor's own restart delay says nothing of an outage.
+/// Every new client waits for such a server, so the doctor's own restart delay says nothing of an
+/// outage.
 #[test]
 fn a_server_that_hides_its_age_is_available() {
     for rule in ["-info", "-time"] {
         let servers = ServerSet::start(1);
         servers.command(&["ACL", "SETUSER", "default", rule]);
         assert_found(&servers.urls(), &["--only", "availability"], 0, &[]);
-        assert_found(&servers.urls(), &["--only", "too-young", "--ttl", "1h"], exit::WARNING, &["too-young"]);
+        assert_found(
+            &servers.urls(),
+            &["--only", "too-young", "--ttl", "1h"],
+            exit::WARNING,
+            &["too-young"],
+        );
     }
 }
 

@@ -1,5 +1,6 @@
-//! Invariant: every command that `doctor` suggests works when pasted into a shell. It fixes the fault and
-//! causes no other. With the edit of the configuration file that `doctor` names, the fix survives a restart.
+//! Invariant: every command that `doctor` suggests works when pasted into a shell. It fixes the
+//! fault and causes no other. With the edit of the configuration file that `doctor` names, the fix
+//! survives a restart.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -39,9 +40,16 @@ pub fn pasted(shell: &str, finding: &Value) -> String {
     drop(prompt);
     let output = child.wait_with_output().expect("it ends");
     let message = out(&output) + &err(&output);
-    for trouble in
-        ["ERR", "NOPERM", "NOAUTH", "READONLY", "not found", "no matches", "syntax error", "Could not"]
-    {
+    for trouble in [
+        "ERR",
+        "NOPERM",
+        "NOAUTH",
+        "READONLY",
+        "not found",
+        "no matches",
+        "syntax error",
+        "Could not",
+    ] {
         assert!(!message.contains(trouble), "{shell}: {finding}: {message}");
     }
     message
@@ -79,7 +87,10 @@ const PLANTS: [Plant; 15] = [
     setting("eviction-armed", &[&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]]),
     setting(
         "eviction",
-        &[&["CONFIG", "SET", "maxmemory", "1gb"], &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]],
+        &[
+            &["CONFIG", "SET", "maxmemory", "1gb"],
+            &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"],
+        ],
     ),
     setting("needs-replicas", &[&["CONFIG", "SET", "min-replicas-to-write", "1"]]),
     setting("fsync", &[&["CONFIG", "SET", "appendfsync", "everysec"]]),
@@ -87,10 +98,16 @@ const PLANTS: [Plant; 15] = [
     setting("aof-load-truncated", &[&["CONFIG", "SET", "aof-load-truncated", "yes"]]),
     setting("idle-timeout", &[&["CONFIG", "SET", "timeout", "2"]]),
     setting("no-append-only-file", &[&["CONFIG", "SET", "appendonly", "no"]]),
-    setting("fencing-counter", &[&["ZADD", "{a *?[b]! c}:redquorum:fence", "8999999999999996", "n"]]),
+    setting(
+        "fencing-counter",
+        &[&["ZADD", "{a *?[b]! c}:redquorum:fence", "8999999999999996", "n"]],
+    ),
     setting("memory-full", &[&["CONFIG", "SET", "maxmemory", "512kb"]]),
     setting("few-clients-left", &[&["CONFIG", "SET", "maxclients", "12"]]),
-    right("line-command-refused", &[&["ACL", "SETUSER", USER, "-publish", "-zrank", "-client|setname"]]),
+    right(
+        "line-command-refused",
+        &[&["ACL", "SETUSER", USER, "-publish", "-zrank", "-client|setname"]],
+    ),
     right("line-command-refused", &[&["ACL", "SETUSER", USER, "resetchannels"]]),
     right("no-tracking", &[&["ACL", "SETUSER", USER, "-client|tracking"]]),
     right("lock-command-refused", &[&["ACL", "SETUSER", USER, "resetkeys", "~other:*"]]),
@@ -111,8 +128,10 @@ impl Planted {
         let cluster = ServerSet::start_with(3, server);
         let mut urls = cluster.urls();
         if let Some(user) = plant.user {
-            let permissions =
-                ["ACL", "SETUSER", user, "reset", "on", ">s3cret", "~*", "&*", "+@all", "-@admin", "-acl"];
+            let permissions = [
+                "ACL", "SETUSER", user, "reset", "on", ">s3cret", "~*", "&*", "+@all", "-@admin",
+                "-acl",
+            ];
             // What a client needs that belongs to those commands.
             cluster[1].command(&[&permissions[..], &["+config|get", "+client|list"]].concat());
             urls[1] = cluster[1].url_with(Some(user), Some("s3cret"), 0);
@@ -144,7 +163,10 @@ fn edit_configuration(server: &Server, advice: &str) {
         std::fs::read_to_string(&path).expect("a file").lines().map(str::to_owned).collect();
     let quoted = advice.split('"').skip(1).step_by(2);
     if advice.contains("to this user's rule") {
-        let rule = lines.iter_mut().find(|line| line.starts_with(&format!("user {USER} "))).expect("a rule");
+        let rule = lines
+            .iter_mut()
+            .find(|line| line.starts_with(&format!("user {USER} ")))
+            .expect("a rule");
         rule.extend(quoted.flat_map(|permissions| [" ", permissions]));
     } else {
         lines.extend(quoted.map(str::to_owned));
@@ -186,7 +208,8 @@ fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
     PLANTS.iter().enumerate().filter(move |(_, plant)| able || plant.user.is_none())
 }
 
-/// Fixes every third fault, each third in another shell, on servers with a configuration file and without.
+/// Fixes every third fault, each third in another shell, on servers with a configuration file and
+/// without.
 fn fix_a_third(third: usize) {
     harness::no_late_replies("hundreds of round trips in a row");
     let shells = shells();
@@ -228,8 +251,8 @@ fn suggested_commands_work_in_every_shell() {
     println!("{fixed} faults mended by what was offered");
 }
 
-/// The human-readable output can be pasted as it is, including wrapped lines. Each command prompts for the
-/// password, and does not read the next line as one.
+/// The human-readable output can be pasted as it is, including wrapped lines. Each command prompts
+/// for the password, and does not read the next line as one.
 #[test]
 fn each_pasted_command_prompts_for_its_own_password() {
     let cluster = ServerSet::start_with(3, |_| good());
@@ -237,7 +260,8 @@ fn each_pasted_command_prompts_for_its_own_password() {
     // The fix for this sets two settings, the second of which is checked below.
     cluster[1].command(&["CONFIG", "SET", "appendfsync", "everysec"]);
     cluster[1].command(&["CONFIG", "SET", "aof-load-truncated", "yes"]);
-    let urls = [cluster[0].url(), cluster[1].url_with(Some(USER), Some("s3cret"), 0), cluster[2].url()];
+    let urls =
+        [cluster[0].url(), cluster[1].url_with(Some(USER), Some("s3cret"), 0), cluster[2].url()];
     let mut doctor = cli_without_nodes(&["--no-restart-delay", "doctor", "--clocks", "10ms"]);
     doctor.env("REDQUORUM_NODES", urls.join(","));
     let shown = out(&run_to_end(doctor));
@@ -253,7 +277,9 @@ fn each_pasted_command_prompts_for_its_own_password() {
     terminal.tmux(&["set-buffer", &format!("clear; {}\n", lines.join("\n"))]);
     terminal.tmux(&["paste-buffer"]);
     for asked in 1..=2 {
-        eventually("it asks for a password", || terminal.screen().matches("input password").count() == asked);
+        eventually("it asks for a password", || {
+            terminal.screen().matches("input password").count() == asked
+        });
         terminal.type_in("s3cret");
         terminal.type_in("Enter");
     }
@@ -266,7 +292,10 @@ fn each_pasted_command_prompts_for_its_own_password() {
 #[test]
 fn suggested_commands_work_over_tls() {
     let cli = Command::new("redis-cli").arg("--help").output().map(|help| out(&help) + &err(&help));
-    if !cfg!(feature = "tls") || !Server::supports_tls() || !cli.is_ok_and(|help| help.contains("--tls")) {
+    if !cfg!(feature = "tls")
+        || !Server::supports_tls()
+        || !cli.is_ok_and(|help| help.contains("--tls"))
+    {
         return harness::skip("no TLS here");
     }
     let (cluster, encrypted, scratch) =
@@ -281,9 +310,13 @@ fn suggested_commands_work_over_tls() {
     assert_eq!(found, BTreeSet::from(["fsync".to_owned()]), "{value:#}");
     pasted("sh", &value["findings"][0]);
     assert_eq!(diagnose(&urls, &flags).1, BTreeSet::new());
-    // Without the root certificate, the server is reported as unreachable because of its certificate.
+    // Without the root certificate, the server is reported as unreachable because of its
+    // certificate.
     let (_, found, value) = diagnose(&urls, &[]);
-    assert!(found.contains("unreachable") && value.to_string().contains("certificate"), "{value:#}");
+    assert!(
+        found.contains("unreachable") && value.to_string().contains("certificate"),
+        "{value:#}"
+    );
 }
 
 /// For a server without `CONFIG`, `doctor` advises editing its configuration and restarting it.
@@ -297,7 +330,8 @@ fn a_server_without_config_gets_advice_instead_of_commands() {
     for finding in value["findings"].as_array().expect("findings") {
         assert_eq!(finding["commands"], serde_json::json!([]), "{finding}");
         assert!(
-            finding["level"] == "note" || finding["mend"].as_str().expect("words").contains("restart it"),
+            finding["level"] == "note"
+                || finding["mend"].as_str().expect("words").contains("restart it"),
             "{finding}"
         );
     }

@@ -1,5 +1,5 @@
-//! Runs the commands of `docs/cli.md` and the README verbatim, and compares their output with the page,
-//! ignoring numbers and the names of nodes, holders and servers.
+//! Runs the commands of `docs/cli.md` and the README verbatim, and compares their output with the
+//! page, ignoring numbers and the names of nodes, holders and servers.
 
 use std::process::{Command, Output};
 
@@ -19,8 +19,9 @@ const README: &str = include_str!("../../../README.md");
 #[track_caller]
 fn block(page: &'static str, language: &str, words: &str) -> &'static str {
     let blocks = page.split("\n```").skip(1).step_by(2);
-    let mut found =
-        blocks.filter_map(|block| block.strip_prefix(language)).filter(|block| block.contains(words));
+    let mut found = blocks
+        .filter_map(|block| block.strip_prefix(language))
+        .filter(|block| block.contains(words));
     let block = found.next().unwrap_or_else(|| panic!("no block has {words:?}"));
     assert!(found.next().is_none(), "two blocks have {words:?}");
     block
@@ -31,7 +32,10 @@ fn console(words: &str) -> (String, String) {
     let lines = || block(PAGE, "console\n", &format!("$ {words}")).lines();
     let calls = lines().filter_map(|line| line.strip_prefix("$ "));
     let printed = lines().filter(|line| !line.starts_with("$ "));
-    (calls.map(|call| format!("{call}\n")).collect(), printed.map(|line| format!("{line}\n")).collect())
+    (
+        calls.map(|call| format!("{call}\n")).collect(),
+        printed.map(|line| format!("{line}\n")).collect(),
+    )
 }
 
 /// Normalises whatever differs from run to run.
@@ -48,8 +52,8 @@ fn alike(text: &str) -> String {
         (r"(Redis|Valkey) [0-9.]+", "SERVER"),
         // With fewer than a thousand samples there is no p99.9.
         (r"[0-9]+(\.[0-9]+)? ?(µs|ms|s|min)\b| - ", " TIME "),
-        // Which nodes reply before the result is decided varies, and servers before 7.0 do not name the
-        // holder.
+        // Which nodes reply before the result is decided varies, and servers before 7.0 do not name
+        // the holder.
         (r"held by (HOLDER|another) in TIME|not waited for", "ANSWER"),
         (r"most 1 other\b", "most 1 others"),
         (r", [0-9] pending of", " of"),
@@ -104,7 +108,9 @@ impl Home {
             .env("PATH", format!("{}:{path}", program.parent().expect("a folder").display()))
             .env("HOME", self.scratch.dir())
             .current_dir(self.scratch.dir());
-        for name in ["REDQUORUM_NODES", "REDQUORUM_CONFIG", "XDG_CONFIG_HOME", "RUST_LOG", "COLUMNS"] {
+        for name in
+            ["REDQUORUM_NODES", "REDQUORUM_CONFIG", "XDG_CONFIG_HOME", "RUST_LOG", "COLUMNS"]
+        {
             shell.env_remove(name);
         }
         shell
@@ -118,14 +124,20 @@ impl Home {
     /// Holds the page's lock until the result is dropped.
     fn held(&self) -> Running {
         let holder = spawn(cli(&self.cluster, &["run", "nightly-report", "--", "sleep", "600"]));
-        eventually("the lock is held", || self.cluster.iter().all(|node| node.exists("nightly-report")));
-        let record = || self.cluster[0].get("{nightly-report}:redquorum:holder").unwrap_or_default();
-        eventually("the holder is published", || record().contains(&format!("pid {} ", holder.pid())));
+        eventually("the lock is held", || {
+            self.cluster.iter().all(|node| node.exists("nightly-report"))
+        });
+        let record =
+            || self.cluster[0].get("{nightly-report}:redquorum:holder").unwrap_or_default();
+        eventually("the holder is published", || {
+            record().contains(&format!("pid {} ", holder.pid()))
+        });
         holder
     }
 }
 
-/// A command under a lock gets its key and token. If another client holds the lock, `run` reports that.
+/// A command under a lock gets its key and token. If another client holds the lock, `run` reports
+/// that.
 #[test]
 fn run_output_matches_the_manual() {
     let home = Home::new();
@@ -140,7 +152,9 @@ fn run_output_matches_the_manual() {
 
 #[test]
 fn status_output_matches_the_manual() {
-    harness::no_late_node("the manual shows three nodes that reply within the time that `status` waits");
+    harness::no_late_node(
+        "the manual shows three nodes that reply within the time that `status` waits",
+    );
     let home = Home::with(ServerSet::start(3));
     let holder = home.held();
     let waiter = spawn(cli(&home.cluster, &["run", "nightly-report", "--", "true"]));
@@ -170,7 +184,10 @@ fn doctor_output_matches_the_manual() {
     let (calls, printed) = console("redquorum doctor");
     let shown = out(&home.shell(&calls));
     // This line appears only with --no-restart-delay.
-    assert_alike(&shown.replace("The restart delay was not checked (--no-restart-delay).\n", ""), &printed);
+    assert_alike(
+        &shown.replace("The restart delay was not checked (--no-restart-delay).\n", ""),
+        &printed,
+    );
 }
 
 /// Runs the README's call, which also writes an HTML report.
@@ -179,10 +196,12 @@ fn bench_output_matches_the_manual() {
     let home = Home::new();
     let (calls, printed) = console("redquorum bench");
     assert_eq!(calls, "redquorum bench\n");
-    let mut drawn =
-        block(README, "sh\n", "redquorum doctor").lines().filter(|call| call.starts_with("redquorum bench "));
+    let mut drawn = block(README, "sh\n", "redquorum doctor")
+        .lines()
+        .filter(|call| call.starts_with("redquorum bench "));
     let count: u32 = harness::repeats(100, 1_000);
-    let call = drawn.next().expect("a call").replacen("bench", &format!("bench --count {count}"), 1);
+    let call =
+        drawn.next().expect("a call").replacen("bench", &format!("bench --count {count}"), 1);
     let output = home.shell(&call);
     let shown = out(&output);
     assert_eq!(code(&output), 0, "{shown}");
@@ -195,8 +214,8 @@ fn bench_output_matches_the_manual() {
     assert!(home.scratch.read("bench.html").starts_with("<!doctype html>"));
 }
 
-/// Runs the README's commands on real nodes. `doctor` warns because they have no persistence, and `watch`
-/// fails without a terminal.
+/// Runs the README's commands on real nodes. `doctor` warns because they have no persistence, and
+/// `watch` fails without a terminal.
 #[test]
 fn readme_commands_work() {
     let home = Home::new();
@@ -225,7 +244,8 @@ fn the_readmes_node_lists_are_valid() {
     let lists: Vec<_> = list.captures_iter(README).map(|found| found[1].to_owned()).collect();
     assert_eq!(lists.len(), 6, "the nodes of Compose, and the table's five addresses");
     for list in lists {
-        let output = run_to_end(cli_with(std::slice::from_ref(&list), &["config", "--prefix", "{locks}:"]));
+        let output =
+            run_to_end(cli_with(std::slice::from_ref(&list), &["config", "--prefix", "{locks}:"]));
         assert_eq!(code(&output), 0, "{list}: {}", err(&output));
     }
 }
@@ -234,11 +254,18 @@ fn the_readmes_node_lists_are_valid() {
 fn documented_commands_install_the_help_files() {
     let home = Home::new();
     let calls = block(PAGE, "sh\n", "completions");
-    let calls: String =
-        calls.lines().filter(|line| !line.starts_with("cargo ")).map(|line| format!("{line}\n")).collect();
+    let calls: String = calls
+        .lines()
+        .filter(|line| !line.starts_with("cargo "))
+        .map(|line| format!("{line}\n"))
+        .collect();
     let output = home.shell(&format!("set -e\n{calls}"));
     assert_eq!(code(&output), 0, "{}", out(&output));
-    assert!(home.scratch.read(".local/share/bash-completion/completions/redquorum").contains("_redquorum"));
+    assert!(
+        home.scratch
+            .read(".local/share/bash-completion/completions/redquorum")
+            .contains("_redquorum")
+    );
     assert!(home.scratch.read(".local/share/man/man1/redquorum-run.1").starts_with(".ie"));
 }
 
@@ -247,25 +274,31 @@ fn documented_commands_install_the_help_files() {
 fn the_sample_config_files_set_only_nodes_and_prefix() {
     let home = Home::new();
     let help = out(&home.shell("redquorum help nodes"));
-    let in_help =
-        help.split("\n\n").find_map(|part| part.strip_prefix("An example file:\n")).expect("a sample");
+    let in_help = help
+        .split("\n\n")
+        .find_map(|part| part.strip_prefix("An example file:\n"))
+        .expect("a sample");
     let nodes_line = Regex::new("nodes = .*").expect("a pattern");
     for sample in [block(PAGE, "toml\n", "nodes ="), in_help] {
-        let keys: Vec<_> = sample.lines().filter_map(|line| line.split_whitespace().next()).collect();
+        let keys: Vec<_> =
+            sample.lines().filter_map(|line| line.split_whitespace().next()).collect();
         assert_eq!(keys, ["nodes", "prefix"]);
 
         let nodes = format!("nodes = [\"{}\"]", home.cluster.urls().join("\", \""));
         home.write("mine.toml", &nodes_line.replace(sample, nodes.as_str()));
-        let output = home.shell("redquorum --config mine.toml --no-restart-delay run --ttl 30s job -- true");
+        let output =
+            home.shell("redquorum --config mine.toml --no-restart-delay run --ttl 30s job -- true");
         assert_eq!(code(&output), 0, "{}", out(&output));
     }
 }
 
 #[test]
 fn the_recipes_run_a_job_once() {
-    let line =
-        |text: &'static str, start| text.lines().find_map(|line| line.trim().strip_prefix(start)).unwrap();
-    let service = line(include_str!("../../../deploy/systemd/nightly-report.service"), "ExecStart=");
+    let line = |text: &'static str, start| {
+        text.lines().find_map(|line| line.trim().strip_prefix(start)).unwrap()
+    };
+    let service =
+        line(include_str!("../../../deploy/systemd/nightly-report.service"), "ExecStart=");
     let arguments = line(include_str!("../../../deploy/kubernetes/cronjob.yaml"), "args: [");
     for recipe in [
         line(JOBS, "30 20 * * * ").to_owned(),
@@ -311,7 +344,10 @@ fn the_documented_rsync_job_accepts_only_vanished_files() {
     for (status, expected) in [(0, 0), (24, 0), (23, 23)] {
         home.write("rsync", &format!("#!/bin/sh\nexit {status}\n"));
 
-        assert_eq!(code(&home.shell(&format!("chmod +x rsync; PATH=$PWD:$PATH; {call}"))), expected);
+        assert_eq!(
+            code(&home.shell(&format!("chmod +x rsync; PATH=$PWD:$PATH; {call}"))),
+            expected
+        );
     }
 }
 
@@ -339,12 +375,16 @@ fn the_documented_remote_job_is_not_started_again_after_max_hold() {
     let home = Home::with(durable_node());
     home.write("psql", "#!/bin/sh\necho statement >> sent\nexec sleep 60\n");
     let call = block(JOBS, "sh\n", "psql").replace("30m", "2s");
-    let script = format!("chmod +x psql; export PATH=$PWD:$PATH TZ=NOON$(($(date -u +%k) - 12))\n{call}");
+    let script =
+        format!("chmod +x psql; export PATH=$PWD:$PATH TZ=NOON$(($(date -u +%k) - 12))\n{call}");
 
     let [first, second] = [(); 2].map(|()| home.shell(&script));
 
     assert!(code(&first) == exit::TIMED_OUT && out(&first).contains("remote work"), "{first:?}");
-    assert_eq!((code(&second), home.scratch.read("sent").as_str()), (exit::EXHAUSTED, "statement\n"));
+    assert_eq!(
+        (code(&second), home.scratch.read("sent").as_str()),
+        (exit::EXHAUSTED, "statement\n")
+    );
 }
 
 #[test]
@@ -354,7 +394,8 @@ fn job_history_matches_the_manual() {
         home.shell(&format!("redquorum run --once 2026-01-{day} nightly-report -- {command}"));
     }
     let (call, printed) = block(JOBS, "console\n$ ", "redquorum status").split_once('\n').unwrap();
-    let untimed = |text: &str| Regex::new(r"T[0-9:]+Z").unwrap().replace_all(text.trim(), "").into_owned();
+    let untimed =
+        |text: &str| Regex::new(r"T[0-9:]+Z").unwrap().replace_all(text.trim(), "").into_owned();
     assert_alike(&untimed(&out(&home.shell(call))), &untimed(printed));
 }
 

@@ -1,4 +1,5 @@
-//! Each fault that keeps a first connection from working, and what `build`, a lazy client's first lock and `doctor` say of it.
+//! Each fault that keeps a first connection from working, and what `build`, a lazy client's first
+//! lock and `doctor` say of it.
 
 #![cfg(target_os = "linux")]
 
@@ -47,7 +48,12 @@ struct Row {
     advice: &'static [&'static str],
 }
 
-fn row(url: String, cause: &'static str, seen: &'static str, advice: &'static [&'static str]) -> Row {
+fn row(
+    url: String,
+    cause: &'static str,
+    seen: &'static str,
+    advice: &'static [&'static str],
+) -> Row {
     Row { url, cause, seen, advice, ..Row::default() }
 }
 
@@ -62,7 +68,9 @@ impl Row {
 
     fn presenting(self, server: &Server) -> Self {
         Self {
-            identity: Some(["server.pem", "server.key"].map(|name| server.ca().with_file_name(name))),
+            identity: Some(
+                ["server.pem", "server.key"].map(|name| server.ca().with_file_name(name)),
+            ),
             ..self
         }
     }
@@ -72,15 +80,18 @@ impl Row {
         #[cfg(feature = "tls")]
         let builder = self.roots.iter().fold(builder, RedlockBuilder::tls_root_certificates_file);
         #[cfg(feature = "tls")]
-        let builder =
-            self.identity.iter().fold(builder, |it, [cert, key]| it.tls_client_certificate_files(cert, key));
+        let builder = self
+            .identity
+            .iter()
+            .fold(builder, |it, [cert, key]| it.tls_client_certificate_files(cert, key));
         builder
     }
 
     fn doctor(&self) -> String {
         let files = self.roots.iter().chain(self.identity.iter().flatten());
         let flags = ["--tls-roots", "--tls-cert", "--tls-key"].into_iter().zip(files);
-        let flags: Vec<_> = flags.flat_map(|(flag, file)| [flag, file.to_str().expect("UTF-8")]).collect();
+        let flags: Vec<_> =
+            flags.flat_map(|(flag, file)| [flag, file.to_str().expect("UTF-8")]).collect();
         let (_, _, report) = diagnose(std::slice::from_ref(&self.url), &flags);
         let findings = report["findings"].as_array().expect("findings");
         let causes = findings
@@ -106,15 +117,20 @@ impl Row {
         println!("{}{said}", self.url);
         let mut expected = vec![
             (build.to_string(), self.cause),
-            (lock.to_string(), if self.is_plain_outage { "n1 is not connected" } else { self.cause }),
+            (
+                lock.to_string(),
+                if self.is_plain_outage { "n1 is not connected" } else { self.cause },
+            ),
             (format!("{build:#}"), self.seen),
             (format!("{lock:#}"), self.seen),
             (doctor, self.seen_by_doctor.unwrap_or(self.seen)),
         ];
         expected.extend(self.advice.iter().map(|advice| (said.clone(), *advice)));
-        let missing = expected.iter().filter(|(text, part)| !text.contains(part)).map(|(_, part)| *part);
-        let useless =
-            ADVICE.into_iter().filter(|advice| said.contains(advice) && !self.advice.contains(advice));
+        let missing =
+            expected.iter().filter(|(text, part)| !text.contains(part)).map(|(_, part)| *part);
+        let useless = ADVICE
+            .into_iter()
+            .filter(|advice| said.contains(advice) && !self.advice.contains(advice));
         let (missing, useless): (Vec<_>, Vec<_>) = (missing.collect(), useless.collect());
         let is_right = missing.is_empty() && useless.is_empty();
         (!is_right).then(|| format!("missing {missing:?}, useless {useless:?}: {}{said}", self.url))
@@ -178,17 +194,25 @@ fn each_fault_is_named_with_only_the_advice_that_can_help() {
     let protected = Server::builder().binary(modern).host("node").start();
     protected.command(&["CONFIG", "SET", "protected-mode", "yes"]);
     let sentinel = Server::builder().sentinel().start();
-    let [tls, misnamed, expired] = [Certificate::Good, Certificate::OtherName, Certificate::Expired]
-        .map(|kind| Server::builder().tls_with(kind).start());
+    let [tls, misnamed, expired] =
+        [Certificate::Good, Certificate::OtherName, Certificate::Expired]
+            .map(|kind| Server::builder().tls_with(kind).start());
     let mutual = Server::builder().tls().args(["--tls-auth-clients", "yes"]).start();
     let failing = failing_proxy("ERR upstream failure");
-    let mutual_sentinel = Server::builder().tls().sentinel().args(["--tls-auth-clients", "yes"]).start();
+    let mutual_sentinel =
+        Server::builder().tls().sentinel().args(["--tls-auth-clients", "yes"]).start();
     let by_name = || "redis://locks.redquorum.test".to_owned();
 
     assert_rows(&[
-        row(dead.url(), "nothing listens", "refused", &["build_lazy", "start the server"]).plain_outage(),
-        row(firewalled.url(), "does not reply", "no connection within", &["build_lazy", "start the server"])
+        row(dead.url(), "nothing listens", "refused", &["build_lazy", "start the server"])
             .plain_outage(),
+        row(
+            firewalled.url(),
+            "does not reply",
+            "no connection within",
+            &["build_lazy", "start the server"],
+        )
+        .plain_outage(),
         row(
             "unix:///nonexistent/redis.sock".into(),
             "nothing listens",
@@ -220,26 +244,59 @@ fn each_fault_is_named_with_only_the_advice_that_can_help() {
             &["build_lazy", "--tls-cert", "tls_name"],
         )
         .trusting(&tls),
-        row(tls.url().replace("rediss:", "redis:"), "TLS", "speak TLS", &["build_lazy", "rediss://"]),
-        row(with_tls(plain.url()), "no TLS", "tls-port", &["build_lazy", "rediss://", "large packets"])
-            .trusting(&tls),
+        row(
+            tls.url().replace("rediss:", "redis:"),
+            "TLS",
+            "speak TLS",
+            &["build_lazy", "rediss://"],
+        ),
+        row(
+            with_tls(plain.url()),
+            "no TLS",
+            "tls-port",
+            &["build_lazy", "rediss://", "large packets"],
+        )
+        .trusting(&tls),
         row(format!("redis://{ingress}"), "HTTP", "HTTP", &[]),
         row(format!("redis://:s3cret@{ingress}/2"), "HTTP", "HTTP", &[]),
         row(format!("redis+sentinel://{ingress}/main"), "HTTP", "HTTP", &[]),
         row(format!("rediss://{ingress}"), "not in TLS", "not in TLS", &[]).trusting(&tls),
-        row(format!("redis://{ssh}"), "not in the Redis protocol", "not in the Redis protocol", &[]),
-        row(tls.url(), "certificate", "invalid peer certificate", &["--tls-roots"]).trusting(&mutual),
+        row(
+            format!("redis://{ssh}"),
+            "not in the Redis protocol",
+            "not in the Redis protocol",
+            &[],
+        ),
+        row(tls.url(), "certificate", "invalid peer certificate", &["--tls-roots"])
+            .trusting(&mutual),
         row(misnamed.url(), "certificate for another name", "elsewhere.example", &["tls_name"])
             .trusting(&misnamed),
-        row(expired.url(), "certificate that has expired", "expired", &["renew"]).trusting(&expired),
-        row(mutual.url(), "client certificate", "CertificateRequired", &["--tls-cert"]).trusting(&mutual),
+        row(expired.url(), "certificate that has expired", "expired", &["renew"])
+            .trusting(&expired),
+        row(mutual.url(), "client certificate", "CertificateRequired", &["--tls-cert"])
+            .trusting(&mutual),
         row(mutual.url(), "all nodes must trust", "alert", &["--tls-cert"])
             .trusting(&mutual)
             .presenting(&tls),
         row(guarded.url(), "rejected the login", "NOAUTH", &["password"]),
-        row(guarded.url_with(None, Some("wrong"), 0), "rejected the login", "WRONGPASS", &["password"]),
-        row(format!("redis://node:{}", protected.port()), "protected mode", "DENIED", &["password"]),
-        row(full.url(), "too many connections", "max number of clients", &["build_lazy", "maxclients"]),
+        row(
+            guarded.url_with(None, Some("wrong"), 0),
+            "rejected the login",
+            "WRONGPASS",
+            &["password"],
+        ),
+        row(
+            format!("redis://node:{}", protected.port()),
+            "protected mode",
+            "DENIED",
+            &["password"],
+        ),
+        row(
+            full.url(),
+            "too many connections",
+            "max number of clients",
+            &["build_lazy", "maxclients"],
+        ),
         row(plain.url_with(None, None, 99), "lacks the database", "out of range", &[]),
         row(format!("redis://:s3cret@{failing}"), "not known", "upstream failure", &["build_lazy"])
             .plain_outage(),

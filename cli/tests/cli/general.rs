@@ -1,4 +1,5 @@
-//! What all commands have in common: help, configuration, output to pipes and to 80 columns, secrets.
+//! What all commands have in common: help, configuration, output to pipes and to 80 columns,
+//! secrets.
 
 use std::process::Stdio;
 
@@ -36,11 +37,15 @@ fn every_command_has_help() {
     assert!(out(&overview).contains("Examples:") && out(&overview).contains("Exit codes:"));
     assert!(!out(&overview).contains("guardian"), "that one is not for people");
     let alone = run_to_end(cli_without_nodes(&[]));
-    assert!(code(&alone) == exit::USAGE && err(&alone).contains("Shows who holds a lock"), "{alone:?}");
+    assert!(
+        code(&alone) == exit::USAGE && err(&alone).contains("Shows who holds a lock"),
+        "{alone:?}"
+    );
     // The full description appears in both the help and the manual page.
-    for shown in
-        [run_to_end(cli_without_nodes(&["run", "--help"])), run_to_end(cli_without_nodes(&["man", "run"]))]
-    {
+    for shown in [
+        run_to_end(cli_without_nodes(&["run", "--help"])),
+        run_to_end(cli_without_nodes(&["man", "run"])),
+    ] {
         assert!(out(&shown).contains("is renewed for as long"), "{}", out(&shown));
     }
 }
@@ -48,13 +53,16 @@ fn every_command_has_help() {
 #[test]
 fn run_without_a_double_dash_gets_a_hint() {
     let wrong = run_to_end(cli_without_nodes(&["run", "job", "sleep", "3"]));
-    assert!(code(&wrong) == exit::USAGE && err(&wrong).contains("redquorum run KEY -- COMMAND"), "{wrong:?}");
+    assert!(
+        code(&wrong) == exit::USAGE && err(&wrong).contains("redquorum run KEY -- COMMAND"),
+        "{wrong:?}"
+    );
     let other = run_to_end(cli_without_nodes(&["run", "--waits", "3", "job", "--", "sleep", "3"]));
     assert!(code(&other) == exit::USAGE && !err(&other).contains("two dashes"), "{other:?}");
 }
 
-/// Completions include signal names, but not the internal watchdog command. In bash they also complete the
-/// command after `--`.
+/// Completions include signal names, but not the internal watchdog command. In bash they also
+/// complete the command after `--`.
 #[test]
 fn completions_cover_the_common_shells() {
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
@@ -81,8 +89,11 @@ fn completions_cover_the_common_shells() {
     assert!(completed("redquorum doc").contains("doctor"));
     assert!(completed("redquorum run --signal U").contains("USR1"));
 
-    std::fs::write(scratch.path("fish"), run_to_end(cli_without_nodes(&["completions", "fish"])).stdout)
-        .expect("a file");
+    std::fs::write(
+        scratch.path("fish"),
+        run_to_end(cli_without_nodes(&["completions", "fish"])).stdout,
+    )
+    .expect("a file");
     let script = "source $argv[1]; complete -C 'redquorum run --ttl 5s job -- mkdi'";
     let mut fish = std::process::Command::new("fish");
     match fish.args(["-c", script]).arg(scratch.path("fish")).output() {
@@ -95,10 +106,12 @@ fn completions_cover_the_common_shells() {
 #[test]
 fn zsh_completes_the_command() {
     let scratch = Scratch::new();
-    std::fs::write(scratch.path("_redquorum"), run_to_end(cli_without_nodes(&["completions", "zsh"])).stdout)
-        .expect("a file");
-    let settings =
-        "fpath=($ZDOTDIR $fpath); autoload -Uz compinit; compinit -u -d $ZDOTDIR/dump; PS1='ready '";
+    std::fs::write(
+        scratch.path("_redquorum"),
+        run_to_end(cli_without_nodes(&["completions", "zsh"])).stdout,
+    )
+    .expect("a file");
+    let settings = "fpath=($ZDOTDIR $fpath); autoload -Uz compinit; compinit -u -d $ZDOTDIR/dump; PS1='ready '";
     std::fs::write(scratch.path(".zshrc"), settings).expect("a file");
     let mut zsh = std::process::Command::new("zsh");
     let is_there = zsh.args(["-c", "exit"]).output().is_ok();
@@ -118,7 +131,10 @@ fn zsh_completes_the_command() {
 fn each_command_has_a_manual_page() {
     let scratch = Scratch::new();
     let folder = scratch.path("man1");
-    assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "--all", folder.to_str().expect("a path")]))), 0);
+    assert_eq!(
+        code(&run_to_end(cli_without_nodes(&["man", "--all", folder.to_str().expect("a path")]))),
+        0
+    );
     assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "none"]))), exit::USAGE);
     let has_man = std::process::Command::new("man").arg("--version").output().is_ok();
     if !has_man {
@@ -144,13 +160,13 @@ fn each_command_has_a_manual_page() {
         }
         assert!(!err(&shown).contains("warning"), "{command}: {}", err(&shown));
     }
-    let run =
-        String::from_utf8(std::fs::read(folder.join("redquorum-run.1")).expect("a page")).expect("text");
+    let run = String::from_utf8(std::fs::read(folder.join("redquorum-run.1")).expect("a page"))
+        .expect("text");
     assert!(run.contains("EXAMPLES"), "{run}");
 }
 
-/// A usage error shows the same usage line as the help, so options that were given by flag or variable do not
-/// appear to be required.
+/// A usage error shows the same usage line as the help, so options that were given by flag or
+/// variable do not appear to be required.
 #[test]
 fn usage_errors_show_the_same_usage_as_help() {
     let usage = |text: &str| {
@@ -180,8 +196,8 @@ fn usage_errors_show_the_same_usage_as_help() {
     }
 }
 
-/// Errors refer to a command's help for the order of configuration sources, so the help must list them at the
-/// top.
+/// Errors refer to a command's help for the order of configuration sources, so the help must list
+/// them at the top.
 #[test]
 fn help_lists_the_config_sources_that_errors_refer_to() {
     let cluster = ServerSet::start(1);
@@ -197,9 +213,13 @@ fn help_lists_the_config_sources_that_errors_refer_to() {
         let help = out(&run_to_end(cli_without_nodes(args)));
         let top: Vec<_> = help.lines().take_while(|line| !line.starts_with("Usage:")).collect();
         let top = top.join("\n");
-        for words in
-            ["in this order", "1. --nodes", "2. REDQUORUM_NODES", "redquorum/config.toml", "nodes = ["]
-        {
+        for words in [
+            "in this order",
+            "1. --nodes",
+            "2. REDQUORUM_NODES",
+            "redquorum/config.toml",
+            "nodes = [",
+        ] {
             assert!(top.contains(words), "{words}: {help}");
         }
     }
@@ -209,9 +229,11 @@ fn help_lists_the_config_sources_that_errors_refer_to() {
 fn a_wrong_password_fails_without_waiting() {
     let cluster = ServerSet::start_with(3, |_| Server::builder().args(["--requirepass", "s3cret"]));
     for password in [None, Some("wrong")] {
-        let mut urls: Vec<_> = cluster.iter().map(|server| server.url_with(None, password, 0)).collect();
+        let mut urls: Vec<_> =
+            cluster.iter().map(|server| server.url_with(None, password, 0)).collect();
         urls[0] = cluster[0].url_with(None, Some("s3cret"), 0);
-        let mut running = spawn(cli_with(&urls, &["run", "--wait", "forever", "job", "--", "true"]));
+        let mut running =
+            spawn(cli_with(&urls, &["run", "--wait", "forever", "job", "--", "true"]));
         assert!(running.ends_within(TIMEOUT));
         let output = running.end();
         assert!(
@@ -227,7 +249,8 @@ fn the_echoed_start_of_a_long_password_is_not_printed() {
     use harness::{Quirk, StandIn};
 
     const LACKS_LOGIN: &[Quirk] = &[Quirk::Lacks("AUTH"), Quirk::Lacks("HELLO")];
-    const OWN_WORDS: &[Quirk] = &[Quirk::Rejects(&["AUTH"], "ERR cannot run [S3ntinelS3ntinelS3nt...] here")];
+    const OWN_WORDS: &[Quirk] =
+        &[Quirk::Rejects(&["AUTH"], "ERR cannot run [S3ntinelS3ntinelS3nt...] here")];
     for (profile, quoted) in [(LACKS_LOGIN, "unknown"), (OWN_WORDS, "[***")] {
         let server = StandIn::start(profile);
         let urls = [server.url().replace("//", &format!("//:{}@", "S3ntinel".repeat(40)))];
@@ -270,7 +293,8 @@ fn passwords_never_appear_in_output() {
     }
 }
 
-/// Invariant: no name or path can inject a line or a terminal escape sequence into the CLI's output.
+/// Invariant: no name or path can inject a line or a terminal escape sequence into the CLI's
+/// output.
 #[test]
 fn control_characters_in_names_and_paths_are_escaped() {
     let cluster = ServerSet::start(3);
@@ -299,9 +323,14 @@ fn pipes_get_plain_text() {
     assert!(out(&run_to_end(cli(&cluster, &["--color", "always", "nodes"]))).contains('\x1b'));
     let logged = err(&run_to_end(cli(&cluster, &["-vv", "nodes"])));
     assert!(logged.contains("DEBUG") && !logged.contains('\x1b'), "{logged}");
-    for args in
-        [&["nodes"][..], &["status", "job"], &["--json", "nodes"], &["man"], &["demo"], &["doctor", "--list"]]
-    {
+    for args in [
+        &["nodes"][..],
+        &["status", "job"],
+        &["--json", "nodes"],
+        &["man"],
+        &["demo"],
+        &["doctor", "--list"],
+    ] {
         let mut command = cli(&cluster, args);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the tool runs");
@@ -320,7 +349,9 @@ fn subcommand_output_fits_into_80_columns() {
     cluster[2].kill9();
     let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     eventually("the lock is held", || cluster[0].exists("job") && cluster[1].exists("job"));
-    for args in [&["nodes"][..], &["status", "job"], &["doctor", "--clocks", "10ms"], &["doctor", "--list"]] {
+    for args in
+        [&["nodes"][..], &["status", "job"], &["doctor", "--clocks", "10ms"], &["doctor", "--list"]]
+    {
         let shown = out(&run_to_end(cli(&cluster, args)));
         let widest = shown.lines().max_by_key(|line| line.chars().count()).unwrap_or_default();
         assert!(widest.chars().count() <= 80, "{args:?}: {widest:?}");
@@ -329,18 +360,24 @@ fn subcommand_output_fits_into_80_columns() {
     drop(holder);
 }
 
-/// Prometheus metrics for the nodes and for a finished run. `nodes --check` prints nothing on success.
+/// Prometheus metrics for the nodes and for a finished run. `nodes --check` prints nothing on
+/// success.
 #[test]
 fn metrics_are_written_in_prometheus_format() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let file = scratch.path("redquorum.prom");
     let path = file.to_str().expect("a path");
-    let has = |line: &str| scratch.read("redquorum.prom").lines().any(|found| found.starts_with(line));
+    let has =
+        |line: &str| scratch.read("redquorum.prom").lines().any(|found| found.starts_with(line));
     cluster[2].kill9();
     let probe = run_to_end(cli(&cluster, &["nodes", "--check", "--metrics", path]));
     assert_eq!((code(&probe), out(&probe), err(&probe)), (0, String::new(), String::new()));
     let votes = |node: usize| {
-        format!("redquorum_node_votes{{node=\"n{}\",address=\"{}\"}}", node + 1, &cluster[node].url()[8..])
+        format!(
+            "redquorum_node_votes{{node=\"n{}\",address=\"{}\"}}",
+            node + 1,
+            &cluster[node].url()[8..]
+        )
     };
     assert!(
         has(&format!("{} 1", votes(0))) && has(&format!("{} 0", votes(2))),
@@ -350,15 +387,25 @@ fn metrics_are_written_in_prometheus_format() {
 
     let run = cli(&cluster, &["run", "--metrics", path, "job", "--", "sh", "-c", "exit 3"]);
     assert_eq!(code(&run_to_end(run)), 3);
-    assert!(has("redquorum_run_exit_code{key=\"job\"} 3") && has("redquorum_run_acquired{key=\"job\"} 1"));
+    assert!(
+        has("redquorum_run_exit_code{key=\"job\"} 3")
+            && has("redquorum_run_acquired{key=\"job\"} 1")
+    );
     // The code of a lost lock may be the command's own.
     assert_eq!(
-        code(&run_to_end(cli(&cluster, &["run", "--metrics", path, "job", "--", "sh", "-c", "exit 76"]))),
+        code(&run_to_end(cli(
+            &cluster,
+            &["run", "--metrics", path, "job", "--", "sh", "-c", "exit 76"]
+        ))),
         76
     );
-    assert!(has("redquorum_run_exit_code{key=\"job\"} 76") && has("redquorum_run_lost{key=\"job\"} 0"));
-    let nowhere =
-        cli(&cluster, &["run", "--metrics", "/nonexistent/file", "job", "--", "sh", "-c", "exit 3"]);
+    assert!(
+        has("redquorum_run_exit_code{key=\"job\"} 76") && has("redquorum_run_lost{key=\"job\"} 0")
+    );
+    let nowhere = cli(
+        &cluster,
+        &["run", "--metrics", "/nonexistent/file", "job", "--", "sh", "-c", "exit 3"],
+    );
     assert_eq!(code(&run_to_end(nowhere)), 3, "the file is no reason to fail");
 }
 
@@ -381,8 +428,9 @@ fn usage_errors_show_no_password() {
         "run --schedule @Zebra@b job -- true",
     ] {
         for format in [None, Some("--json")] {
-            let output =
-                run_to_end(cli_without_nodes(&format.into_iter().chain(call.split(' ')).collect::<Vec<_>>()));
+            let output = run_to_end(cli_without_nodes(
+                &format.into_iter().chain(call.split(' ')).collect::<Vec<_>>(),
+            ));
             assert!(
                 [exit::USAGE, exit::CONFIG].contains(&code(&output))
                     && !format!("{output:?}").contains("Zebra"),
@@ -405,7 +453,10 @@ fn usage_errors_show_values_that_cannot_be_passwords() {
         ("run -n redis://:Zebra@b job stray", "stray"),
     ] {
         let message = err(&run_to_end(cli_without_nodes(&call.split(' ').collect::<Vec<_>>())));
-        assert!(message.contains(&format!("'{value}'")) && !message.contains("Zebra"), "{call}: {message}");
+        assert!(
+            message.contains(&format!("'{value}'")) && !message.contains("Zebra"),
+            "{call}: {message}"
+        );
     }
 }
 
@@ -414,8 +465,16 @@ fn flock_flags_are_accepted_or_get_a_hint() {
     let cluster = ServerSet::start(1);
     cluster[0].command(&["SET", "müller", "somebody"]);
     for (args, expected, text) in [
-        (&["--nonblock", "müller", "--", "true"][..], exit::HELD, "redquorum: lock \"müller\" is held"),
-        (&["--timeout", "0.2", "--conflict-exit-code", "1", "müller", "--", "true"], 1, "gave up after"),
+        (
+            &["--nonblock", "müller", "--", "true"][..],
+            exit::HELD,
+            "redquorum: lock \"müller\" is held",
+        ),
+        (
+            &["--timeout", "0.2", "--conflict-exit-code", "1", "müller", "--", "true"],
+            1,
+            "gave up after",
+        ),
         (&["-n", "job", "--", "true"], exit::USAGE, "--nonblock"),
         (&["-n", "-q", "job", "--", "true"], exit::USAGE, "--nonblock"),
         (&["job", "--", "echo one && echo two"], exit::NOT_FOUND, "sh -c"),
@@ -430,18 +489,35 @@ fn flock_flags_are_accepted_or_get_a_hint() {
 fn the_metrics_file_has_no_control_characters() {
     let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let path = scratch.path("metrics");
-    run_to_end(cli(&cluster, &["run", "--metrics", path.to_str().expect("a path"), "ü\x1b\r", "--", "true"]));
-    assert!(scratch.read("metrics").contains(r#"{key="ü\\u{1b}\\r"}"#), "{}", scratch.read("metrics"));
+    run_to_end(cli(
+        &cluster,
+        &["run", "--metrics", path.to_str().expect("a path"), "ü\x1b\r", "--", "true"],
+    ));
+    assert!(
+        scratch.read("metrics").contains(r#"{key="ü\\u{1b}\\r"}"#),
+        "{}",
+        scratch.read("metrics")
+    );
 }
 
 #[test]
 fn a_day_long_restart_delay_is_shown_in_hours() {
     let server = Server::builder().just_started().start();
-    let output =
-        run_to_end(cli_without_nodes(&["-n", &server.url(), "run", "--ttl", "1d", "job", "--", "true"]));
+    let output = run_to_end(cli_without_nodes(&[
+        "-n",
+        &server.url(),
+        "run",
+        "--ttl",
+        "1d",
+        "job",
+        "--",
+        "true",
+    ]));
     let text = err(&output);
     assert!(
-        text.contains("for another 24 h") && text.contains("forgotten") && !text.contains("keep_alive"),
+        text.contains("for another 24 h")
+            && text.contains("forgotten")
+            && !text.contains("keep_alive"),
         "{text}"
     );
 }

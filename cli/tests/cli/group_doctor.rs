@@ -9,7 +9,8 @@ use crate::support::*;
 fn findings(urls: &[String], args: &[&str], check: &str) -> Vec<String> {
     let (.., diagnosis) = diagnose(urls, args);
     let all = diagnosis["findings"].as_array().expect("findings").iter();
-    let text = |it: &Value| format!("{}: {} {} {}", it["level"], it["what"], it["mend"], it["commands"]);
+    let text =
+        |it: &Value| format!("{}: {} {} {}", it["level"], it["what"], it["mend"], it["commands"]);
     all.filter(|finding| finding["fault"] == check).map(text).collect()
 }
 
@@ -17,7 +18,10 @@ fn findings(urls: &[String], args: &[&str], check: &str) -> Vec<String> {
 #[track_caller]
 fn assert_finds(url: &str, args: &[&str], check: &str, parts: &[&str]) {
     let found = findings(&[url.to_owned()], args, check);
-    assert!(found.len() == 1 && parts.iter().all(|part| found[0].contains(part)), "{check}: {found:#?}");
+    assert!(
+        found.len() == 1 && parts.iter().all(|part| found[0].contains(part)),
+        "{check}: {found:#?}"
+    );
 }
 
 /// Standard output and error as one line, so that wrapping does not matter.
@@ -35,13 +39,25 @@ fn doctor_queries_every_seed() {
     let (group, other) = (Group::stable(2, 2), Server::start());
     let dead = Port::reserve().expect("a port");
     let mistyped = format!("127.0.0.1:{}", dead.number());
-    assert_finds(&format!("{}&addr={mistyped}", group.url()), &[], "seed-failed", &["warning", &mistyped]);
+    assert_finds(
+        &format!("{}&addr={mistyped}", group.url()),
+        &[],
+        "seed-failed",
+        &["warning", &mistyped],
+    );
 
     let down = [format!("redis+sentinel://{mistyped}/locks")];
     assert_eq!(findings(&down, &[], "one-node"), [""; 0], "a group that is down is still a group");
 
     let stale = Server::builder().sentinel().start();
-    stale.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &other.port().to_string(), "9"]);
+    stale.command(&[
+        "SENTINEL",
+        "MONITOR",
+        Group::NAME,
+        "127.0.0.1",
+        &other.port().to_string(),
+        "9",
+    ]);
     let named = format!("{} names {}", endpoint(&stale), endpoint(&other));
     assert_finds(
         &format!("{}&addr={}", group.url(), endpoint(&stale)),
@@ -87,7 +103,12 @@ fn too_many_or_chained_replicas_are_a_danger() {
 
     extra.follow(&group[1]);
     until_listed(&group[1], "1");
-    assert_finds(&url, &[], "chained-replica", &["danger", &endpoint(&group[1]), &endpoint(&extra)]);
+    assert_finds(
+        &url,
+        &[],
+        "chained-replica",
+        &["danger", &endpoint(&group[1]), &endpoint(&extra)],
+    );
 
     extra.follow(&group[0]);
     until_listed(&group[0], "3");
@@ -97,7 +118,13 @@ fn too_many_or_chained_replicas_are_a_danger() {
 #[test]
 fn the_suggested_failover_ttl_depends_on_server_settings() {
     let group = Group::stable(3, 1);
-    group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "5000"]);
+    group.sentinels()[0].command(&[
+        "SENTINEL",
+        "SET",
+        Group::NAME,
+        "down-after-milliseconds",
+        "5000",
+    ]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync-delay", "7"]);
     let parts = ["TTL of 29s", "down-after-milliseconds 5000", "repl-diskless-sync-delay 7"];
@@ -107,7 +134,12 @@ fn the_suggested_failover_ttl_depends_on_server_settings() {
     assert_finds(&group.url(), &[], "failover-ttl", &["TTL of 33s", "2 s to copy"]);
 
     group[1].command(&["CONFIG", "SET", "min-replicas-to-write", "2"]);
-    assert_finds(&group.url(), &[], "min-replicas", &["min-replicas-to-write 2", &endpoint(&group[1])]);
+    assert_finds(
+        &group.url(),
+        &[],
+        "min-replicas",
+        &["min-replicas-to-write 2", &endpoint(&group[1])],
+    );
 
     group[0].command(&["ACL", "SETUSER", "default", "-client"]);
     assert_finds(&group.url(), &[], "group-permission", &["note", "+client|list"]);
@@ -129,7 +161,9 @@ fn relevant_cluster_settings_are_reported() {
 #[test]
 fn a_sentinel_group_that_cannot_fail_over_is_reported() {
     let group = Group::stable(3, 1);
-    group[1..].iter().for_each(|replica| drop(replica.command(&["CONFIG", "SET", "replica-priority", "0"])));
+    group[1..]
+        .iter()
+        .for_each(|replica| drop(replica.command(&["CONFIG", "SET", "replica-priority", "0"])));
     assert_finds(&group.url(), &[], "no-failover", &["warning", "replica-priority 0"]);
 
     group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "quorum", "5"]);
@@ -143,8 +177,12 @@ fn a_primary_reported_by_a_minority_of_seeds_causes_a_warning() {
     let run = |url: &str| text(url, &["--no-restart-delay", "run", "job", "--", "true"]);
     let warning = "no majority of the seeds";
 
-    let url =
-        format!("{}&addr=127.0.0.1:{}&addr=127.0.0.1:{}", group.url(), dead[0].number(), dead[1].number());
+    let url = format!(
+        "{}&addr=127.0.0.1:{}&addr=127.0.0.1:{}",
+        group.url(),
+        dead[0].number(),
+        dead[1].number()
+    );
     assert!(run(&url).contains(warning) && !run(&group.url()).contains(warning));
 }
 
@@ -153,13 +191,18 @@ fn doctor_requires_a_restart_delay_with_the_confirm_option() {
     let group = Group::start(2, 0);
     let url = format!("{}?confirm=1", group[0].url());
     let advice = text(&url, &["doctor", "--clocks", "10ms"]);
-    assert!(advice.contains("a quorum can vote in") && !advice.contains("--no-restart-delay"), "{advice}");
+    assert!(
+        advice.contains("a quorum can vote in") && !advice.contains("--no-restart-delay"),
+        "{advice}"
+    );
 
     assert_finds(&url, &["--no-restart-delay"], "no-restart-delay", &["danger"]);
     let warning = "--no-restart-delay turns off the guarantee of confirm";
     assert!(text(&url, &["--no-restart-delay", "run", "job", "--", "true"]).contains(warning));
     let unconfirmed = url.replace("confirm=1", "confirm=0");
-    assert!(!text(&unconfirmed, &["--no-restart-delay", "run", "job", "--", "true"]).contains(warning));
+    assert!(
+        !text(&unconfirmed, &["--no-restart-delay", "run", "job", "--", "true"]).contains(warning)
+    );
 }
 
 #[test]
@@ -172,8 +215,13 @@ fn doctor_suggests_the_confirm_option_only_where_it_works() {
         while hosted.server.info("replication", "slave0").is_none() {
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
-        for advice in [text(&hosted.url(), &run), findings(&[hosted.url()], &[], "has-replicas").concat()] {
-            assert!(advice.contains("confirm=0") && !advice.contains("confirm=1"), "{profile:?}: {advice}");
+        for advice in
+            [text(&hosted.url(), &run), findings(&[hosted.url()], &[], "has-replicas").concat()]
+        {
+            assert!(
+                advice.contains("confirm=0") && !advice.contains("confirm=1"),
+                "{profile:?}: {advice}"
+            );
         }
     }
 
@@ -197,14 +245,18 @@ fn a_primary_that_hides_its_replicas_gets_a_warning_until_the_risk_is_accepted()
 
 #[test]
 fn a_group_address_is_shown_with_its_seeds_and_options() {
-    let given = "redis+sentinel://app:Zebra@127.0.0.1:23991,127.0.0.1:23992/locks/2?sentinel_pass=Quartz";
+    let given =
+        "redis+sentinel://app:Zebra@127.0.0.1:23991,127.0.0.1:23992/locks/2?sentinel_pass=Quartz";
     let shown = "redis+sentinel://127.0.0.1:23991/locks/2?addr=127.0.0.1:23992&confirm=1";
     for (given, shown) in
         [(given, shown), ("127.0.0.1:23991/3?confirm=2", "redis://127.0.0.1:23991/3?confirm=2")]
     {
         for command in ["config", "nodes"] {
             let text = text(given, &[command]);
-            assert!(text.contains(shown) && !text.contains("Zebra") && !text.contains("Quartz"), "{text}");
+            assert!(
+                text.contains(shown) && !text.contains("Zebra") && !text.contains("Quartz"),
+                "{text}"
+            );
         }
     }
 }
@@ -227,7 +279,10 @@ fn bench_suggests_no_ttl_for_a_single_group() {
         let html = std::fs::read_to_string(&page).expect(&shown);
         for output in [&shown, &html] {
             let lower = output.to_lowercase();
-            assert!(["safe ttl", "1 nodes", "without n1"].iter().all(|it| !lower.contains(it)), "{output}");
+            assert!(
+                ["safe ttl", "1 nodes", "without n1"].iter().all(|it| !lower.contains(it)),
+                "{output}"
+            );
             assert!(output.contains("redquorum doctor"), "{output}");
         }
         assert!(html.contains("failed requests"), "{html}");

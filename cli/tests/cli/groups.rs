@@ -12,7 +12,9 @@ fn text(output: &std::process::Output) -> String {
 
 fn finding<'a>(diagnosis: &'a Value, name: &str) -> &'a Value {
     let mut findings = diagnosis["findings"].as_array().expect("findings").iter();
-    findings.find(|finding| finding["fault"] == name).unwrap_or_else(|| panic!("no {name}: {diagnosis:#}"))
+    findings
+        .find(|finding| finding["fault"] == name)
+        .unwrap_or_else(|| panic!("no {name}: {diagnosis:#}"))
 }
 
 #[test]
@@ -25,7 +27,11 @@ fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
     assert_eq!((code(&first), out(&first).trim()), (0, "ran"), "{first:?}");
     let nodes: Value = serde_json::from_str(&out(&run(&["--json", "nodes"]))).expect("JSON");
     let node = &nodes["nodes"][0];
-    assert_eq!((&node["vote"], &node["group"]["primary"]), (&json!("counts"), &json!(primary)), "{nodes:#}");
+    assert_eq!(
+        (&node["vote"], &node["group"]["primary"]),
+        (&json!("counts"), &json!(primary)),
+        "{nodes:#}"
+    );
     assert_eq!(node["group"]["replicas"].as_array().map(Vec::len), Some(2));
     let (code_when_healthy, found, diagnosis) = diagnose(&urls, &[]);
     assert_eq!(
@@ -41,9 +47,11 @@ fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
     group[1].kill9();
     let nodes = run(&["nodes"]);
     assert!(code(&nodes) == exit::NO_QUORUM && text(&nodes).contains("unconfirmed"), "{nodes:?}");
-    for output in
-        [nodes, run(&["run", "--nonblock", "job", "--", "true"]), run(&["doctor", "--clocks", "10ms"])]
-    {
+    for output in [
+        nodes,
+        run(&["run", "--nonblock", "job", "--", "true"]),
+        run(&["doctor", "--clocks", "10ms"]),
+    ] {
         assert!(text(&output).contains("0 of the 1 required replicas"), "{output:?}");
     }
 }
@@ -52,7 +60,8 @@ fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
 fn a_job_says_that_it_waits_for_a_missing_replica() {
     let group = Group::start(2, 0);
     let urls = [format!("{}?confirm=1", group[0].url())];
-    let args = ["--no-restart-delay", "run", "--once", "1", "--attempts", "1", "job", "--", "echo", "ran"];
+    let args =
+        ["--no-restart-delay", "run", "--once", "1", "--attempts", "1", "job", "--", "echo", "ran"];
     let output = run_to_end(cli_with(&urls, &args));
     assert_eq!((code(&output), out(&output).trim()), (0, "ran"), "{output:?}");
     assert!(err(&output).contains("waiting for its start to be recorded"), "{output:?}");
@@ -65,9 +74,11 @@ fn run_and_doctor_accept_a_cluster_shard_as_a_node() {
 
     let untagged = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
     assert!(code(&untagged) == exit::USAGE && text(&untagged).contains("hash tag"), "{untagged:?}");
-    // Shorter than the default, for a shorter restart delay, but long enough to keep a lock on a busy machine.
+    // Shorter than the default, for a shorter restart delay, but long enough to keep a lock on a
+    // busy machine.
     let args = ["--ttl", "5s", "--prefix", Sharded::PREFIX];
-    let first = run_to_end(cli_with(&urls, &[&["run"], &args[..], &["job", "--", "true"]].concat()));
+    let first =
+        run_to_end(cli_with(&urls, &[&["run"], &args[..], &["job", "--", "true"]].concat()));
     assert_eq!(code(&first), 0, "{first:?}");
     let (code, found, diagnosis) =
         diagnose(&urls, &["--restart-delay", "5s", "--ttl", "5s", "--prefix", Sharded::PREFIX]);
@@ -79,11 +90,15 @@ fn run_and_doctor_accept_a_cluster_shard_as_a_node() {
 fn listing_group_members_as_nodes_suggests_the_group_address() {
     let group = Group::stable(3, 1);
     for (members, address) in [
-        (group.sentinels(), format!("redis+sentinel://127.0.0.1:{}/locks", group.sentinels()[0].port())),
+        (
+            group.sentinels(),
+            format!("redis+sentinel://127.0.0.1:{}/locks", group.sentinels()[0].port()),
+        ),
         (&group[..], format!("{}?confirm=1", group[0].url())),
     ] {
         let urls: Vec<_> = members.iter().map(Server::url).collect();
-        for args in [&["run", "job", "--", "true"][..], &["nodes"], &["doctor", "--clocks", "10ms"]] {
+        for args in [&["run", "job", "--", "true"][..], &["nodes"], &["doctor", "--clocks", "10ms"]]
+        {
             let output = run_to_end(cli_with(&urls, args));
             assert!(code(&output) != 0 && text(&output).contains(&address), "{args:?}: {output:?}");
         }
@@ -100,7 +115,8 @@ fn doctor_suggests_the_confirm_option_instead_of_removing_replicas() {
     let group = Group::start(2, 0);
     for (query, warnings) in [("", 1), ("?confirm=0", 0), ("?confirm=1", 0)] {
         let urls = [format!("{}{query}", group[0].url())];
-        let output = run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
+        let output =
+            run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
         assert_eq!(
             (code(&output), text(&output).matches("two holders").count()),
             (0, warnings),
@@ -122,10 +138,15 @@ fn options_in_the_path_are_refused_without_showing_a_password() {
         ("redis+sentinel://127.0.0.1:25599/locks;sentinel_pass=Zebra", "start the options with ?"),
         ("unix:///nonexistent/redis.sock&pass=Zebra", "unix:///path?user="),
     ] {
-        for args in [&["config"][..], &["nodes"], &["--json", "doctor"], &["run", "job", "--", "true"]] {
+        for args in
+            [&["config"][..], &["nodes"], &["--json", "doctor"], &["run", "job", "--", "true"]]
+        {
             let output = run_to_end(cli_with(&[address.to_owned()], args));
             assert!(!text(&output).contains("Zebra"), "{args:?}: {output:?}");
-            assert!(code(&output) == exit::CONFIG && text(&output).contains(cause), "{args:?}: {output:?}");
+            assert!(
+                code(&output) == exit::CONFIG && text(&output).contains(cause),
+                "{args:?}: {output:?}"
+            );
         }
     }
 }
@@ -153,7 +174,8 @@ fn run_warns_if_it_cannot_check_for_replicas() {
     group[0].command(&["ACL", "SETUSER", "default", "-info"]);
     for (query, warnings) in [("", 1), ("?confirm=0", 0)] {
         let urls = [format!("{}{query}", group[0].url())];
-        let output = run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
+        let output =
+            run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
         let found = text(&output).matches("cannot check this node for replicas").count();
         assert_eq!((code(&output), found), (0, warnings), "{output:?}");
     }

@@ -13,7 +13,10 @@ use crate::support::*;
 fn is_danger(url: String, check: &str) -> bool {
     let (_, _, report) = diagnose(&[url], &["--only", check]);
     let findings = report["findings"].as_array().expect("findings");
-    assert!(findings.iter().all(|it| it["fault"] == check && it["level"] == "danger"), "{report:#}");
+    assert!(
+        findings.iter().all(|it| it["fault"] == check && it["level"] == "danger"),
+        "{report:#}"
+    );
     !findings.is_empty()
 }
 
@@ -22,7 +25,8 @@ fn doctor_asks_each_address_of_a_name() {
     let Some(network) = Network::enter() else { return };
     let first = Server::start();
     let port = first.port().to_string();
-    let _second = Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
+    let _second =
+        Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
     network.resolve("node.redquorum.test", &[1, 2].map(|host| Ipv4Addr::new(127, 0, 0, host)));
 
     assert!(is_danger(format!("redis://node.redquorum.test:{port}"), "several-servers"));
@@ -31,8 +35,10 @@ fn doctor_asks_each_address_of_a_name() {
 #[test]
 fn doctor_does_not_take_the_run_ids_of_proxies_for_several_servers() {
     // The stand-in puts this value into a Lua string, so each reply gets another ID.
-    let node =
-        StandIn::start(&[Reports("run_id", "a' .. redis.call('TIME')[2] .. '"), Omits("master_replid")]);
+    let node = StandIn::start(&[
+        Reports("run_id", "a' .. redis.call('TIME')[2] .. '"),
+        Omits("master_replid"),
+    ]);
 
     assert!(!is_danger(node.url(), "several-servers"));
 }
@@ -50,8 +56,11 @@ fn doctor_reports_a_balancer_before_servers_with_one_marker() {
 
 #[test]
 fn doctor_does_not_take_a_hidden_memory_limit_for_none() {
-    let node =
-        StandIn::start(&[Reports("maxmemory_policy", "volatile-lru"), Omits("maxmemory:"), Lacks("CONFIG")]);
+    let node = StandIn::start(&[
+        Reports("maxmemory_policy", "volatile-lru"),
+        Omits("maxmemory:"),
+        Lacks("CONFIG"),
+    ]);
 
     assert!(is_danger(node.url(), "eviction"));
 }
@@ -60,10 +69,16 @@ fn doctor_does_not_take_a_hidden_memory_limit_for_none() {
 async fn doctor_notes_that_all_clients_have_another_prefix() {
     let server = good().start();
     let connect = async |prefix| {
-        redquorum::Redlock::builder().node(server.url()).prefix(prefix).build().await.expect("connected")
+        redquorum::Redlock::builder()
+            .node(server.url())
+            .prefix(prefix)
+            .build()
+            .await
+            .expect("connected")
     };
     let is_noted = || {
-        let (code, found, report) = diagnose(&[server.url()], &["--ignore", "one-node,clock-rate,slow"]);
+        let (code, found, report) =
+            diagnose(&[server.url()], &["--ignore", "one-node,clock-rate,slow"]);
         assert_eq!(code, 0, "{report:#}");
         found.contains("unused-prefix")
     };
@@ -80,8 +95,7 @@ async fn doctor_notes_that_all_clients_have_another_prefix() {
 fn run_warns_of_several_servers_and_goes_on() {
     let (first, second, scratch) = (Server::start(), Server::start(), Scratch::new());
     let log = scratch.path("log");
-    let script =
-        "for _ in $(seq 300); do grep -q hazard=several-servers \"$0\" && exit; sleep 0.1; done; exit 1";
+    let script = "for _ in $(seq 300); do grep -q hazard=several-servers \"$0\" && exit; sleep 0.1; done; exit 1";
 
     let balancer = Proxy::balancer(&[&first, &second]);
     let mut run = cli_with(&[balancer.url()], &["run", "job", "--", "sh", "-c", script]);
@@ -93,16 +107,24 @@ fn run_warns_of_several_servers_and_goes_on() {
 #[test]
 fn confirm_0_is_offered_only_where_confirm_cannot_work() {
     const DENIED: &str = "NOPERM User app has no permissions to run the 'wait' command";
-    for (profile, is_offered) in
-        [(&[Lacks("WAIT")], true), (&[Omits("master_replid")], true), (&[Rejects(&["WAIT"], DENIED)], false)]
-    {
+    for (profile, is_offered) in [
+        (&[Lacks("WAIT")], true),
+        (&[Omits("master_replid")], true),
+        (&[Rejects(&["WAIT"], DENIED)], false),
+    ] {
         let node = StandIn::start(profile);
 
-        let error =
-            err(&run_to_end(cli_with(&[format!("{}?confirm=1", node.url())], &["run", "job", "--", "true"])));
+        let error = err(&run_to_end(cli_with(
+            &[format!("{}?confirm=1", node.url())],
+            &["run", "job", "--", "true"],
+        )));
 
         assert!(error.contains("confirm needs"), "{error}");
-        assert_eq!(error.contains("confirm=0") && error.contains("two holders"), is_offered, "{error}");
+        assert_eq!(
+            error.contains("confirm=0") && error.contains("two holders"),
+            is_offered,
+            "{error}"
+        );
     }
 }
 

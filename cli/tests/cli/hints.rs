@@ -16,7 +16,11 @@ fn unwrapped(text: &str) -> String {
 fn emptied_node() -> ServerSet {
     let cluster = ServerSet::start(1);
     let scratch = Scratch::new();
-    call(&cluster, &format!("acquire --ttl 10m --parts {} job", scratch.path("parts").display()), 0);
+    call(
+        &cluster,
+        &format!("acquire --ttl 10m --parts {} job", scratch.path("parts").display()),
+        0,
+    );
     cluster[0].wipe();
     cluster
 }
@@ -30,7 +34,10 @@ fn an_emptied_node_gets_no_advice_to_skip_the_restart_delay() {
         assert!(shown.contains("wait") && !shown.contains("no-restart-delay"), "{shown}");
     }
     let refused = err(&call(&cluster, "run --ttl 10m --wait 0 job -- true", exit::NO_QUORUM));
-    assert!(refused.contains("try again with --wait ") && !refused.contains("no-restart-delay"), "{refused}");
+    assert!(
+        refused.contains("try again with --wait ") && !refused.contains("no-restart-delay"),
+        "{refused}"
+    );
     assert!(!refused.contains("--ttl"), "{refused}");
 }
 
@@ -41,7 +48,10 @@ fn list_does_not_know_the_locks_of_an_emptied_node() {
     let listed = call(&cluster, "list --restart-delay 10m", 0);
 
     assert!(out(&listed).starts_with("not known"), "{listed:?}");
-    assert!(err(&listed).contains("held locks may be missing") && err(&listed).contains("n1 "), "{listed:?}");
+    assert!(
+        err(&listed).contains("held locks may be missing") && err(&listed).contains("n1 "),
+        "{listed:?}"
+    );
     assert_eq!(json(&cluster, "list --restart-delay 10m")["may_miss_locks"], true);
 }
 
@@ -55,9 +65,13 @@ fn list_names_the_permission_that_keeps_a_node_from_voting() {
         let listed = call(&cluster, "list --restart-delay 10m", 0);
 
         let advice = format!("ACL +{command}");
-        let names_it =
-            |line: &str| line.contains("n1 ") && line.contains("restart delay") && line.contains(&advice);
-        assert!(out(&listed).starts_with("not known") && err(&listed).lines().any(names_it), "{listed:?}");
+        let names_it = |line: &str| {
+            line.contains("n1 ") && line.contains("restart delay") && line.contains(&advice)
+        };
+        assert!(
+            out(&listed).starts_with("not known") && err(&listed).lines().any(names_it),
+            "{listed:?}"
+        );
     }
     assert!(!err(&call(&emptied_node(), "list --restart-delay 10m", 0)).contains("ACL"));
 }
@@ -90,8 +104,12 @@ fn advice_to_raise_the_ttl_or_to_restart_names_the_restart_delay() {
     let without_hello = good().args(["--rename-command", "HELLO", "GREET"]).start();
     let (_, _, report) = diagnose(&[without_hello.url()], &[]);
     let findings = report["findings"].as_array().expect("findings").iter().map(ToString::to_string);
-    let restarts: Vec<_> = findings.filter(|finding| finding.contains("one server at a time")).collect();
-    assert!(!restarts.is_empty() && restarts.iter().all(|it| it.contains("--restart-delay")), "{report:#}");
+    let restarts: Vec<_> =
+        findings.filter(|finding| finding.contains("one server at a time")).collect();
+    assert!(
+        !restarts.is_empty() && restarts.iter().all(|it| it.contains("--restart-delay")),
+        "{report:#}"
+    );
 }
 
 #[test]
@@ -107,12 +125,16 @@ fn nodes_calls_the_old_list_current_and_keeps_its_name_in_json() {
 
 #[test]
 fn list_names_a_young_node_that_the_quorum_does_not_need() {
-    let cluster = ServerSet::start_with(3, |index| if index == 2 { good().just_started() } else { good() });
+    let cluster =
+        ServerSet::start_with(3, |index| if index == 2 { good().just_started() } else { good() });
 
     let listed = call(&cluster, "list --restart-delay 10m", 0);
 
     assert_eq!(out(&listed), "no locks are held\n");
-    assert!(err(&listed).contains("some nodes do not vote") && err(&listed).contains("n3 "), "{listed:?}");
+    assert!(
+        err(&listed).contains("some nodes do not vote") && err(&listed).contains("n3 "),
+        "{listed:?}"
+    );
     assert_eq!(json(&cluster, "list --restart-delay 10m")["may_miss_locks"], false);
 }
 
@@ -125,15 +147,22 @@ fn a_prefix_with_the_syntax_of_an_env_file_is_used_with_one_warning() {
         err(&output).matches("the prefix").count()
     };
 
-    for (prefix, expected) in [("shop: # comment", 1), ("${APP}:", 1), ("“shop:”", 1), ("{locks}:", 0)] {
-        for words in [&["run", "-q", "job", "--", "true"][..], &["status", "job"], &["nodes"], &["config"]] {
+    for (prefix, expected) in
+        [("shop: # comment", 1), ("${APP}:", 1), ("“shop:”", 1), ("{locks}:", 0)]
+    {
+        for words in
+            [&["run", "-q", "job", "--", "true"][..], &["status", "job"], &["nodes"], &["config"]]
+        {
             let mut command = cli(&cluster, words);
             command.env("REDQUORUM_PREFIX", prefix);
             assert_eq!(warnings(command), expected, "{prefix}: {words:?}");
         }
         assert!(cluster[0].exists(&format!("{prefix}redquorum:node")), "{prefix}");
     }
-    assert_eq!(warnings(cli(&cluster, &["--prefix", "\"shop:\"", "run", "-q", "job", "--", "true"])), 1);
+    assert_eq!(
+        warnings(cli(&cluster, &["--prefix", "\"shop:\"", "run", "-q", "job", "--", "true"])),
+        1
+    );
 }
 
 #[test]
@@ -145,7 +174,10 @@ fn a_loss_to_a_hanging_majority_names_all_of_it() {
 
     // On a busy machine, the other two may have been late as well.
     let lost = holder.end();
-    assert!(code(&lost) == exit::LOST && err(&lost).contains(": no reply from n1, n2, n3"), "{lost:?}");
+    assert!(
+        code(&lost) == exit::LOST && err(&lost).contains(": no reply from n1, n2, n3"),
+        "{lost:?}"
+    );
 }
 
 #[test]
@@ -155,7 +187,10 @@ fn doctor_says_how_many_more_nodes_may_fail() {
 
     cluster[0].kill9();
     let shown = report(2);
-    assert!(shown.contains("4 of 5 nodes vote; 1 more may fail") && !shown.contains("no quorum"), "{shown}");
+    assert!(
+        shown.contains("4 of 5 nodes vote; 1 more may fail") && !shown.contains("no quorum"),
+        "{shown}"
+    );
 
     cluster[1].kill9();
     let shown = report(2);
@@ -174,7 +209,8 @@ fn doctor_reports_new_nodes_once() {
 #[test]
 fn the_age_of_the_data_is_shown_only_for_young_nodes_or_on_request() {
     let old = ServerSet::start_with(3, |_| good());
-    let young = ServerSet::start_with(3, |index| if index == 0 { good() } else { good().just_started() });
+    let young =
+        ServerSet::start_with(3, |index| if index == 0 { good() } else { good().just_started() });
     let lines = |cluster, words: String| {
         let shown = out(&run_to_end(cli(cluster, &words.split(' ').collect::<Vec<_>>())));
         [shown.contains("age of the data"), shown.contains("assumed restart delay")]
@@ -186,7 +222,10 @@ fn the_age_of_the_data_is_shown_only_for_young_nodes_or_on_request() {
         assert_eq!(lines(&young, format!("{words} --restart-delay 10m")), [true; 2], "{words}");
     }
     let nodes = json(&old, "nodes");
-    assert!(nodes["restart_delay_ms"].is_number() && nodes["nodes"][0]["data_age_ms"].is_number(), "{nodes}");
+    assert!(
+        nodes["restart_delay_ms"].is_number() && nodes["nodes"][0]["data_age_ms"].is_number(),
+        "{nodes}"
+    );
 }
 
 #[test]
@@ -197,7 +236,10 @@ fn a_forbidden_clock_is_not_said_to_stop_all_locks() {
 
     let (_, found, report) = diagnose(&cluster.urls(), &["--no-restart-delay"]);
 
-    assert!(found.contains("line-command-refused") && !found.contains("lock-command-refused"), "{report:#}");
+    assert!(
+        found.contains("line-command-refused") && !found.contains("lock-command-refused"),
+        "{report:#}"
+    );
     assert!(report.to_string().contains("+time"), "{report:#}");
 }
 
@@ -224,7 +266,9 @@ fn a_backup_in_progress_is_no_replica() {
     let mut backup = TcpStream::connect(("127.0.0.1", server.port())).expect("a connection");
     server.command(&["SET", "data", "1"]);
     backup.write_all(b"SYNC\r\n").expect("a request");
-    eventually("the backup runs", || server.info("replication", "connected_slaves").as_deref() == Some("1"));
+    eventually("the backup runs", || {
+        server.info("replication", "connected_slaves").as_deref() == Some("1")
+    });
 
     let (code, _, report) = diagnose(&[server.url()], &["--only", "has-replicas"]);
 

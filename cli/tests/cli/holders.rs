@@ -31,8 +31,9 @@ fn holder_metadata_survives_extensions() {
 
     assert!(out(&call(&cluster, "status deploy", 0)).contains(": नमस्ते, since"));
     assert_eq!(json(&cluster, "status deploy")["acquired_at"], before["acquired_at"]);
-    let is_kept =
-        |node: &harness::Server| node.pttl("{deploy}:redquorum:holder").is_some_and(|ttl| ttl.as_secs() > 60);
+    let is_kept = |node: &harness::Server| {
+        node.pttl("{deploy}:redquorum:holder").is_some_and(|ttl| ttl.as_secs() > 60)
+    };
     assert!(cluster.iter().any(is_kept));
 }
 
@@ -42,10 +43,16 @@ fn the_owner_of_a_revoked_lock_can_release_it() {
     let parts = scratch.path("parts").display().to_string();
     call(&cluster, &format!("acquire --ttl 30m deploy --parts {parts}"), 0);
     call(&cluster, "revoke deploy", 0);
-    assert!(err(&call(&cluster, &format!("extend --parts {parts}"), exit::LOST)).contains("it was revoked"));
+    assert!(
+        err(&call(&cluster, &format!("extend --parts {parts}"), exit::LOST))
+            .contains("it was revoked")
+    );
     call(&cluster, "status --free deploy", exit::HELD);
 
-    assert!(err(&call(&cluster, &format!("release --parts {parts}"), exit::LOST)).contains("it was revoked"));
+    assert!(
+        err(&call(&cluster, &format!("release --parts {parts}"), exit::LOST))
+            .contains("it was revoked")
+    );
     call(&cluster, "status --free deploy", 0);
 
     let running = holding(&cluster, "--ttl 6s job");
@@ -57,7 +64,8 @@ fn the_owner_of_a_revoked_lock_can_release_it() {
 #[test]
 fn revoke_prints_commands_that_delete_only_the_dead_holder() {
     let cluster = ServerSet::start(3);
-    for (flags, code, risk) in [("job", 0, "two holders"), ("--shared job", exit::USAGE, "beside any reader")]
+    for (flags, code, risk) in
+        [("job", 0, "two holders"), ("--shared job", exit::USAGE, "beside any reader")]
     {
         holding(&cluster, &format!("--ttl 30m {flags}")).signal(Signal::SIGKILL);
         let printed = out(&call(&cluster, "revoke job", code));
@@ -81,8 +89,12 @@ fn list_has_one_line_for_each_lock_in_a_pipe() {
 
 #[test]
 fn the_short_help_of_run_fits_a_screen() {
-    let [short, long] = ["-h", "--help"].map(|flag| out(&run_to_end(cli_without_nodes(&["run", flag]))));
-    assert!(short.lines().count() <= 24 && short.lines().all(|line| line.chars().count() <= 80), "{short}");
+    let [short, long] =
+        ["-h", "--help"].map(|flag| out(&run_to_end(cli_without_nodes(&["run", flag]))));
+    assert!(
+        short.lines().count() <= 24 && short.lines().all(|line| line.chars().count() <= 80),
+        "{short}"
+    );
     assert!(
         short.contains("--ttl")
             && ["--permits", "--tls-roots", "restart delay"].iter().all(|text| long.contains(text))
@@ -93,13 +105,18 @@ fn the_short_help_of_run_fits_a_screen() {
 fn a_semaphore_is_shown_by_its_name() {
     let cluster = ServerSet::start(1);
     let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
-    let waiter = spawn(cli(&cluster, &["run", "--permits", "2", "--wait", "5m", "pool", "--", "true"]));
+    let waiter =
+        spawn(cli(&cluster, &["run", "--permits", "2", "--wait", "5m", "pool", "--", "true"]));
     eventually("one waits", || json(&cluster, "status pool")["waiting"] == 1);
 
-    for (words, code) in [("status --free pool", exit::HELD), ("list pool", 0), ("revoke pool", exit::USAGE)]
+    for (words, code) in
+        [("status --free pool", exit::HELD), ("list pool", 0), ("revoke pool", exit::USAGE)]
     {
         let shown = out(&call(&cluster, words, code));
-        assert!(holders.iter().all(|holder| shown.contains(&format!("pid {} ", holder.pid()))), "{shown}");
+        assert!(
+            holders.iter().all(|holder| shown.contains(&format!("pid {} ", holder.pid()))),
+            "{shown}"
+        );
         assert!(shown.contains("pool:slot:1") && !shown.contains("free"), "{shown}");
     }
     assert!(out(&call(&cluster, "status pool", 0)).contains("2 permits in use, 1 waiting"));
@@ -107,8 +124,10 @@ fn a_semaphore_is_shown_by_its_name() {
 
     let status = json(&cluster, "status pool");
     assert_eq!((&status["state"], &status["permits"][1]["slot"]), (&"held".into(), &1.into()));
-    let revoked =
-        json(&cluster, &format!("revoke --holder {} pool", status["permits"][1]["holder"].as_str().unwrap()));
+    let revoked = json(
+        &cluster,
+        &format!("revoke --holder {} pool", status["permits"][1]["holder"].as_str().unwrap()),
+    );
     assert_eq!(revoked["key"], "pool:slot:1");
     drop(holders.map(stop));
     assert_eq!(code(&waiter.end()), 0);
@@ -151,7 +170,15 @@ fn permits_are_found_on_nodes_that_forbid_exists() {
 #[test]
 fn unreadable_permits_are_not_reported_as_free() {
     let cluster = ServerSet::start(1);
-    cluster.command(&["ACL", "SETUSER", "default", "resetkeys", "~pool", "~{pool}*", "~redquorum:*"]);
+    cluster.command(&[
+        "ACL",
+        "SETUSER",
+        "default",
+        "resetkeys",
+        "~pool",
+        "~{pool}*",
+        "~redquorum:*",
+    ]);
 
     call(&cluster, "status --free pool", exit::NO_QUORUM);
     assert!(err(&call(&cluster, "revoke pool", exit::NO_QUORUM)).contains("permits"));
@@ -205,7 +232,10 @@ fn a_partly_acquired_multi_key_lock_is_shown_as_waiting() {
     eventually("it waits with a", || json(&cluster, "status a")["holder_is_waiting"] == true);
     for words in ["status a", "list a"] {
         let shown = out(&call(&cluster, words, 0));
-        assert!(shown.contains(&format!("(waiting for another key) pid {} ", both.pid())), "{shown}");
+        assert!(
+            shown.contains(&format!("(waiting for another key) pid {} ", both.pid())),
+            "{shown}"
+        );
     }
 
     stop(holder);
@@ -216,10 +246,16 @@ fn a_partly_acquired_multi_key_lock_is_shown_as_waiting() {
 #[test]
 fn nested_calls_that_would_deadlock_fail_at_once() {
     let cluster = ServerSet::start(3);
-    let run = |flags: &str| format!("{} run --pass-nodes {flags} --", env!("CARGO_BIN_EXE_redquorum"));
+    let run =
+        |flags: &str| format!("{} run --pass-nodes {flags} --", env!("CARGO_BIN_EXE_redquorum"));
     let nested = |outer: &str, inner: &str, code| {
-        let refused = err(&call(&cluster, &format!("run --pass-nodes {outer} -- {inner} true"), code));
-        assert_eq!(refused.contains("wait for itself"), code == exit::HELD, "{outer}, {inner}: {refused}");
+        let refused =
+            err(&call(&cluster, &format!("run --pass-nodes {outer} -- {inner} true"), code));
+        assert_eq!(
+            refused.contains("wait for itself"),
+            code == exit::HELD,
+            "{outer}, {inner}: {refused}"
+        );
     };
     for inner in ["--writer k", "k", "--once 1 k", "a --also k"] {
         nested("--shared k", &run(inner), exit::HELD);
@@ -232,11 +268,18 @@ fn nested_calls_that_would_deadlock_fail_at_once() {
     nested("--shared k", &run("--prefix other: k"), 0);
 
     let gate = cluster.iter().map(|node| {
-        format!("{} -p {} SET '{{k}}:redquorum:gate' {} EX 60", client(), node.port(), "F".repeat(32))
+        format!(
+            "{} -p {} SET '{{k}}:redquorum:gate' {} EX 60",
+            client(),
+            node.port(),
+            "F".repeat(32)
+        )
     });
     let script = format!("{}; {} true", gate.collect::<Vec<_>>().join("; "), run("--shared k"));
-    let behind_a_writer =
-        run_to_end(cli(&cluster, &["run", "--pass-nodes", "--shared", "k", "--", "sh", "-c", &script]));
+    let behind_a_writer = run_to_end(cli(
+        &cluster,
+        &["run", "--pass-nodes", "--shared", "k", "--", "sh", "-c", &script],
+    ));
     assert!(
         code(&behind_a_writer) == exit::HELD && err(&behind_a_writer).contains("wait for itself"),
         "{behind_a_writer:?}"

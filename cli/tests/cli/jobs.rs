@@ -13,8 +13,10 @@ const DONE: &str = "{job}:31:redquorum:done";
 /// A job whose command has started, and exits with 0 on a stop signal.
 fn graceful(cluster: &ServerSet, flags: &[&str]) -> Running {
     let script = "trap 'exit 0' TERM INT HUP; echo started >&2; while :; do sleep 0.05; done";
-    let mut running =
-        spawn(cli(cluster, &[&["--json", "run"], flags, &["job", "--", "sh", "-c", script]].concat()));
+    let mut running = spawn(cli(
+        cluster,
+        &[&["--json", "run"], flags, &["job", "--", "sh", "-c", script]].concat(),
+    ));
     running.wait_for_stderr("started");
     running
 }
@@ -48,8 +50,20 @@ fn quiet_flag_does_not_hide_the_rerun_warning() {
     assert!(err(&stopped).contains("is not recorded as done"), "{stopped:?}");
 
     let script = "trap 'exit 0' TERM; echo started >&2; while :; do sleep 0.05; done";
-    let flags =
-        ["run", "-q", "--ttl", "3s", "--once", "1", "--trust-exit-code", "other", "--", "sh", "-c", script];
+    let flags = [
+        "run",
+        "-q",
+        "--ttl",
+        "3s",
+        "--once",
+        "1",
+        "--trust-exit-code",
+        "other",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ];
     let mut running = spawn(cli(&cluster, &flags));
     running.wait_for_stderr("started");
     cluster.command(&["ACL", "SETUSER", "default", "-set"]);
@@ -62,7 +76,8 @@ fn quiet_flag_does_not_hide_the_rerun_warning() {
 fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
     let cluster = ServerSet::start(1);
     let _holder = holding(&cluster, "job");
-    let mut waiter = spawn(cli(&cluster, &["run", "--once", "1", "--attempts", "1", "job", "--", "true"]));
+    let mut waiter =
+        spawn(cli(&cluster, &["run", "--once", "1", "--attempts", "1", "job", "--", "true"]));
     waiter.wait_for_stderr("waiting");
     waiter.signal(Signal::SIGTERM);
     let stopped = waiter.end();
@@ -97,14 +112,20 @@ fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
     eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
     crashing.signal(Signal::SIGKILL);
 
-    let refused = call(&cluster, "run -q -E 0 --once 1 --attempts 1 job -- echo ran", exit::EXHAUSTED);
+    let refused =
+        call(&cluster, "run -q -E 0 --once 1 --attempts 1 job -- echo ran", exit::EXHAUSTED);
     let said = format!("no attempt left: attempt 1 by pid {} on", crashing.pid());
     assert!(err(&refused).contains(&said) && out(&refused).is_empty(), "{refused:?}");
     let stranger = holding(&cluster, "job");
-    eventually("it is not shown as running", || out(&call(&cluster, "status job", 0)).contains("no result"));
+    eventually("it is not shown as running", || {
+        out(&call(&cluster, "status job", 0)).contains("no result")
+    });
     stop(stranger);
     call(&cluster, "run --once 1 --attempts 2 job -- false", 1);
-    assert_eq!(out(&call(&cluster, "run --once 1 --attempts 2 --again job -- echo ran", 0)), "ran\n");
+    assert_eq!(
+        out(&call(&cluster, "run --once 1 --attempts 2 --again job -- echo ran", 0)),
+        "ran\n"
+    );
     assert_eq!(out(&call(&cluster, "run --once 1 --again job -- echo ran", 0)), "ran\n");
     assert_eq!(json(&cluster, "status job")["history"][0]["attempt"], 4);
 }
@@ -130,9 +151,11 @@ fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
     call(&cluster, "run --once thu --max-hold 100ms job -- sleep 60", exit::TIMED_OUT);
 
     let shown = out(&call(&cluster, "status job", 0));
-    let expected =
-        r"(?s)thu .*--max-hold.*wed .*not be run.*tue +20\S+Z .* 1 +exit code 1 +pid .*mon .*succeeded";
-    assert!(regex::Regex::new(expected).unwrap().is_match(&shown) && !shown.contains('\x1b'), "{shown}");
+    let expected = r"(?s)thu .*--max-hold.*wed .*not be run.*tue +20\S+Z .* 1 +exit code 1 +pid .*mon .*succeeded";
+    assert!(
+        regex::Regex::new(expected).unwrap().is_match(&shown) && !shown.contains('\x1b'),
+        "{shown}"
+    );
     let skipped = call(&cluster, "--json run --once mon job -- false", 0);
     assert_events(&skipped);
     let run = event(&skipped, "already_done")["run"].take();
@@ -154,9 +177,14 @@ fn periods_of_the_every_flag_use_the_local_time_zone() {
     assert_eq!(code(&run("Nowhere/Atlantis", "day")), exit::CONFIG);
 
     let month = out(&run("UTC0", "month"));
-    assert_eq!(out(&call(&cluster, &format!("run --once {} month -- echo ran", month.trim()), 0)), "");
-    let record =
-        cluster[0].keys().into_iter().find(|key| key.starts_with("{month}") && key.ends_with("done"));
+    assert_eq!(
+        out(&call(&cluster, &format!("run --once {} month -- echo ran", month.trim()), 0)),
+        ""
+    );
+    let record = cluster[0]
+        .keys()
+        .into_iter()
+        .find(|key| key.starts_with("{month}") && key.ends_with("done"));
     assert!(cluster[0].pttl(record.unwrap()) > Some(Duration::from_secs(62 * 86_400)));
     assert_eq!(out(&call(&cluster, "run --once 7 job -- printenv REDQUORUM_PERIOD", 0)), "7\n");
 }
@@ -219,15 +247,21 @@ fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
 
     let waited = waiter.end();
     assert!(code(&waited) == 0 && err(&waited).contains("--nonblock"), "{waited:?}");
-    assert!(!err(&call(&cluster, "run --hold-at-least 1s other -- true", 0)).contains("--nonblock"));
+    assert!(
+        !err(&call(&cluster, "run --hold-at-least 1s other -- true", 0)).contains("--nonblock")
+    );
 }
 
 #[test]
 fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
     let cluster = durable_node();
-    assert!(err(&call(&cluster, "run -q --once 1 --retention 7 job -- true", 0)).contains("means 7 seconds"));
     assert!(
-        err(&call(&cluster, "run -q --once 2\r job -- true", 0)).contains("\"2\\r\" has surrounding space")
+        err(&call(&cluster, "run -q --once 1 --retention 7 job -- true", 0))
+            .contains("means 7 seconds")
+    );
+    assert!(
+        err(&call(&cluster, "run -q --once 2\r job -- true", 0))
+            .contains("\"2\\r\" has surrounding space")
     );
     assert_eq!(err(&call(&cluster, "run --once 3 --retention 7s job -- true", 0)), "");
 }
@@ -253,11 +287,15 @@ fn a_failed_attempt_reports_whether_it_will_be_retried() {
     let cluster = durable_node();
     let first = err(&call(&cluster, "run -q --once 1 --attempts 3 job -- false", 1));
     assert!(first.contains("attempt 1 of 3") && first.contains("tries again"), "{first}");
-    let second =
-        call(&cluster, "--json run --once 1 --attempts 3 --max-hold 100ms job -- sleep 60", exit::TIMED_OUT);
+    let second = call(
+        &cluster,
+        "--json run --once 1 --attempts 3 --max-hold 100ms job -- sleep 60",
+        exit::TIMED_OUT,
+    );
     assert_events(&second);
     assert_eq!(event(&second, "attempt_failed")["attempt"], 2);
-    let last = err(&call(&cluster, "run --once 1 --attempts 3 job -- /no/such/program", exit::NOT_FOUND));
+    let last =
+        err(&call(&cluster, "run --once 1 --attempts 3 job -- /no/such/program", exit::NOT_FOUND));
     assert!(last.contains("attempt 3 of 3") && last.contains("only with --again"), "{last}");
     assert_eq!(err(&call(&cluster, "run --once 2 --attempts 3 job -- true", 0)), "");
 }
@@ -265,15 +303,17 @@ fn a_failed_attempt_reports_whether_it_will_be_retried() {
 #[test]
 fn status_reports_whether_the_latest_period_succeeded() {
     let cluster = ServerSet::start(3);
-    let check =
-        |limit, expected| out(&call(&cluster, &format!("status --succeeded-within {limit} job"), expected));
+    let check = |limit, expected| {
+        out(&call(&cluster, &format!("status --succeeded-within {limit} job"), expected))
+    };
     assert!(check("1h", exit::OVERDUE).contains("no finished period"));
     call(&cluster, "run --once 1 job -- true", 0);
     assert!(check("1h", 0).contains("\"1\" succeeded"));
     assert!(check("0s", exit::OVERDUE).contains("not within"));
     call(&cluster, "run --once 1 --again job -- false", 1);
     assert!(
-        json(&cluster, "status --succeeded-within 1h job")["latest_period"]["succeeded_ago_ms"].is_number()
+        json(&cluster, "status --succeeded-within 1h job")["latest_period"]["succeeded_ago_ms"]
+            .is_number()
     );
 
     let running = holding(&cluster, "--once 2 job");

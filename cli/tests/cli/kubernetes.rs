@@ -1,4 +1,5 @@
-//! Runs the commands of `deploy/kubernetes/` as a kubelet would, on the line of Redis that the manifest names.
+//! Runs the commands of `deploy/kubernetes/` as a kubelet would, on the line of Redis that the
+//! manifest names.
 
 use std::process::{Command, Output};
 
@@ -21,14 +22,16 @@ fn regex(pattern: &str) -> Regex {
 /// The first group of the pattern's first match.
 #[track_caller]
 fn capture<'t>(text: &'t str, pattern: &str) -> &'t str {
-    let found = regex(pattern).captures(text).unwrap_or_else(|| panic!("nothing matches {pattern}"));
+    let found =
+        regex(pattern).captures(text).unwrap_or_else(|| panic!("nothing matches {pattern}"));
     found.get(1).expect("a group").as_str()
 }
 
 /// The items of the first `key: […]` in this YAML text.
 #[track_caller]
 fn list(text: &str, key: &str) -> Vec<String> {
-    let items = regex(r"(?m)^\s*#.*").replace_all(capture(text, &format!(r"{key}: \[([^\]]*)\]")), "");
+    let items =
+        regex(r"(?m)^\s*#.*").replace_all(capture(text, &format!(r"{key}: \[([^\]]*)\]")), "");
     let items = items.split(',').map(str::trim).filter(|item| !item.is_empty());
     items.map(|item| item.trim_matches('"').to_owned()).collect()
 }
@@ -40,8 +43,12 @@ fn password_in(secret: &str) -> String {
 
 /// The variables of a node's container, all of which come from Secrets.
 fn node_environment() -> Vec<(String, String)> {
-    let variable = regex(r"name: (\w+)\s+valueFrom:\s+secretKeyRef: \{name: ([\w-]+), key: password\}");
-    variable.captures_iter(NODES).map(|found| (found[1].to_owned(), password_in(&found[2]))).collect()
+    let variable =
+        regex(r"name: (\w+)\s+valueFrom:\s+secretKeyRef: \{name: ([\w-]+), key: password\}");
+    variable
+        .captures_iter(NODES)
+        .map(|found| (found[1].to_owned(), password_in(&found[2])))
+        .collect()
 }
 
 /// The server's arguments with their variables expanded. The harness chooses the data directory.
@@ -59,7 +66,8 @@ fn node_arguments() -> Vec<String> {
 /// The manifest's five nodes. `None`, and a skipped test, if its line of Redis is not installed.
 fn start_nodes() -> Option<ServerSet> {
     let line = capture(NODES, r"image: redis:([0-9.]+)");
-    let Some(program) = server_where(|it| !it.is_valkey && format!("{}.{}", it.major, it.minor) == line)
+    let Some(program) =
+        server_where(|it| !it.is_valkey && format!("{}.{}", it.major, it.minor) == line)
     else {
         harness::skip(&format!("needs Redis {line}"));
         return None;
@@ -74,7 +82,8 @@ fn readiness_probe(node: &Server, environment: Vec<(String, String)>) -> Output 
     run_to_end(probe)
 }
 
-/// Runs the CLI with the CronJob's addresses and Secret. Each pod's name leads to the server at its index.
+/// Runs the CLI with the CronJob's addresses and Secret. Each pod's name leads to the server at its
+/// index.
 fn in_job_pod(servers: &[Server], arguments: &[&str]) -> Output {
     let address = regex(r"(redis://\S*)redquorum-([0-9])\.redquorum");
     let urls = address.captures_iter(CRONJOB).map(|found| {
@@ -106,14 +115,15 @@ fn the_clients_user_has_the_documented_permissions() {
     assert_eq!(granted, documented.collect::<Vec<_>>());
 }
 
-/// A server does not start with an ACL rule for a command that it lacks. Redis 8.2 is not in the test matrix, so the line
-/// before it stands in.
+/// A server does not start with an ACL rule for a command that it lacks. Redis 8.2 is not in the
+/// test matrix, so the line before it stands in.
 #[test]
 fn the_nodes_run_the_cronjob_on_an_older_line_of_redis() {
     let Some(program) = server_where(|it| !it.is_valkey && (it.major, it.minor) == (7, 4)) else {
         return harness::skip("needs Redis 7.4");
     };
-    let nodes = ServerSet::start_with(5, |_| Server::builder().binary(&program).args(node_arguments()));
+    let nodes =
+        ServerSet::start_with(5, |_| Server::builder().binary(&program).args(node_arguments()));
     let arguments = list(CRONJOB, "args");
 
     let output = in_job_pod(&nodes, &Vec::from_iter(arguments.iter().map(String::as_str)));
@@ -121,14 +131,19 @@ fn the_nodes_run_the_cronjob_on_an_older_line_of_redis() {
     assert_eq!((code(&output), out(&output).as_str()), (0, "report written\n"), "{output:?}");
 }
 
-/// A pod's resolver tries a name with fewer than five dots in each search domain first, and reports only the last result.
+/// A pod's resolver tries a name with fewer than five dots in each search domain first, and reports
+/// only the last result.
 #[test]
 fn the_cronjob_and_the_manual_give_full_names() {
     for text in [CRONJOB, MANUAL] {
-        let hosts =
-            Vec::from_iter(regex(r"redis://locks@(\S+)").captures_iter(text).map(|it| it[1].to_owned()));
+        let hosts = Vec::from_iter(
+            regex(r"redis://locks@(\S+)").captures_iter(text).map(|it| it[1].to_owned()),
+        );
 
-        assert!(!hosts.is_empty() && hosts.iter().all(|host| host.matches('.').count() >= 5), "{hosts:?}");
+        assert!(
+            !hosts.is_empty() && hosts.iter().all(|host| host.matches('.').count() >= 5),
+            "{hosts:?}"
+        );
     }
 }
 
@@ -168,16 +183,23 @@ fn the_cronjobs_user_cannot_administer_a_node() {
     let Some(nodes) = start_nodes() else { return };
     let user = capture(CRONJOB, r"redis://(\w*)@?redquorum-0");
     let password = password_in(capture(CRONJOB, r"secretName: ([\w-]+)"));
-    let client = redis::Client::open(nodes[0].url_with(Some(user), Some(&password), 0)).expect("an address");
+    let client =
+        redis::Client::open(nodes[0].url_with(Some(user), Some(&password), 0)).expect("an address");
     let mut connection = client.get_connection().expect("a login");
 
-    for words in [&["FLUSHALL"][..], &["CONFIG", "SET", "appendonly", "no"], &["ACL", "SETUSER", "other"]] {
+    for words in
+        [&["FLUSHALL"][..], &["CONFIG", "SET", "appendonly", "no"], &["ACL", "SETUSER", "other"]]
+    {
         let reply = redis::cmd(words[0]).arg(&words[1..]).query::<Value>(&mut connection);
-        assert!(reply.as_ref().is_err_and(|error| error.code() == Some("NOPERM")), "{words:?}: {reply:?}");
+        assert!(
+            reply.as_ref().is_err_and(|error| error.code() == Some("NOPERM")),
+            "{words:?}: {reply:?}"
+        );
     }
 }
 
-/// Pod addresses are reused, and a server without a password accepts any password for the default user.
+/// Pod addresses are reused, and a server without a password accepts any password for the default
+/// user.
 #[test]
 fn a_server_without_a_password_at_a_nodes_address_does_not_vote() {
     let Some(nodes) = start_nodes() else { return };

@@ -1,5 +1,5 @@
-//! The window between acquiring the lock and starting the command: the executable loads slowly, or the CLI is
-//! paused or killed.
+//! The window between acquiring the lock and starting the command: the executable loads slowly, or
+//! the CLI is paused or killed.
 
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
@@ -13,8 +13,8 @@ use harness::ServerSet;
 /// The TTL of the locks in these tests.
 const TTL: Duration = Duration::from_secs(5);
 
-/// An executable that records that it ran. Another process holds a file lease on it, so the kernel delays
-/// loading it, as a slow disk would.
+/// An executable that records that it ran. Another process holds a file lease on it, so the kernel
+/// delays loading it, as a slow disk would.
 struct Slow {
     scratch: Scratch,
     lease: Child,
@@ -40,7 +40,9 @@ impl Slow {
             .inspect_err(|_| harness::skip("needs perl"))
             .ok()?;
         let is_leased = || scratch.path("slow.leased").exists();
-        eventually("there is a lease, or none", || is_leased() || !matches!(lease.try_wait(), Ok(None)));
+        eventually("there is a lease, or none", || {
+            is_leased() || !matches!(lease.try_wait(), Ok(None))
+        });
         if !is_leased() {
             harness::skip("no leases here");
             return None;
@@ -103,8 +105,8 @@ fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
     assert!(!slow.ran());
 }
 
-/// Invariant: if the CLI is paused between acquiring the lock and starting its command, the command does not
-/// start after the lock has expired.
+/// Invariant: if the CLI is paused between acquiring the lock and starting its command, the command
+/// does not start after the lock has expired.
 #[test]
 fn a_command_does_not_start_after_its_lock_has_expired() {
     let cluster = ServerSet::start(1);
@@ -114,7 +116,9 @@ fn a_command_does_not_start_after_its_lock_has_expired() {
     command.arg(scratch.path("ran")).env("LD_PRELOAD", harness::STOP_AT_TTY);
     let running = spawn(command);
     let status = format!("/proc/{}/status", running.pid());
-    eventually("it is paused", || std::fs::read_to_string(&status).expect("it runs").contains("T (stopped)"));
+    eventually("it is paused", || {
+        std::fs::read_to_string(&status).expect("it runs").contains("T (stopped)")
+    });
 
     eventually("the lock ends", || !cluster[0].exists("job"));
     running.signal(Signal::SIGCONT);

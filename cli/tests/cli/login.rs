@@ -62,8 +62,7 @@ fn certificates_may_come_from_pipes() {
         return harness::skip("needs TLS");
     }
     let server = good().tls().args(["--tls-auth-clients", "yes"]).start();
-    let script =
-        r#""$@" --tls-roots <(cat ca.pem) --tls-cert server.pem --tls-key <(cat server.key) run job -- true"#;
+    let script = r#""$@" --tls-roots <(cat ca.pem) --tls-cert server.pem --tls-key <(cat server.key) run job -- true"#;
     let mut shell = std::process::Command::new("bash");
     shell.args(["-c", script, "bash"]).current_dir(server.ca().with_file_name(""));
     wrap(&mut shell, &cli_with(&[server.url()], &[]));
@@ -103,7 +102,9 @@ fn a_running_job_survives_the_rotation_of_its_password() {
     rotate("Zebra/2");
     assert_ne!(server.command(&["CLIENT", "KILL", "USER", "app"]), redis::Value::Int(0));
     let mut before = server.pttl("job");
-    eventually("the lock is renewed", || std::mem::replace(&mut before, server.pttl("job")) < before);
+    eventually("the lock is renewed", || {
+        std::mem::replace(&mut before, server.pttl("job")) < before
+    });
     std::fs::remove_file(scratch.path("running")).expect("it is there");
 
     let output = running.end();
@@ -118,13 +119,15 @@ fn pem_files_may_have_byte_order_marks_and_a_damaged_one_is_named() {
     if !cfg!(feature = "tls") || !Server::supports_tls() {
         return harness::skip("needs TLS");
     }
-    let (server, scratch) = (good().tls().args(["--tls-auth-clients", "yes"]).start(), Scratch::new());
+    let (server, scratch) =
+        (good().tls().args(["--tls-auth-clients", "yes"]).start(), Scratch::new());
     for name in ["ca.pem", "server.pem", "server.key"] {
         let text = std::fs::read_to_string(server.ca().with_file_name(name)).expect("a file");
         std::fs::write(scratch.path(name), format!("\u{feff}{text}")).expect("a copy");
     }
     let call = |args: &[&str]| {
-        let flags = ["--tls-roots", "ca.pem", "--tls-cert", "server.pem", "--tls-key", "server.key"];
+        let flags =
+            ["--tls-roots", "ca.pem", "--tls-cert", "server.pem", "--tls-key", "server.key"];
         let mut command = cli_with(&[server.url()], &flags);
         command.args(args).current_dir(scratch.dir());
         run_to_end(command)
@@ -140,6 +143,9 @@ fn pem_files_may_have_byte_order_marks_and_a_damaged_one_is_named() {
             code(&output) == exit::CONFIG && err(&output).contains("the client key is not"),
             "{output:?}"
         );
-        assert!(err(&output).contains("server.key") && !err(&output).contains(&key[40..60]), "{output:?}");
+        assert!(
+            err(&output).contains("server.key") && !err(&output).contains(&key[40..60]),
+            "{output:?}"
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! Lock loss during `run`: the command, its children and its daemons are gone before the validity ends.
+//! Lock loss during `run`: the command, its children and its daemons are gone before the validity
+//! ends.
 //!
-//! The tests do not rely on the CLI's output. Every process keeps logging the time, and the servers report
-//! when the holder's keys expire. The validity ends earlier than that by the drift allowance.
+//! The tests do not rely on the CLI's output. Every process keeps logging the time, and the servers
+//! report when the holder's keys expire. The validity ends earlier than that by the drift
+//! allowance.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,8 +18,9 @@ const TTL: Duration = Duration::from_secs(5);
 /// The drift allowance: 1 % of the TTL and 2 ms.
 const ALLOWANCE: Duration = Duration::from_millis(52);
 
-/// A command that ignores SIGTERM. It, a child in its process group and a daemon outside it all keep logging
-/// the time. They use only builtins of bash, because a process for each line would keep a core busy.
+/// A command that ignores SIGTERM. It, a child in its process group and a daemon outside it all
+/// keep logging the time. They use only builtins of bash, because a process for each line would
+/// keep a core busy.
 const DEAF: &str = "trap '' TERM
 mkfifo $0/silent; exec 9<>$0/silent
 beat() { while :; do echo ${EPOCHREALTIME/[.,]/}000 >> $1; read -t 0.02 -u 9; done; }
@@ -58,8 +61,8 @@ fn expiries(servers: &[Server]) -> Vec<Option<Duration>> {
     servers.iter().map(|server| server.pttl("job").map(|left| now() + left)).collect()
 }
 
-/// The time at which the key expires on a quorum. Read right after an extension, so that the next one is not
-/// due soon.
+/// The time at which the key expires on a quorum. Read right after an extension, so that the next
+/// one is not due soon.
 fn fresh_expiry(cluster: &ServerSet) -> Duration {
     let needed = cluster.len() / 2 + 1;
     let newest = |known: &[Option<Duration>]| {
@@ -72,27 +75,34 @@ fn fresh_expiry(cluster: &ServerSet) -> Duration {
     eventually("the lock is extended", || {
         let known = expiries(cluster);
         after = newest(&known).expect("a majority has the key");
-        // All servers must show the extension. The margin keeps sampling error from being mistaken for one.
+        // All servers must show the extension. The margin keeps sampling error from being mistaken
+        // for one.
         let all = known.iter().flatten().filter(|at| **at > before + TTL / 6).count();
         all == cluster.len()
     });
     after
 }
 
-/// Causes one loss, optionally after killing the watchdog. Returns how long before the end of validity the
-/// last process logged the time.
+/// Causes one loss, optionally after killing the watchdog. Returns how long before the end of
+/// validity the last process logged the time.
 fn lose(loss: Loss, watchdog_too: bool) -> Duration {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let dir = scratch.dir().to_str().expect("a path").to_owned();
-    let mut running =
-        spawn(cli(&cluster, &["--json", "run", "--ttl", "5s", "job", "--", "bash", "-c", DEAF, &dir]));
+    let mut running = spawn(cli(
+        &cluster,
+        &["--json", "run", "--ttl", "5s", "job", "--", "bash", "-c", DEAF, &dir],
+    ));
     let names = ["command", "child", "daemon"];
-    eventually("all three are up", || names.iter().all(|name| scratch.read(name).lines().count() > 2));
+    eventually("all three are up", || {
+        names.iter().all(|name| scratch.read(name).lines().count() > 2)
+    });
 
     if watchdog_too {
         let first = watchdog(running.pid()).expect("a guardian");
         kill(first, Signal::SIGKILL).expect("it is there");
-        eventually("it has a successor", || watchdog(running.pid()).is_some_and(|pid| pid != first));
+        eventually("it has a successor", || {
+            watchdog(running.pid()).is_some_and(|pid| pid != first)
+        });
     }
     let majority = &cluster[1..];
     let each = |command: &[&str]| majority.iter().for_each(|server| drop(server.command(command)));
@@ -112,7 +122,8 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
             Loss::ToolKilled => running.signal(Signal::SIGKILL),
             Loss::ToolHangs => running.signal(Signal::SIGSTOP),
         }
-        // An extension that comes between two nodes sets the key again on the first: then nothing is lost.
+        // An extension that comes between two nodes sets the key again on the first: then nothing
+        // is lost.
         let is_gradual = matches!(loss, Loss::KeysDeleted | Loss::KeysTaken | Loss::Flushed);
         if !is_gradual || running.ends_within(3 * TTL) {
             break expiry;
@@ -154,8 +165,8 @@ fn last_beat(scratch: &Scratch, name: &str) -> Duration {
     Duration::from_nanos(beats.max().unwrap_or_else(|| panic!("{name} never was alive")))
 }
 
-/// However the lock is lost, no process of the command runs after the validity ends, not even a daemon while
-/// the CLI is killed or paused.
+/// However the lock is lost, no process of the command runs after the validity ends, not even a
+/// daemon while the CLI is killed or paused.
 #[test]
 fn no_process_outlives_the_lock() {
     let cases = LOSSES.into_iter().enumerate().map(|(number, loss)| (loss, number % 2 == 1));
@@ -163,12 +174,15 @@ fn no_process_outlives_the_lock() {
     // Each case mostly waits.
     std::thread::scope(|scope| {
         for share in cases.chunks(2) {
-            scope.spawn(|| share.iter().for_each(|&(loss, watchdog_too)| _ = lose(loss, watchdog_too)));
+            scope.spawn(|| {
+                share.iter().for_each(|&(loss, watchdog_too)| _ = lose(loss, watchdog_too))
+            });
         }
     });
 }
 
-/// Kills the watchdog first in half of the runs, and prints the smallest margin for each kind of loss.
+/// Kills the watchdog first in half of the runs, and prints the smallest margin for each kind of
+/// loss.
 #[test]
 #[ignore = "takes minutes; part of make soak"]
 fn no_process_outlives_the_lock_in_200_runs() {
@@ -188,9 +202,11 @@ fn the_stop_signal_precedes_sigkill() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let trace = scratch.path("trace");
     // Not HUP: it is ignored if the tests run under `nohup`.
-    let script = "trap 'echo asked >> $0; exit 0' USR1; echo up >> $0; while :; do sleep 0.01; done";
+    let script =
+        "trap 'echo asked >> $0; exit 0' USR1; echo up >> $0; while :; do sleep 0.01; done";
     let args = [
-        "--json", "run", "--ttl", "8s", "--grace", "4s", "--signal", "USR1", "job", "--", "sh", "-c", script,
+        "--json", "run", "--ttl", "8s", "--grace", "4s", "--signal", "USR1", "job", "--", "sh",
+        "-c", script,
     ];
     let running = spawn(cli(&cluster, &[&args[..], &[trace.to_str().expect("a path")]].concat()));
     eventually("the command is up", || scratch.read("trace").contains("up"));

@@ -1,7 +1,7 @@
 //! End-to-end tests of the CLI executable against real servers.
 //!
-//! The restart delay is on. The harness's servers look as if they had been in service for a day, so they vote
-//! at once.
+//! The restart delay is on. The harness's servers look as if they had been in service for a day, so
+//! they vote at once.
 
 mod advice;
 mod bench;

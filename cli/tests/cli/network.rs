@@ -23,7 +23,10 @@ fn a_short_ttl_works_with_70_ms_latency() {
         &["--json", "run", "--ttl", "3s", "job", "--", "true"],
     ));
     assert_eq!(code(&output), 0, "{output:?}");
-    assert!(event(&output, "acquired")["validity_ms"].as_f64().expect("a number") <= 2_900.0, "{output:?}");
+    assert!(
+        event(&output, "acquired")["validity_ms"].as_f64().expect("a number") <= 2_900.0,
+        "{output:?}"
+    );
 }
 
 #[test]

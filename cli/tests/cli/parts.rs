@@ -37,8 +37,8 @@ impl Steps {
     }
 }
 
-/// Invariant: a lock is held across processes from `acquire` to `release`. Its file has mode 0600, and is
-/// deleted on release.
+/// Invariant: a lock is held across processes from `acquire` to `release`. Its file has mode 0600,
+/// and is deleted on release.
 #[test]
 fn a_lock_passes_from_process_to_process() {
     let steps = Steps::new();
@@ -49,7 +49,11 @@ fn a_lock_passes_from_process_to_process() {
     assert!(out(&acquired).trim().parse::<u64>().is_ok_and(|token| token > 0), "{acquired:?}");
     let mode = std::fs::metadata(steps.file()).expect("the file").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    assert_eq!(std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(), 1, "no draft is left");
+    assert_eq!(
+        std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(),
+        1,
+        "no draft is left"
+    );
     assert_eq!(
         code(&run_to_end(cli(&steps.cluster, &["run", "--wait", "0", "job", "--", "true"]))),
         exit::HELD
@@ -67,7 +71,8 @@ fn a_lock_passes_from_process_to_process() {
     assert!(code(&again) == exit::CONFIG && err(&again).contains("acquire"), "{again:?}");
 }
 
-/// Invariant: a lock that expired or was taken over is reported as lost. The new holder's key is not touched.
+/// Invariant: a lock that expired or was taken over is reported as lost. The new holder's key is
+/// not touched.
 #[test]
 fn a_lost_lock_is_reported() {
     let steps = Steps::new();
@@ -104,7 +109,8 @@ fn an_outage_keeps_the_parts_file_for_a_retry() {
     assert!(!steps.is_held());
 }
 
-/// Invariant: if an extension cannot be saved, the lock stays held and the previous file stays usable.
+/// Invariant: if an extension cannot be saved, the lock stays held and the previous file stays
+/// usable.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
@@ -124,8 +130,8 @@ fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
     assert!(!steps.is_held());
 }
 
-/// Invariant: exceeding the file size limit is an error, like a full disk. It does not kill the process, so
-/// no lock is left.
+/// Invariant: exceeding the file size limit is an error, like a full disk. It does not kill the
+/// process, so no lock is left.
 #[cfg(target_os = "linux")]
 #[test]
 fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
@@ -137,20 +143,28 @@ fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
         run_to_end(shell)
     };
     let acquired = limited(&["acquire", "job", "--parts", &steps.file()]);
-    assert!(code(&acquired) == exit::SYSTEM && err(&acquired).contains("cannot be written"), "{acquired:?}");
+    assert!(
+        code(&acquired) == exit::SYSTEM && err(&acquired).contains("cannot be written"),
+        "{acquired:?}"
+    );
     eventually("the lock is released", || !steps.is_held());
 
     let run = limited(&["run", "--metrics", &steps.file(), "job", "--", "true"]);
     assert!(code(&run) == 0 && err(&run).contains("cannot be written"), "{run:?}");
-    assert_eq!(std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(), 0, "a draft is left");
+    assert_eq!(
+        std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(),
+        0,
+        "a draft is left"
+    );
 }
 
-/// Invariant: `acquire` leaves no lock behind if it cannot write the parts file, or if a signal interrupts
-/// it.
+/// Invariant: `acquire` leaves no lock behind if it cannot write the parts file, or if a signal
+/// interrupts it.
 #[test]
 fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     let steps = Steps::new();
-    let nowhere = run_to_end(cli(&steps.cluster, &["acquire", "job", "--parts", "/nonexistent/lock"]));
+    let nowhere =
+        run_to_end(cli(&steps.cluster, &["acquire", "job", "--parts", "/nonexistent/lock"]));
     assert!(code(&nowhere) == exit::SYSTEM && !steps.is_held(), "{nowhere:?}");
 
     std::fs::write(steps.file(), "notes of mine").expect("a file");
@@ -161,13 +175,18 @@ fn acquire_releases_the_lock_if_no_parts_file_is_written() {
 
     assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "other"])), 0);
     let another = steps.step(&["acquire", "job"]);
-    assert!(code(&another) == exit::USAGE && err(&another).contains("redquorum release"), "{another:?}");
+    assert!(
+        code(&another) == exit::USAGE && err(&another).contains("redquorum release"),
+        "{another:?}"
+    );
     assert_eq!(code(&steps.step(&["release"])), 0);
 
     let holder = spawn(cli(&steps.cluster, &["run", "job", "--", "sleep", "60"]));
     eventually("the lock is held", || steps.cluster.iter().all(|server| server.exists("job")));
-    let waiting =
-        spawn(cli(&steps.cluster, &["acquire", "--wait", "forever", "job", "--parts", &steps.file()]));
+    let waiting = spawn(cli(
+        &steps.cluster,
+        &["acquire", "--wait", "forever", "job", "--parts", &steps.file()],
+    ));
     let line = "{job}:redquorum:line";
     eventually("it waits in the queue", || steps.cluster.iter().any(|server| server.exists(line)));
     waiting.signal(Signal::SIGTERM);
@@ -207,7 +226,8 @@ fn acquire_and_extend_leave_the_key_on_a_distant_node() {
     let distant = Proxy::start(&steps.cluster[2]);
     distant.replies(Mode::Delay(Duration::from_millis(70)));
     let urls = [steps.cluster[0].url(), steps.cluster[1].url(), distant.url()];
-    // The wait for that node's connection is fixed, so `.config/nextest.toml` gives this test the machine.
+    // The wait for that node's connection is fixed, so `.config/nextest.toml` gives this test the
+    // machine.
     let common = ["--reply-timeout", "10s", "--parts", &steps.file()];
     let step = |args: &[&str]| {
         let output = run_to_end(cli_with(&urls, &[args, &common].concat()));

@@ -9,12 +9,16 @@ use crate::support::*;
 fn multiple_keys_are_acquired_and_lost_together() {
     let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "b --also c");
-    assert!(err(&call(&cluster, "run --wait 0 a --also c -- true", exit::HELD)).contains("\"c\" is held"));
+    assert!(
+        err(&call(&cluster, "run --wait 0 a --also c -- true", exit::HELD))
+            .contains("\"c\" is held")
+    );
     assert_eq!(cluster.values("a"), [None, None, None]);
     call(&cluster, "revoke c", 0);
     let lost = holder.end();
     assert!(
-        code(&lost) == exit::LOST && err(&lost).contains("lock \"c\" was lost: the lock was revoked"),
+        code(&lost) == exit::LOST
+            && err(&lost).contains("lock \"c\" was lost: the lock was revoked"),
         "{lost:?}"
     );
 
@@ -24,7 +28,10 @@ fn multiple_keys_are_acquired_and_lost_together() {
         0,
     );
     let counter = |key| {
-        cluster.iter().filter_map(|server| server.fencing_counter(format!("{{{key}}}:redquorum:fence"))).max()
+        cluster
+            .iter()
+            .filter_map(|server| server.fencing_counter(format!("{{{key}}}:redquorum:fence")))
+            .max()
     };
     let [z, y] = ["z", "y"].map(|key| counter(key).unwrap());
     assert_eq!(out(&shown), format!("{z}\n{z} {y}\n"));
@@ -67,7 +74,10 @@ fn once_flag_skips_the_command_only_after_a_success() {
     );
     stop(running);
     call(&cluster, "run --once monday job -- false", 1);
-    assert_eq!(out(&call(&cluster, "run --once monday --retention 2d job -- echo ran", 0)), "ran\n");
+    assert_eq!(
+        out(&call(&cluster, "run --once monday --retention 2d job -- echo ran", 0)),
+        "ran\n"
+    );
 
     let skipped = call(&cluster, "--json run --once monday job -- false", 0);
     assert_events(&skipped);
@@ -88,9 +98,12 @@ fn hold_at_least_keeps_the_lock_after_the_process_exits() {
 fn the_holder_is_shown_escaped_and_without_its_arguments() {
     let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "--prefix app: --reason a\x1b[2J\nb job");
-    for (words, code) in
-        [("status job", 0), ("list", 0), ("run --wait 0 job -- true", exit::HELD), ("revoke job", 0)]
-    {
+    for (words, code) in [
+        ("status job", 0),
+        ("list", 0),
+        ("run --wait 0 job -- true", exit::HELD),
+        ("revoke job", 0),
+    ] {
         let output = call(&cluster, &format!("--prefix app: {words}"), code);
         let shown = out(&output) + &err(&output);
         assert!(
@@ -104,11 +117,14 @@ fn the_holder_is_shown_escaped_and_without_its_arguments() {
 #[test]
 fn watch_shows_readers_and_long_metadata() {
     let cluster = ServerSet::start(3);
-    let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "data", "job"])) else {
+    let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "data", "job"]))
+    else {
         return harness::skip("needs tmux");
     };
-    let (_reader, holder) =
-        (holding(&cluster, "--shared data"), holding(&cluster, &format!("--reason {} job", "x".repeat(400))));
+    let (_reader, holder) = (
+        holding(&cluster, "--shared data"),
+        holding(&cluster, &format!("--reason {} job", "x".repeat(400))),
+    );
     terminal.shows("1 reader");
     terminal.shows(&format!("pid {}", holder.pid()));
     assert!(terminal.screen().contains("remaining  waiting"), "{}", terminal.screen());
@@ -126,13 +142,20 @@ fn list_and_revoke_report_as_json() {
     cluster[0].command(&["SET", "stray", &"A".repeat(32), "EX", "600"]);
 
     let locks = json(&cluster, "list")["locks"].take();
-    assert!(locks[0]["votes"].as_u64() >= Some(2) && locks[0]["acquired_at"].is_string(), "{locks}");
-    assert!(locks[1]["key"] == "stray" && locks[1]["votes"] == 1 && locks[1]["holder"].is_null(), "{locks}");
+    assert!(
+        locks[0]["votes"].as_u64() >= Some(2) && locks[0]["acquired_at"].is_string(),
+        "{locks}"
+    );
+    assert!(
+        locks[1]["key"] == "stray" && locks[1]["votes"] == 1 && locks[1]["holder"].is_null(),
+        "{locks}"
+    );
     assert_eq!(json(&cluster, "list --limit 1")["truncated"], true);
 
     call(&cluster, "revoke --holder another job", exit::HELD);
     assert_eq!(json(&cluster, "status job")["revoked"], false);
-    let revoked = json(&cluster, &format!("revoke --holder {} job", locks[0]["holder"].as_str().unwrap()));
+    let revoked =
+        json(&cluster, &format!("revoke --holder {} job", locks[0]["holder"].as_str().unwrap()));
     assert!(revoked["free_in_ms"].as_f64().is_some_and(|left| left > 0.0 && left <= 3_600_000.0));
     assert_eq!(json(&cluster, "list j*")["locks"][0]["revoked"], true);
 
@@ -180,8 +203,10 @@ fn run_warns_about_a_wrong_password_on_one_node() {
     let cluster = ServerSet::start(3);
     let mut urls = cluster.urls();
     urls[2] = urls[2].replace("://", "://app:hunter2@");
-    let mut running =
-        spawn(cli_with(&urls, &["run", "job", "--", "sh", "-c", "echo started >&2; exec sleep 30"]));
+    let mut running = spawn(cli_with(
+        &urls,
+        &["run", "job", "--", "sh", "-c", "echo started >&2; exec sleep 30"],
+    ));
     running.wait_for_stderr("started");
     running.wait_for_stderr("authentication failed");
 
@@ -194,7 +219,8 @@ fn a_contention_error_on_kvrocks_says_that_readers_hold_the_lock() {
     let Some(server) = harness::Kvrocks::start() else {
         return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
     };
-    let run = |flag, script| cli_with(&[server.url()], &["run", flag, "data", "--", "sh", "-c", script]);
+    let run =
+        |flag, script| cli_with(&[server.url()], &["run", flag, "data", "--", "sh", "-c", script]);
     let mut reader = spawn(run("--shared", "echo started >&2; exec sleep 600"));
     reader.wait_for_stderr("started");
     let refused = run_to_end(run("--nonblock", "true"));

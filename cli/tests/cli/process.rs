@@ -1,4 +1,5 @@
-//! The CLI as a process: as PID 1 of a container, under resource limits, and beside unrelated processes.
+//! The CLI as a process: as PID 1 of a container, under resource limits, and beside unrelated
+//! processes.
 
 use std::process::Command;
 use std::thread;
@@ -35,9 +36,10 @@ fn contained(inner: &Command) -> Option<Command> {
 fn inner(outer: Pid) -> Pid {
     let mut found = None;
     eventually("the tool is up", || {
-        let children =
-            std::fs::read_to_string(format!("/proc/{outer}/task/{outer}/children")).unwrap_or_default();
-        let pid = children.split_whitespace().next().and_then(|pid| pid.parse().ok()).map(Pid::from_raw);
+        let children = std::fs::read_to_string(format!("/proc/{outer}/task/{outer}/children"))
+            .unwrap_or_default();
+        let pid =
+            children.split_whitespace().next().and_then(|pid| pid.parse().ok()).map(Pid::from_raw);
         let is_tool = |pid: &Pid| {
             let program = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
             program == std::path::Path::new(env!("CARGO_BIN_EXE_redquorum"))
@@ -51,19 +53,23 @@ fn inner(outer: Pid) -> Pid {
 /// Whether the process blocks or handles SIGTERM.
 fn keeps_term(pid: Pid) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let masks =
-        status.lines().filter_map(|line| line.strip_prefix("SigBlk:").or(line.strip_prefix("SigCgt:")));
-    let has_term = |mask: &str| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 << 14 != 0);
+    let masks = status
+        .lines()
+        .filter_map(|line| line.strip_prefix("SigBlk:").or(line.strip_prefix("SigCgt:")));
+    let has_term =
+        |mask: &str| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 << 14 != 0);
     masks.into_iter().any(has_term)
 }
 
-/// Invariant: a container exits on a termination signal at any stage: before the lock is acquired, once it
-/// is, and while the command runs.
+/// Invariant: a container exits on a termination signal at any stage: before the lock is acquired,
+/// once it is, and while the command runs.
 fn the_first_process_ends(runs: u64) {
     let cluster = ServerSet::start(3);
 
     for run in 0..runs {
-        let Some(command) = first_process(&cluster, &["run", "job", "--", "sleep", "20"]) else { return };
+        let Some(command) = first_process(&cluster, &["run", "job", "--", "sleep", "20"]) else {
+            return;
+        };
         let running = spawn(command);
         let pid = inner(running.pid());
         // The kernel drops signals to PID 1 until it has blocked or handled them.
@@ -91,22 +97,34 @@ fn pid_1_of_a_container_exits_on_a_signal_in_500_runs() {
     the_first_process_ends(harness::soak_size(500));
 }
 
-/// Invariant: when the lock is lost, the CLI does not kill an orphan that entered the container from outside.
+/// Invariant: when the lock is lost, the CLI does not kill an orphan that entered the container
+/// from outside.
 #[test]
 fn an_unrelated_orphan_is_not_killed() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let script = "trap '' TERM; echo up > $0; while :; do sleep 0.1; done";
     let trace = scratch.path("up");
-    let args = ["run", "--ttl", "4s", "job", "--", "sh", "-c", script, trace.to_str().expect("a path")];
+    let args =
+        ["run", "--ttl", "4s", "job", "--", "sh", "-c", script, trace.to_str().expect("a path")];
     let Some(command) = first_process(&cluster, &args) else { return };
     let running = spawn(command);
     eventually("the command is up", || !scratch.read("up").is_empty());
     let pid = inner(running.pid());
     let stranger = scratch.path("stranger");
     // It writes for as long as it lives, which is as long as the container.
-    let beats = "(setsid sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0 >/dev/null 2>&1 &)";
+    let beats =
+        "(setsid sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0 >/dev/null 2>&1 &)";
     let brought = Command::new("nsenter")
-        .args(["--user", "--preserve-credentials", "--pid", "--target", &pid.to_string(), "sh", "-c", beats])
+        .args([
+            "--user",
+            "--preserve-credentials",
+            "--pid",
+            "--target",
+            &pid.to_string(),
+            "sh",
+            "-c",
+            beats,
+        ])
         .arg(&stranger)
         .output()
         .expect("nsenter");
@@ -123,8 +141,8 @@ fn an_unrelated_orphan_is_not_killed() {
     assert!(gone > killed && !message.contains("hangs in the kernel"), "{message}");
 }
 
-/// Invariant: if the command's process ID is reused while the CLI waits for its background processes, the CLI
-/// neither signals nor waits for the new process.
+/// Invariant: if the command's process ID is reused while the CLI waits for its background
+/// processes, the CLI neither signals nor waits for the new process.
 #[test]
 fn a_reused_pid_is_neither_signalled_nor_awaited() {
     let runs = std::env::var("REDQUORUM_STRANGERS").unwrap_or("8".to_owned());
@@ -132,8 +150,8 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
     let number = scratch.path("number");
     let mut inner = cli(&cluster, &["run", "--wait-for-all", "job", "--", "sh", "-c"]);
     inner.arg("setsid sleep 600 >/dev/null 2>&1 & echo $$ $! > $0").arg(&number);
-    // The ID is free once the CLI has reaped the command, and the daemon has left its group. The next process gets
-    // `ns_last_pid` plus one.
+    // The ID is free once the CLI has reaped the command, and the daemon has left its group. The
+    // next process gets `ns_last_pid` plus one.
     let script = "runs=$1; shift
         for run in $(seq $runs); do
             : > $0; \"$@\" & tool=$!
@@ -162,7 +180,8 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
     assert_eq!(code(&output), 0, "a stranger was ended, or waited for: {output:?}");
 }
 
-/// Invariant: a killed watchdog is respawned, even after an upgrade has replaced the CLI's executable.
+/// Invariant: a killed watchdog is respawned, even after an upgrade has replaced the CLI's
+/// executable.
 #[cfg(target_os = "linux")]
 #[test]
 fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
@@ -171,7 +190,8 @@ fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
     for path in [&old, &new] {
         std::fs::copy(env!("CARGO_BIN_EXE_redquorum"), path).expect("a copy");
     }
-    let args = ["--no-restart-delay", "--json", "run", "job", "--", "sh", "-c", "echo up > $0; sleep 60"];
+    let args =
+        ["--no-restart-delay", "--json", "run", "job", "--", "sh", "-c", "echo up > $0; sleep 60"];
     let mut command = cli_at(old.to_str().expect("a path"), &args);
     command.arg(scratch.path("trace")).env("REDQUORUM_NODES", cluster.urls().join(","));
     let running = spawn(command);
@@ -186,8 +206,8 @@ fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
     assert_eq!(event(&running.end(), "guardian_lost")["replaced"], true);
 }
 
-/// Invariant: a watchdog that is killed while the CLI waits for the lock is respawned when the command
-/// starts.
+/// Invariant: a watchdog that is killed while the CLI waits for the lock is respawned when the
+/// command starts.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_watchdog_that_is_killed_early_is_replaced() {
@@ -208,8 +228,8 @@ fn a_watchdog_that_is_killed_early_is_replaced() {
     assert_eq!(code(&running.end()), exit::TERMINATED);
 }
 
-/// Invariant: running out of file descriptors gives an error and an exit code, without a panic or a leftover
-/// lock.
+/// Invariant: running out of file descriptors gives an error and an exit code, without a panic or a
+/// leftover lock.
 #[test]
 fn file_descriptor_exhaustion_is_an_error() {
     harness::no_late_node("dozens of processes in a row, each of which would wait for that node");
@@ -241,7 +261,10 @@ fn file_descriptor_exhaustion_is_an_error() {
                 !message.contains("flaw") && !message.contains("panicked"),
                 "{files} {args:?}: {message}"
             );
-            assert!(code != exit::SYSTEM || message.contains("next:"), "{files} {args:?}: {message}");
+            assert!(
+                code != exit::SYSTEM || message.contains("next:"),
+                "{files} {args:?}: {message}"
+            );
             refused += u32::from(code == exit::SYSTEM);
         }
         assert!(cluster.iter().all(|server| !server.exists("job")), "{files}: the lock is left");
@@ -261,7 +284,8 @@ fn thread_exhaustion_is_an_error() {
     if !works.is_ok_and(|run_to_end| run_to_end.status.success()) {
         return harness::skip("no other user here");
     }
-    let nodes: Vec<_> = cluster.iter().map(|server| format!("redis://localhost:{}", server.port())).collect();
+    let nodes: Vec<_> =
+        cluster.iter().map(|server| format!("redis://localhost:{}", server.port())).collect();
     let mut refused = 0;
     for threads in 1..14 {
         for args in [
@@ -276,7 +300,10 @@ fn thread_exhaustion_is_an_error() {
                 program,
                 "--no-restart-delay",
             ]);
-            command.args(args).env("REDQUORUM_NODES", nodes.join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+            command
+                .args(args)
+                .env("REDQUORUM_NODES", nodes.join(","))
+                .env("XDG_CONFIG_HOME", "/nonexistent");
             let output = run_to_end(command);
             let (code, message) = (code(&output), err(&output));
             assert!(
@@ -298,7 +325,9 @@ fn thread_exhaustion_is_an_error() {
 fn process_1_does_not_advise_a_signal_that_it_would_ignore() {
     let cluster = ServerSet::start(1);
     let script = "(trap '' TERM; kill $$; sleep 100) & wait";
-    let Some(command) = contained(&cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else { return };
+    let Some(command) = contained(&cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else {
+        return;
+    };
     let mut running = spawn(command);
 
     running.wait_for_stderr("keeping the lock");

@@ -15,7 +15,10 @@ fn the_commands_verify_a_tunnels_tls_name() {
     let roots = ["--tls-roots", server.ca().to_str().expect("UTF-8")];
 
     for command in ["run job -- true", "nodes", "status job", "list", "bench --count 10"] {
-        let output = run_to_end(cli_with(&urls, &[&roots[..], &Vec::from_iter(command.split(' '))].concat()));
+        let output = run_to_end(cli_with(
+            &urls,
+            &[&roots[..], &Vec::from_iter(command.split(' '))].concat(),
+        ));
         assert_eq!(code(&output), 0, "{command}: {output:?}");
     }
     assert!(out(&run_to_end(cli_with(&urls, &["config"]))).contains("tls_name=elsewhere.example"));
@@ -27,7 +30,8 @@ fn the_commands_verify_a_tunnels_tls_name() {
     assert!(report["findings"].to_string().contains("--sni elsewhere.example"), "{report:#}");
 }
 
-/// A random choice between two servers gives one of them twelve connections in a row in 1 of 2,048 runs.
+/// A random choice between two servers gives one of them twelve connections in a row in 1 of 2,048
+/// runs.
 #[test]
 fn doctor_compares_at_least_twelve_connections() {
     let (usual, rare) = (good().start(), good().start());
@@ -47,7 +51,10 @@ fn servers_with_one_data_directory_are_not_called_the_same_server() {
     let urls = [original.url(), copy.url()];
 
     let nodes = err(&run_to_end(cli_with(&urls, &["nodes"])));
-    assert!(nodes.contains("n2 has a copy of the data of n1") && !nodes.contains("from the list"), "{nodes}");
+    assert!(
+        nodes.contains("n2 has a copy of the data of n1") && !nodes.contains("from the list"),
+        "{nodes}"
+    );
 
     let run = err(&run_to_end(cli_with(&urls, &["run", "job", "--", "true"])));
     assert!(run.contains("same server") && run.contains("data directory"), "{run}");

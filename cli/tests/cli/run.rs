@@ -13,9 +13,9 @@ use harness::{Server, ServerSet};
 #[test]
 fn environment_streams_and_exit_code_pass_through() {
     let cluster = ServerSet::start(3);
-    let script =
-        "cat; echo $REDQUORUM_KEY $REDQUORUM_TTL_MS $REDQUORUM_FENCING_TOKEN; echo oops >&2; exit 42";
-    let mut command = cli(&cluster, &["run", "--fenced", "--ttl", "5s", "job", "--", "sh", "-c", script]);
+    let script = "cat; echo $REDQUORUM_KEY $REDQUORUM_TTL_MS $REDQUORUM_FENCING_TOKEN; echo oops >&2; exit 42";
+    let mut command =
+        cli(&cluster, &["run", "--fenced", "--ttl", "5s", "job", "--", "sh", "-c", script]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the tool runs");
     child.stdin.take().expect("a pipe").write_all(b"through\n").expect("it reads");
@@ -36,12 +36,14 @@ fn environment_streams_and_exit_code_pass_through() {
 #[test]
 fn an_inherited_fencing_token_is_not_passed_to_the_command() {
     let cluster = ServerSet::start(1);
-    let mut command = cli(&cluster, &["run", "job", "--", "sh", "-c", "echo [$REDQUORUM_FENCING_TOKEN]"]);
+    let mut command =
+        cli(&cluster, &["run", "job", "--", "sh", "-c", "echo [$REDQUORUM_FENCING_TOKEN]"]);
     command.env("REDQUORUM_FENCING_TOKEN", "4711");
     assert_eq!(out(&run_to_end(command)), "[]\n");
 }
 
-/// Covers a signal, a missing or non-executable command, a held lock, no quorum, a usage error, and no nodes.
+/// Covers a signal, a missing or non-executable command, a held lock, no quorum, a usage error, and
+/// no nodes.
 #[test]
 fn each_outcome_has_its_exit_code() {
     let cluster = ServerSet::start(3);
@@ -57,7 +59,8 @@ fn each_outcome_has_its_exit_code() {
     let scratch = Scratch::new();
     let script = scratch.path("script");
     std::fs::write(&script, "exit $1\n").expect("a script");
-    std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("set");
+    std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+        .expect("set");
     assert_eq!(code(&run(&["job", "--", script.to_str().expect("a path"), "5"])), 5);
     assert_eq!(code(&run(&["job"])), exit::USAGE);
     assert_eq!(code(&run(&["--ttl", "soon", "job", "--", "true"])), exit::USAGE);
@@ -79,10 +82,14 @@ fn each_outcome_has_its_exit_code() {
     let few = run(&["--wait", "0", "job", "--", "true"]);
     assert_eq!(code(&few), exit::NO_QUORUM);
     let message = err(&few);
-    assert!(message.contains(&cluster[0].port().to_string()) && message.contains("doctor"), "{message}");
+    assert!(
+        message.contains(&cluster[0].port().to_string()) && message.contains("doctor"),
+        "{message}"
+    );
 }
 
-/// A fresh node may have lost its memory: with the restart delay on, it does not vote, and the error says what to do.
+/// A fresh node may have lost its memory: with the restart delay on, it does not vote, and the
+/// error says what to do.
 #[test]
 fn nodes_in_their_restart_delay_form_no_quorum() {
     let cluster = ServerSet::just_started(1);
@@ -104,7 +111,8 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
     assert!(err(&output).contains("try again with --wait "), "{}", err(&output));
 }
 
-/// A signal to the CLI reaches the command's whole process group, and the CLI exits with the command's code.
+/// A signal to the CLI reaches the command's whole process group, and the CLI exits with the
+/// command's code.
 #[test]
 fn signals_reach_the_whole_process_group() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
@@ -138,7 +146,9 @@ fn ctrl_c_while_waiting_ends_the_wait() {
     let output = waiter.end();
 
     assert_eq!(code(&output), exit::INTERRUPTED, "{output:?}");
-    eventually("the queue is empty", || !cluster.iter().any(|server| server.exists("{job}:redquorum:line")));
+    eventually("the queue is empty", || {
+        !cluster.iter().any(|server| server.exists("{job}:redquorum:line"))
+    });
     holder.signal(Signal::SIGINT);
     holder = spawn(cli(&cluster, &["run", "job", "--", "true"]));
     assert_eq!(code(&holder.end()), 0);
@@ -148,10 +158,13 @@ fn ctrl_c_while_waiting_ends_the_wait() {
 #[test]
 fn ctrl_c_while_holding_ends_the_command() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
-    let script = "trap 'echo cleaned >> $0; exit 5' INT; echo up >> $0; while :; do sleep 0.01; done";
+    let script =
+        "trap 'echo cleaned >> $0; exit 5' INT; echo up >> $0; while :; do sleep 0.01; done";
     let trace = scratch.path("trace");
-    let running =
-        spawn(cli(&cluster, &["run", "job", "--", "sh", "-c", script, trace.to_str().expect("a path")]));
+    let running = spawn(cli(
+        &cluster,
+        &["run", "job", "--", "sh", "-c", script, trace.to_str().expect("a path")],
+    ));
     eventually("the command is up", || scratch.read("trace").contains("up"));
 
     running.signal(Signal::SIGINT);
@@ -163,8 +176,8 @@ fn ctrl_c_while_holding_ends_the_command() {
     }
 }
 
-/// Invariant: Ctrl-C ends a script as it does without the CLI, both while the command runs and while the CLI
-/// waits for the lock.
+/// Invariant: Ctrl-C ends a script as it does without the CLI, both while the command runs and
+/// while the CLI waits for the lock.
 #[test]
 fn ctrl_c_also_ends_the_calling_script() {
     let cluster = ServerSet::start(1);
@@ -177,7 +190,8 @@ fn ctrl_c_also_ends_the_calling_script() {
         let mut shell = std::process::Command::new("bash");
         wrap(shell.args(["-c", script]).arg(scratch.dir()), &run);
         let Some(terminal) = Terminal::open(shell) else { return harness::skip("no tmux") };
-        let sleeps = || terminal.tmux(&["display", "-p", "#{pane_current_command}"]).stdout == b"sleep\n";
+        let sleeps =
+            || terminal.tmux(&["display", "-p", "#{pane_current_command}"]).stdout == b"sleep\n";
         match is_held {
             true => terminal.shows("waiting for lock"),
             false => eventually("the command has the terminal", sleeps),
@@ -197,18 +211,32 @@ fn ctrl_c_also_ends_the_calling_script() {
 fn ctrl_c_while_releasing_keeps_the_exit_code() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let (go, trace) = (scratch.path("go"), scratch.path("trace"));
-    let script = "echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done; echo ending >> $1; exit 3";
+    let script =
+        "echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done; echo ending >> $1; exit 3";
     let args = [go.to_str().expect("a path"), trace.to_str().expect("a path")];
     let running = spawn(cli(
         &cluster,
-        &["run", "--ttl", "60s", "--reply-timeout", "5s", "job", "--", "sh", "-c", script, args[0], args[1]],
+        &[
+            "run",
+            "--ttl",
+            "60s",
+            "--reply-timeout",
+            "5s",
+            "job",
+            "--",
+            "sh",
+            "-c",
+            script,
+            args[0],
+            args[1],
+        ],
     ));
     eventually("the command is up", || scratch.read("trace").contains("up"));
     cluster.iter().for_each(Server::freeze);
     std::fs::write(&go, "").expect("write a file");
     eventually("the command ends", || scratch.read("trace").contains("ending"));
-    // The CLI waits for replies that never come. It forwards signals until it notices that the command has
-    // exited.
+    // The CLI waits for replies that never come. It forwards signals until it notices that the
+    // command has exited.
     let pid = running.pid();
     let asking = std::thread::spawn(move || {
         for _ in 0..200 {
@@ -239,8 +267,10 @@ fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
     assert!(err(&output).contains("--wait-for-all"), "{}", err(&output));
 
     eventually("the first daemon is up", || scratch.read("trace") == "up\n");
-    let kept =
-        spawn(cli(&cluster, &["run", "--wait-for-all", "two", "--", "sh", "-c", script, args[0], args[1]]));
+    let kept = spawn(cli(
+        &cluster,
+        &["run", "--wait-for-all", "two", "--", "sh", "-c", script, args[0], args[1]],
+    ));
     eventually("the second daemon is up", || scratch.read("trace") == "up\nup\n");
     // The command itself has long ended then.
     std::thread::sleep(std::time::Duration::from_millis(300));
@@ -268,22 +298,27 @@ fn wait_for_all_flag_forwards_termination_signals_to_daemons() {
     assert_eq!((code(&running.end()), scratch.read("trace").as_str()), (4, "up\nasked\n"));
 }
 
-/// Invariant: the CLI neither waits for nor kills children that it inherited from a shell that exec'd it, or
-/// their orphans.
+/// Invariant: the CLI neither waits for nor kills children that it inherited from a shell that
+/// exec'd it, or their orphans.
 #[test]
 #[cfg(target_os = "linux")]
 fn inherited_children_are_neither_awaited_nor_killed() {
     let cluster = ServerSet::start(3);
-    let runs = std::env::var("REDQUORUM_STRANGERS").map_or(4, |runs| runs.parse().expect("a number"));
+    let runs =
+        std::env::var("REDQUORUM_STRANGERS").map_or(4, |runs| runs.parse().expect("a number"));
     for run in 0..runs {
         let scratch = Scratch::new();
-        let (agent, orphan, gone) = (scratch.path("agent"), scratch.path("orphan"), scratch.path("gone"));
-        // An agent of the shell's, and an orphan that one of the agents leaves behind while the command runs.
+        let (agent, orphan, gone) =
+            (scratch.path("agent"), scratch.path("orphan"), scratch.path("gone"));
+        // An agent of the shell's, and an orphan that one of the agents leaves behind while the
+        // command runs.
         let before = "orphan=$1; shift; sleep 77 >/dev/null 2>&1 & echo $! > $0; \
                       (sleep 0.2; setsid sleep 78 & echo $! > $orphan) >/dev/null 2>&1 & exec \"$@\"";
         let lost = run % 2 == 1;
         let script = match lost {
-            true => "trap '' TERM; (setsid sleep 79 >/dev/null 2>&1 & echo $! > $0); sleep 30; sleep 30",
+            true => {
+                "trap '' TERM; (setsid sleep 79 >/dev/null 2>&1 & echo $! > $0); sleep 30; sleep 30"
+            }
             false => {
                 "(setsid sh -c 'sleep 0.5; exit' >/dev/null 2>&1 & echo $! > $0); \
                       until [ -s ${0%/*}/orphan ]; do sleep 0.05; done"
@@ -304,7 +339,9 @@ fn inherited_children_are_neither_awaited_nor_killed() {
             "job",
         ]);
         command.args(["--", "sh", "-c", script]).arg(&gone);
-        command.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+        command
+            .env("REDQUORUM_NODES", cluster.urls().join(","))
+            .env("XDG_CONFIG_HOME", "/nonexistent");
         command.stdin(Stdio::null());
         let output = spawn(command).end();
 
@@ -314,7 +351,10 @@ fn inherited_children_are_neither_awaited_nor_killed() {
             (pid, is_alive(pid))
         };
         let (agent, orphan, daemon) = (lives("agent"), lives("orphan"), lives("gone"));
-        assert!(agent.1 && orphan.1, "run {run}: a stranger was ended: {agent:?} {orphan:?} {output:?}");
+        assert!(
+            agent.1 && orphan.1,
+            "run {run}: a stranger was ended: {agent:?} {orphan:?} {output:?}"
+        );
         assert!(!daemon.1, "run {run}: the command's daemon is left: {daemon:?}");
         for (stranger, _) in [agent, orphan] {
             let _ = nix::sys::signal::kill(stranger, Signal::SIGKILL);
@@ -322,17 +362,21 @@ fn inherited_children_are_neither_awaited_nor_killed() {
     }
 }
 
-/// Invariant: a daemon that changes its process title, which overwrites its environment, still counts as the
-/// command's: the lock is held for it, and it is killed.
+/// Invariant: a daemon that changes its process title, which overwrites its environment, still
+/// counts as the command's: the lock is held for it, and it is killed.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
     let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
-    let daemon =
-        "exit if fork; setsid; $0 = 'worker: busy'; open F, '>', $ARGV[0]; print F $$; close F; sleep 20";
+    let daemon = "exit if fork; setsid; $0 = 'worker: busy'; open F, '>', $ARGV[0]; print F $$; close F; sleep 20";
     // The CLI has a child that is not the command's.
     let mut command = std::process::Command::new("sh");
-    command.args(["-c", "sleep 5 >/dev/null 2>&1 & exec \"$@\"", "sh", env!("CARGO_BIN_EXE_redquorum")]);
+    command.args([
+        "-c",
+        "sleep 5 >/dev/null 2>&1 & exec \"$@\"",
+        "sh",
+        env!("CARGO_BIN_EXE_redquorum"),
+    ]);
     command.args(["--no-restart-delay", "run", "--wait-for-all", "--max-hold", "3s", "job", "--"]);
     command.args(["perl", "-MPOSIX", "-e", daemon]).arg(scratch.path("pid")).stdin(Stdio::null());
     command.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
@@ -344,7 +388,8 @@ fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
     assert!(!is_alive(daemon), "it is left");
 }
 
-/// Invariant: node addresses may contain passwords, so the command gets them only with --pass-nodes.
+/// Invariant: node addresses may contain passwords, so the command gets them only with
+/// --pass-nodes.
 #[test]
 fn node_addresses_reach_the_command_only_with_the_pass_nodes_flag() {
     let cluster = ServerSet::start(1);
@@ -356,7 +401,8 @@ fn node_addresses_reach_the_command_only_with_the_pass_nodes_flag() {
     assert_eq!(run(&[]), "[]\n1\n");
     assert_eq!(run(&["--pass-nodes"]), format!("[{}]\n1\n", cluster.urls()[0]));
 
-    let nested = [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "inner", "--", "true"];
+    let nested =
+        [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "inner", "--", "true"];
     let inner = |flags: &[&str]| {
         let args = [&["run"], flags, &["outer", "--"], &nested[..]].concat();
         let mut command = cli(&cluster, &args);
@@ -388,7 +434,8 @@ fn a_crash_leaves_no_core_dump_with_passwords() {
         return harness::skip("this machine makes no dumps");
     }
     let args = ["--no-restart-delay", "run", "job", "--", "sleep", "60"];
-    let mut child = with_dumps(env!("CARGO_BIN_EXE_redquorum"), &args).spawn().expect("the tool runs");
+    let mut child =
+        with_dumps(env!("CARGO_BIN_EXE_redquorum"), &args).spawn().expect("the tool runs");
     eventually("it holds the lock", || cluster[0].exists("job"));
 
     let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
@@ -432,7 +479,10 @@ fn wait_flag_also_waits_for_nodes_that_are_down() {
     cluster.iter().for_each(Server::thaw);
     let output = waiting.end();
     assert_eq!(code(&output), 0, "{output:?}");
-    assert!(err(&output).contains("0 of 3 nodes answered"), "it says what it waits for: {output:?}");
+    assert!(
+        err(&output).contains("0 of 3 nodes answered"),
+        "it says what it waits for: {output:?}"
+    );
 
     cluster.iter().for_each(Server::freeze);
     let began = Instant::now();
@@ -457,7 +507,10 @@ fn max_hold_is_not_shortened_by_the_grace_period() {
     let took = began.elapsed();
     assert_eq!(code(&output), exit::TIMED_OUT, "{output:?}");
     assert!(took >= Duration::from_millis(1_500), "{took:?}");
-    assert!(err(&output).contains("--max-hold allows") && !err(&output).contains("lost"), "{output:?}");
+    assert!(
+        err(&output).contains("--max-hold allows") && !err(&output).contains("lost"),
+        "{output:?}"
+    );
     assert!(cluster.iter().all(|server| !server.exists("job")), "it is released at once");
 }
 
@@ -467,8 +520,10 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
     let cluster = ServerSet::start(3);
     cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
     let message = |flags: &[&str], expected: i32| {
-        let output =
-            run_to_end(cli(&cluster, &[&["run", "--wait", "0"], flags, &["job", "--", "true"]].concat()));
+        let output = run_to_end(cli(
+            &cluster,
+            &[&["run", "--wait", "0"], flags, &["job", "--", "true"]].concat(),
+        ));
         assert_eq!(code(&output), expected, "{output:?}");
         err(&output)
     };
@@ -505,7 +560,8 @@ fn a_key_may_begin_with_a_dash() {
 fn sigtstp_suspends_only_run_and_its_command() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     // The CLI shares a job with another process, under a shell with job control.
-    let mut inner = cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sh", "-c", ": > $0; exec sleep 60"]);
+    let mut inner =
+        cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sh", "-c", ": > $0; exec sleep 60"]);
     inner.arg(scratch.path("up"));
     let script = "set -m; (sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0/beat & exec \"$@\") & echo $! > $0/pid; \
                   while [ -e $0/pid ]; do sleep 0.05; done";
@@ -537,34 +593,46 @@ fn sigtstp_suspends_only_run_and_its_command() {
 #[test]
 fn a_ttl_or_grace_that_leaves_no_time_is_refused() {
     let cluster = ServerSet::start(3);
-    let run = |flags: &[&str]| run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()));
-    for (flags, number) in [(&["--ttl", "60ms"][..], "60ms"), (&["--ttl", "1s", "--grace", "700ms"], "700ms")]
+    let run = |flags: &[&str]| {
+        run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()))
+    };
+    for (flags, number) in
+        [(&["--ttl", "60ms"][..], "60ms"), (&["--ttl", "1s", "--grace", "700ms"], "700ms")]
     {
         let output = run(flags);
-        assert!(code(&output) == exit::USAGE && err(&output).contains(number), "{flags:?}: {output:?}");
+        assert!(
+            code(&output) == exit::USAGE && err(&output).contains(number),
+            "{flags:?}: {output:?}"
+        );
     }
     assert_eq!(code(&run(&["--grace", "0"])), 0);
 }
 
-/// Invariant: a nested call fails at once if an enclosing run holds its lock. It can still acquire another
-/// lock, or the same name on other nodes.
+/// Invariant: a nested call fails at once if an enclosing run holds its lock. It can still acquire
+/// another lock, or the same name on other nodes.
 #[test]
 fn a_nested_run_on_the_same_lock_fails_at_once() {
     let (cluster, others, scratch) = (ServerSet::start(3), ServerSet::start(1), Scratch::new());
     let program = [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay"];
-    let run =
-        |key: &'static str| [&program[..], &["run", "--pass-nodes", "--wait", "forever", key, "--"]].concat();
-    let nested =
-        |inner: &[&str]| run_to_end(cli(&cluster, &[&["run", "--pass-nodes", "job", "--"], inner].concat()));
+    let run = |key: &'static str| {
+        [&program[..], &["run", "--pass-nodes", "--wait", "forever", key, "--"]].concat()
+    };
+    let nested = |inner: &[&str]| {
+        run_to_end(cli(&cluster, &[&["run", "--pass-nodes", "job", "--"], inner].concat()))
+    };
     let parts = scratch.path("parts");
-    let acquire = ["acquire", "job", "--wait", "forever", "--parts", parts.to_str().expect("a path")];
+    let acquire =
+        ["acquire", "job", "--wait", "forever", "--parts", parts.to_str().expect("a path")];
     for own in [
         [run("job"), vec!["true"]].concat(),
         [run("another"), run("job"), vec!["true"]].concat(),
         [&program[..], &acquire].concat(),
     ] {
         let output = nested(&own);
-        assert!(code(&output) == exit::HELD && err(&output).contains("wait for itself"), "{output:?}");
+        assert!(
+            code(&output) == exit::HELD && err(&output).contains("wait for itself"),
+            "{output:?}"
+        );
     }
     assert_eq!(code(&nested(&[run("another"), vec!["true"]].concat())), 0);
     let other = others[0].url();
@@ -578,19 +646,22 @@ fn the_full_grace_period_applies_after_max_hold() {
     let cluster = ServerSet::start(3);
     for (grace, expected) in [("0", 0.0), ("300ms", 300.0), ("500ms", 500.0), ("3s", 3_000.0)] {
         let flags = ["--json", "run", "--ttl", "20s", "--max-hold", "50ms", "--grace", grace];
-        let output = run_to_end(cli(&cluster, &[&flags[..], &["job", "--", "sleep", "60"]].concat()));
+        let output =
+            run_to_end(cli(&cluster, &[&flags[..], &["job", "--", "sleep", "60"]].concat()));
         assert_eq!(code(&output), exit::TIMED_OUT, "{output:?}");
         let stopping = event(&output, "stopping");
         assert_eq!(stopping["kill_in_ms"].as_f64(), Some(expected), "--grace {grace}: {stopping}");
     }
 }
 
-/// Waiting does not help if nodes have also failed, so the error names them beside the restart delay.
+/// Waiting does not help if nodes have also failed, so the error names them beside the restart
+/// delay.
 #[test]
 fn a_restart_delay_error_also_names_failed_nodes() {
     let cluster = ServerSet::just_started(3);
     cluster[0].kill9();
-    let mut command = cli_without_nodes(&["run", "--ttl", "10m", "--wait", "0", "job", "--", "true"]);
+    let mut command =
+        cli_without_nodes(&["run", "--ttl", "10m", "--wait", "0", "job", "--", "true"]);
     command.env("REDQUORUM_NODES", cluster.urls().join(","));
     let output = run_to_end(command);
     let (message, port) = (err(&output), cluster[0].port().to_string());
@@ -598,23 +669,29 @@ fn a_restart_delay_error_also_names_failed_nodes() {
     assert!(message.contains(&port) && message.contains("redquorum doctor"), "{output:?}");
 }
 
-/// A longer TTL helps against outages. It does not help if another client deletes or overwrites the key.
+/// A longer TTL helps against outages. It does not help if another client deletes or overwrites the
+/// key.
 #[test]
 fn no_longer_ttl_is_suggested_when_another_client_removes_the_key() {
     let cluster = ServerSet::start(3);
-    for (spoil, expected) in [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")] {
+    for (spoil, expected) in
+        [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")]
+    {
         let run = spawn(cli(&cluster, &["run", "--ttl", "3s", "job", "--", "sleep", "60"]));
         eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
         cluster.command(spoil);
         let output = run.end();
         cluster.command(&["DEL", "job"]);
         assert_eq!(code(&output), exit::LOST, "{output:?}");
-        assert!(err(&output).contains(expected) && !err(&output).contains("--ttl"), "{spoil:?}: {output:?}");
+        assert!(
+            err(&output).contains(expected) && !err(&output).contains("--ttl"),
+            "{spoil:?}: {output:?}"
+        );
     }
 }
 
-/// Invariant: a command that runs as another user cannot be stopped. The CLI reports that it is still
-/// running, and lets the lock expire.
+/// Invariant: a command that runs as another user cannot be stopped. The CLI reports that it is
+/// still running, and lets the lock expire.
 #[cfg(target_os = "linux")]
 #[test]
 fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
@@ -640,18 +717,26 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
     };
     let id = as_nobody(&[&[program][..], &ROOT, &["id", "-u"]].concat()).output();
     let may_run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--version"]).output();
-    if !is_made || id.is_ok_and(|id| out(&id).trim() != "0") || !may_run.is_ok_and(|run| run.status.success())
+    if !is_made
+        || id.is_ok_and(|id| out(&id).trim() != "0")
+        || !may_run.is_ok_and(|run| run.status.success())
     {
-        return harness::skip("this needs root, setpriv, and a place from which every user may run programs");
+        return harness::skip(
+            "this needs root, setpriv, and a place from which every user may run programs",
+        );
     }
 
-    let mut run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "--ttl", "10s"]);
-    run.args(["--max-hold", "2s", "--grace", "100ms", "job", "--", program]).args(ROOT).args(["sleep", "5"]);
+    let mut run =
+        as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "--ttl", "10s"]);
+    run.args(["--max-hold", "2s", "--grace", "100ms", "job", "--", program])
+        .args(ROOT)
+        .args(["sleep", "5"]);
     run.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
     let run = run_to_end(run);
 
     assert!(
-        code(&run) == exit::TIMED_OUT && err(&run).contains("could not be stopped, and is still running"),
+        code(&run) == exit::TIMED_OUT
+            && err(&run).contains("could not be stopped, and is still running"),
         "{run:?}"
     );
     assert!(cluster[0].exists("job"), "the command still acts");
@@ -663,7 +748,8 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
 fn the_command_gets_the_terminal_and_ctrl_c() {
     let cluster = ServerSet::start(3);
     let script = "trap \"echo caught; exit 9\" INT; echo ready; read line; echo read $line; while :; do sleep 0.01; done";
-    let Some(terminal) = Terminal::open(cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else {
+    let Some(terminal) = Terminal::open(cli(&cluster, &["run", "job", "--", "sh", "-c", script]))
+    else {
         return harness::skip("needs tmux");
     };
     terminal.shows("ready");

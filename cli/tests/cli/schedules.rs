@@ -25,9 +25,14 @@ impl Hosts {
     /// Starts a job that prints its period, on a host in `zone` whose clock shows `now`.
     fn run(&self, zone: &str, now: &str, flags: &[&str]) -> Output {
         let clock = self.scratch.path("clock");
-        harness::set_clock(&clock, Timestamp::now().duration_until(now.parse().unwrap()).as_secs_f64());
-        let mut command =
-            cli(&self.cluster, &[&["run"], flags, &["job", "--", "printenv", "REDQUORUM_PERIOD"]].concat());
+        harness::set_clock(
+            &clock,
+            Timestamp::now().duration_until(now.parse().unwrap()).as_secs_f64(),
+        );
+        let mut command = cli(
+            &self.cluster,
+            &[&["run"], flags, &["job", "--", "printenv", "REDQUORUM_PERIOD"]].concat(),
+        );
         harness::with_clock_in(&mut command, &self.faketime, &clock).env("TZ", zone);
         let output = run_to_end(command);
         assert_eq!(code(&output), 0, "{output:?}");
@@ -37,16 +42,22 @@ impl Hosts {
 
 #[test]
 fn a_monthly_job_runs_once_a_month_whatever_the_zones_of_its_hosts() {
-    const ZONES: [&str; 4] = ["Europe/Berlin", "Europe/London", "America/New_York", "Australia/Lord_Howe"];
+    const ZONES: [&str; 4] =
+        ["Europe/Berlin", "Europe/London", "America/New_York", "Australia/Lord_Howe"];
     for (index, zone) in ZONES.into_iter().enumerate() {
         let Some(hosts) = Hosts::start() else { return };
         let flags = ["--schedule", "0 1 1 * *", "--zone", zone];
         for month in 1..=12 {
-            let due = jiff::civil::date(2027, month, 1).at(1, 0, 0, 0).in_tz(zone).unwrap().timestamp();
+            let due =
+                jiff::civil::date(2027, month, 1).at(1, 0, 0, 0).in_tz(zone).unwrap().timestamp();
             let late = due + SignedDuration::from_hours(27 * 24);
             let on_time = hosts.run("UTC", &due.to_string(), &flags);
             let catching_up = hosts.run(ZONES[(index + 1) % 4], &late.to_string(), &flags);
-            assert_eq!([out(&on_time), out(&catching_up)], [format!("{due}\n"), String::new()], "{zone}");
+            assert_eq!(
+                [out(&on_time), out(&catching_up)],
+                [format!("{due}\n"), String::new()],
+                "{zone}"
+            );
             assert!(
                 !(err(&on_time) + &err(&catching_up)).contains("time zone"),
                 "{on_time:?} {catching_up:?}"
@@ -84,7 +95,10 @@ fn differing_host_time_zones_cause_a_warning_without_the_zone_flag() {
     };
     assert_eq!(err(&run("UTC", "run --every hour a -- true")), "");
     let other = err(&run("CET-1", "run --every hour a -- true"));
-    assert!(other.contains("another time zone (UTC+00, pid") && other.contains("here (UTC+01)"), "{other}");
+    assert!(
+        other.contains("another time zone (UTC+00, pid") && other.contains("here (UTC+01)"),
+        "{other}"
+    );
 
     let named = "run --every hour --zone Asia/Kolkata --again b -- printenv REDQUORUM_PERIOD";
     for output in ["UTC", "CET-1"].map(|zone| run(zone, named)) {
@@ -96,8 +110,9 @@ fn differing_host_time_zones_cause_a_warning_without_the_zone_flag() {
 fn time_zones_that_yield_the_same_periods_cause_no_warning() {
     let Some(hosts) = Hosts::start() else { return };
     let warns = |month: u8, schedule, zone| {
-        let run =
-            |day, zone| hosts.run(zone, &format!("2027-0{month}-{day}T12:41Z"), &["--schedule", schedule]);
+        let run = |day, zone| {
+            hosts.run(zone, &format!("2027-0{month}-{day}T12:41Z"), &["--schedule", schedule])
+        };
         run(10, "UTC");
         err(&run(11, zone)).contains("another time zone")
     };
@@ -122,9 +137,11 @@ fn cron_tz_without_the_zone_flag_causes_a_warning() {
 #[test]
 fn a_schedule_that_kubernetes_interprets_differently_causes_a_warning() {
     let Some(hosts) = Hosts::start() else { return };
-    let warns =
-        |now| err(&hosts.run("UTC", now, &["-q", "--schedule", "0 3 */2 * mon"])).contains("Kubernetes");
-    let starts = ["2027-03-01T03:00Z", "2027-03-02T03:00Z", "2027-03-03T03:00Z", "2027-03-08T03:00Z"];
+    let warns = |now| {
+        err(&hosts.run("UTC", now, &["-q", "--schedule", "0 3 */2 * mon"])).contains("Kubernetes")
+    };
+    let starts =
+        ["2027-03-01T03:00Z", "2027-03-02T03:00Z", "2027-03-03T03:00Z", "2027-03-08T03:00Z"];
     assert_eq!(starts.map(warns), [false, false, true, true]);
 }
 
@@ -132,7 +149,8 @@ fn a_schedule_that_kubernetes_interprets_differently_causes_a_warning() {
 fn a_retention_under_a_month_causes_a_warning_if_the_period_id_is_a_month() {
     let cluster = ServerSet::start(1);
     let run = |retention| {
-        let words = ["run", "-q", "--once", "2026-12", "--retention", retention, "job", "--", "true"];
+        let words =
+            ["run", "-q", "--once", "2026-12", "--retention", retention, "job", "--", "true"];
         err(&run_to_end(cli(&cluster, &words)))
     };
     assert!(run("7d").contains("shorter than the period"));
@@ -159,7 +177,8 @@ fn monthly_periods_with_timestamp_ids_are_retained_for_three_years() {
 #[test]
 fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() {
     let cluster = ServerSet::start(1);
-    (6..=15).for_each(|day| run_once(&cluster, "job", &format!("2020-01-{day:02}T09:00:00Z"), "true"));
+    (6..=15)
+        .for_each(|day| run_once(&cluster, "job", &format!("2020-01-{day:02}T09:00:00Z"), "true"));
 
     let records = cluster[0].keys().into_iter().filter(|key| key.ends_with(":done"));
     let days = records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400));
@@ -169,7 +188,8 @@ fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() 
 #[test]
 fn the_same_time_in_another_period_id_format_causes_a_warning() {
     let cluster = durable_node();
-    let run = |id| err(&run_to_end(cli(&cluster, &["run", "-q", "--once", id, "job", "--", "true"])));
+    let run =
+        |id| err(&run_to_end(cli(&cluster, &["run", "-q", "--once", id, "job", "--", "true"])));
     assert_eq!(run("2020-01-01T00:00:00Z"), "");
     assert!(run("2020-01-01T01:00+01:00").contains("--once 2020-01-01T00:00:00Z"));
     assert_eq!(run("2020-01-01T01:00Z"), "");
@@ -197,7 +217,8 @@ fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
         ["v2-report-2020-01-01", "v2-report-2020-01-02"],
         ["2020/01/01", "2020/01/02"],
     ] {
-        for (command, repeat, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)] {
+        for (command, repeat, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)]
+        {
             let job = format!("{latest}-{command}");
             run_once(&cluster, &job, latest, command);
             run_once(&cluster, &job, earlier, repeat);
@@ -251,7 +272,10 @@ fn monitoring_ignores_period_ids_that_are_off_schedule_or_in_the_future() {
     let cluster = ServerSet::start(1);
     let soon = format!("{:.0}", Timestamp::now() + SignedDuration::from_hours(1));
     for (command, other, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)] {
-        run_to_end(cli(&cluster, &["run", "--schedule", "@daily", "--zone", "UTC", command, "--", command]));
+        run_to_end(cli(
+            &cluster,
+            &["run", "--schedule", "@daily", "--zone", "UTC", command, "--", command],
+        ));
         for id in ["test", "2020-01-01", &soon] {
             run_once(&cluster, command, id, other);
             assert_eq!(code(&monitor(&cluster, command)), expected, "{id}");
@@ -271,7 +295,8 @@ fn monitoring_follows_a_change_of_schedule_or_flag() {
     assert!(latest().contains("\"2020-01-17\""), "{}", latest());
 }
 
-/// The job's zone is chosen so that it is early afternoon there, and the next day has begun further east.
+/// The job's zone is chosen so that it is early afternoon there, and the next day has begun further
+/// east.
 #[test]
 fn monitoring_of_a_daily_job_ignores_the_next_day() {
     let cluster = ServerSet::start(1);
@@ -300,8 +325,9 @@ fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
         "1h",
         "job",
     ];
-    let check_while_running =
-        |period| code(&run_to_end(cli(&cluster, &[&["run", "--once", period], &check[..]].concat())));
+    let check_while_running = |period| {
+        code(&run_to_end(cli(&cluster, &[&["run", "--once", period], &check[..]].concat())))
+    };
 
     assert_eq!(check_while_running("b"), 0, "a first attempt is passed over");
     run_once(&cluster, "job", "c", "false");
@@ -359,7 +385,8 @@ fn each_run_that_is_skipped_because_cron_uses_another_zone_warns() {
     }
     assert_eq!(skipped, 4);
 
-    let second_host = hosts.run("America/New_York", "2027-01-05T17:05Z", &["--schedule", "0 9-17 * * *"]);
+    let second_host =
+        hosts.run("America/New_York", "2027-01-05T17:05Z", &["--schedule", "0 9-17 * * *"]);
     assert!(!err(&second_host).contains("skipped by mistake"), "{second_host:?}");
 }
 
@@ -415,6 +442,7 @@ fn years_quarters_and_compact_months_are_retained_for_three_years() {
     }
 
     let records = cluster[0].keys().into_iter().filter(|key| key.ends_with(":done"));
-    let days: Vec<_> = records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400)).collect();
+    let days: Vec<_> =
+        records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400)).collect();
     assert_eq!(days, [3 * 366; 3]);
 }

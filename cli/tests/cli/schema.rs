@@ -8,8 +8,10 @@ use crate::support::*;
 use harness::{Server, ServerSet};
 
 fn schema() -> Value {
-    serde_json::from_slice(&std::fs::read(harness::top().join("docs/cli.schema.json")).expect("the schema"))
-        .expect("JSON")
+    serde_json::from_slice(
+        &std::fs::read(harness::top().join("docs/cli.schema.json")).expect("the schema"),
+    )
+    .expect("JSON")
 }
 
 #[track_caller]
@@ -28,7 +30,8 @@ pub fn assert_as(name: &str, value: &Value) {
 #[test]
 #[should_panic(expected = "undocumented")]
 fn an_undocumented_field_is_invalid() {
-    let value = serde_json::json!({"period": "monday", "succeeded_ago_ms": null, "undocumented": 1});
+    let value =
+        serde_json::json!({"period": "monday", "succeeded_ago_ms": null, "undocumented": 1});
     assert_as("latest_period", &value);
 }
 
@@ -36,11 +39,14 @@ fn an_undocumented_field_is_invalid() {
 fn the_published_schema_is_up_to_date() {
     let generated: Value =
         serde_json::from_str(&out(&run_to_end(cli_without_nodes(&["schema"])))).expect("JSON");
-    assert!(generated == schema(), "run: cargo run -p redquorum-cli -- schema > docs/cli.schema.json");
+    assert!(
+        generated == schema(),
+        "run: cargo run -p redquorum-cli -- schema > docs/cli.schema.json"
+    );
 }
 
-/// Every line that the CLI itself writes to standard error is a valid event. The command may write other
-/// lines.
+/// Every line that the CLI itself writes to standard error is a valid event. The command may write
+/// other lines.
 #[track_caller]
 pub fn assert_events(output: &std::process::Output) {
     for event in events(output) {
@@ -49,18 +55,21 @@ pub fn assert_events(output: &std::process::Output) {
     assert!(!err(output).lines().any(|line| line.starts_with("redquorum:")), "{}", err(output));
 }
 
-/// Standard output as the schema of this name, and each line of standard error as that of its event. Returns the events' names.
+/// Standard output as the schema of this name, and each line of standard error as that of its
+/// event. Returns the events' names.
 #[track_caller]
 fn checked(name: Option<&str>, output: &std::process::Output) -> Vec<String> {
     if let Some(name) = name {
         assert_as(
             name,
-            &serde_json::from_str(&out(output)).unwrap_or_else(|error| panic!("{error}: {output:?}")),
+            &serde_json::from_str(&out(output))
+                .unwrap_or_else(|error| panic!("{error}: {output:?}")),
         );
     }
     let lines = err(output);
     let events = lines.lines().map(|line| {
-        let event: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        let event: Value =
+            serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
         let name = event["event"].as_str().unwrap_or_else(|| panic!("no event: {line}")).to_owned();
         assert_as(&format!("event_{name}"), &event);
         name
@@ -120,7 +129,8 @@ fn events_match_the_schema() {
     assert_eq!(checked(None, &lost), ["acquired", "stopping", "gone", "error"]);
 }
 
-/// With `--json`, standard error has JSON only, also for a wrong call, and whatever the library logs.
+/// With `--json`, standard error has JSON only, also for a wrong call, and whatever the library
+/// logs.
 #[test]
 fn every_stderr_line_is_json_with_the_json_flag() {
     let cluster = ServerSet::start(3);

@@ -11,7 +11,10 @@ fn revoke_leaves_an_applications_value_alone_unless_it_is_named() {
     servers.command(&["SET", "quota:42", "17", "EX", "600"]);
 
     let refused = err(&call(&servers, "revoke quota:42", exit::USAGE));
-    assert!(["\"17\"", "--prefix", "--holder"].iter().all(|text| refused.contains(text)), "{refused}");
+    assert!(
+        ["\"17\"", "--prefix", "--holder"].iter().all(|text| refused.contains(text)),
+        "{refused}"
+    );
     assert_eq!(servers.values("quota:42"), vec![Some("17".to_owned()); 3]);
 
     call(&servers, "revoke --holder 17 quota:42", 0);
@@ -35,7 +38,9 @@ fn revoke_shows_how_to_restore_a_value_that_may_be_no_lock() {
         paste(restoring);
         assert_eq!(servers.values("session"), vec![Some(token.to_owned()); 3]);
     }
-    assert!(servers.iter().all(|server| server.pttl("session").is_some_and(|ttl| ttl.as_secs() <= 600)));
+    assert!(
+        servers.iter().all(|server| server.pttl("session").is_some_and(|ttl| ttl.as_secs() <= 600))
+    );
 }
 
 #[test]
@@ -43,7 +48,10 @@ fn status_doubts_an_applications_value_before_it_shows_how_to_delete_it() {
     let servers = ServerSet::start(3);
     for (value, is_doubted) in [("17", true), (&"F".repeat(32), false)] {
         servers.command(&["SET", "total", value]);
-        assert_eq!(out(&call(&servers, "status total", 0)).contains("application's data"), is_doubted);
+        assert_eq!(
+            out(&call(&servers, "status total", 0)).contains("application's data"),
+            is_doubted
+        );
     }
 }
 
@@ -55,7 +63,8 @@ fn no_command_changes_an_applications_key() {
     let parts = scratch.path("parts").display().to_string();
 
     for name in data.names() {
-        let kinds = ["", "--fenced ", "--shared ", "--writer ", "--permits 1 ", "--once 1 --attempts 1 "];
+        let kinds =
+            ["", "--fenced ", "--shared ", "--writer ", "--permits 1 ", "--once 1 --attempts 1 "];
         let runs = kinds.map(|kind| format!("run --wait 50ms {kind}{name} -- true"));
         let others = [
             format!("acquire --wait 0 --parts {parts} {name}"),
@@ -63,8 +72,10 @@ fn no_command_changes_an_applications_key() {
             format!("revoke {name}"),
             format!("revoke {name}:slot:0"),
         ];
-        let commands =
-            runs.iter().chain(&others).map(|words| cli(&servers, &words.split(' ').collect::<Vec<_>>()));
+        let commands = runs
+            .iter()
+            .chain(&others)
+            .map(|words| cli(&servers, &words.split(' ').collect::<Vec<_>>()));
         for output in commands.map(spawn).collect::<Vec<_>>().into_iter().map(Running::end) {
             assert!(
                 [exit::USAGE, exit::NO_QUORUM, exit::HELD].contains(&code(&output)),
@@ -84,9 +95,11 @@ fn no_command_changes_an_applications_key() {
 /// A user with the ACL of the manual, changed by `more` rules. Returns its address.
 fn documented_user(server: &Server, more: &[&str]) -> Vec<String> {
     let manual = include_str!("../../../docs/acl.md");
-    let rules = manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
+    let rules =
+        manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
     server.command(
-        &[&["ACL", "SETUSER", "app", "reset"], &rules.split(' ').collect::<Vec<_>>()[..], more].concat(),
+        &[&["ACL", "SETUSER", "app", "reset"], &rules.split(' ').collect::<Vec<_>>()[..], more]
+            .concat(),
     );
     server.command(&["COPY", "redquorum:node", "app:redquorum:node"]);
     vec![server.url_with(Some("app"), Some("secret"), 0)]
@@ -103,7 +116,8 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
         }
         for more in [&[][..], &["+@all", "allkeys", "allchannels"]] {
             let urls = documented_user(&server, more);
-            let run = || run_to_end(cli_with(&urls, &["--prefix", "app:", "run", "job", "--", "true"]));
+            let run =
+                || run_to_end(cli_with(&urls, &["--prefix", "app:", "run", "job", "--", "true"]));
             // The first client of a server finds its scripts missing.
             run();
             server.command(&["CONFIG", "RESETSTAT"]);
@@ -111,15 +125,25 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
             let output = run();
 
             let [commands, misses, errors] =
-                ["total_commands_processed", "keyspace_misses", "total_error_replies"].map(|field| {
-                    server.info("stats", field).expect("a field").parse::<u32>().expect("a number")
-                });
+                ["total_commands_processed", "keyspace_misses", "total_error_replies"].map(
+                    |field| {
+                        server
+                            .info("stats", field)
+                            .expect("a field")
+                            .parse::<u32>()
+                            .expect("a number")
+                    },
+                );
             assert_eq!((code(&output), errors), (0, 0), "{program:?} {more:?}: {output:?}");
             assert!(
                 commands < 100 && misses < 40,
                 "{program:?} {more:?}: {commands} commands, {misses} misses"
             );
-            assert_eq!(server.command(&["ACL", "LOG"]), redis::Value::Array(Vec::new()), "{program:?}");
+            assert_eq!(
+                server.command(&["ACL", "LOG"]),
+                redis::Value::Array(Vec::new()),
+                "{program:?}"
+            );
         }
     }
 }
@@ -149,12 +173,14 @@ fn list_leaves_the_eviction_order_alone_or_advises_a_prefix() {
     assert_eq!(server.command(&["ACL", "LOG"]), redis::Value::Array(Vec::new()));
 }
 
-/// Long names make the list of a few connections as long as that of very many: 12 MB for over 20,000.
+/// Long names make the list of a few connections as long as that of very many: 12 MB for over
+/// 20,000.
 #[test]
 fn doctor_reads_the_connections_of_a_busy_server() {
     let servers = ServerSet::start(1);
     let connect = |name: &str| {
-        let mut connection = redis::Client::open(servers[0].url()).unwrap().get_connection().unwrap();
+        let mut connection =
+            redis::Client::open(servers[0].url()).unwrap().get_connection().unwrap();
         redis::cmd("CLIENT").arg("SETNAME").arg(name).exec(&mut connection).unwrap();
         connection
     };

@@ -15,7 +15,8 @@ fn parsed(output: &std::process::Output) -> Value {
     serde_json::from_str(&out(output)).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// A held lock is shown with its holder and remaining TTL. With --free, the exit code gives the state.
+/// A held lock is shown with its holder and remaining TTL. With --free, the exit code gives the
+/// state.
 #[test]
 fn status_distinguishes_free_from_held() {
     let cluster = ServerSet::start(3);
@@ -47,14 +48,16 @@ fn status_distinguishes_free_from_held() {
     assert_eq!(code(&waiter.end()), 0);
 }
 
-/// Invariant: `nodes` reports a node that refuses locks even while other clients run, without waiting for
-/// them.
+/// Invariant: `nodes` reports a node that refuses locks even while other clients run, without
+/// waiting for them.
 #[test]
 fn a_node_that_refuses_locks_is_reported_while_clients_run() {
     let (cluster, is_over) = (ServerSet::start(3), AtomicBool::new(false));
     let _holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     let list = "redquorum:lists";
-    eventually("a client has written down its nodes", || cluster.iter().all(|server| server.exists(list)));
+    eventually("a client has written down its nodes", || {
+        cluster.iter().all(|server| server.exists(list))
+    });
     cluster[0].command(&["CONFIG", "SET", "maxmemory", "512kb"]);
     // Simulates a running service, which keeps refreshing its node list record.
     let renew = |server: &Server| {
@@ -78,18 +81,23 @@ fn a_node_that_refuses_locks_is_reported_while_clients_run() {
     assert_eq!(shown.matches("OOM").count(), 1, "{shown}");
 }
 
-/// Invariant: a lock is reported as free or held only if a majority of eligible nodes agrees. Otherwise its
-/// state is unknown, with `null` and a separate exit code.
+/// Invariant: a lock is reported as free or held only if a majority of eligible nodes agrees.
+/// Otherwise its state is unknown, with `null` and a separate exit code.
 #[test]
 fn free_or_held_requires_a_majority_of_eligible_nodes() {
     let cluster = ServerSet::start(5);
     let asked = |flags: &[&str]| {
-        let output = run_to_end(cli(&cluster, &[flags, &["--json", "status", "--free", "job"]].concat()));
+        let output =
+            run_to_end(cli(&cluster, &[flags, &["--json", "status", "--free", "job"]].concat()));
         (code(&output), parsed(&output))
     };
     let assert_is = |state: &str, held: Value, expected: i32| {
         let (code, value) = asked(&[]);
-        assert_eq!((&value["state"], &value["held"], code), (&state.into(), &held, expected), "{value:#}");
+        assert_eq!(
+            (&value["state"], &value["held"], code),
+            (&state.into(), &held, expected),
+            "{value:#}"
+        );
     };
     assert_is("free", false.into(), 0);
     // Two for each, as when two clients ask at once.
@@ -114,10 +122,15 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     let mut command = cli_without_nodes(&["--json", "status", "--free", "job"]);
     command.env("REDQUORUM_NODES", young.urls().join(","));
     let output = run_to_end(command);
-    assert_eq!((code(&output), &parsed(&output)["held"]), (exit::NO_QUORUM, &Value::Null), "{output:?}");
+    assert_eq!(
+        (code(&output), &parsed(&output)["held"]),
+        (exit::NO_QUORUM, &Value::Null),
+        "{output:?}"
+    );
 }
 
-/// A key without a TTL is reported with a command that deletes it, whether a majority or one node has it.
+/// A key without a TTL is reported with a command that deletes it, whether a majority or one node
+/// has it.
 #[test]
 fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
     // `status` waits for all of the three nodes that are left.
@@ -126,10 +139,14 @@ fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
     let scratch = Scratch::new();
     for nodes in [3, 1] {
         let key = "it's *mine*\u{7}";
-        cluster.iter().take(nodes).for_each(|server| drop(server.command(&["SET", key, "somebody"])));
+        cluster
+            .iter()
+            .take(nodes)
+            .for_each(|server| drop(server.command(&["SET", key, "somebody"])));
         let shown = out(&run_to_end(cli(&cluster, &["status", key])));
         assert!(shown.contains("never expires") && !shown.contains('\u{7}'), "{shown}");
-        let commands: Vec<_> = shown.lines().filter(|line| line.trim().starts_with("redis-cli")).collect();
+        let commands: Vec<_> =
+            shown.lines().filter(|line| line.trim().starts_with("redis-cli")).collect();
         assert_eq!(commands.len(), nodes, "{shown}");
         std::fs::write(scratch.path("mend"), commands.join("\n")).expect("a file");
         let deleted = || {
@@ -156,8 +173,8 @@ fn application_data_under_a_lock_name_is_not_deleted() {
     assert!(shown.contains("data that is no lock") && !shown.contains("redis-cli"), "{shown}");
 }
 
-/// One server under two addresses has one vote: that is shown, with the restart delay and without. It has an exit code if the
-/// rest is no quorum.
+/// One server under two addresses has one vote: that is shown, with the restart delay and without.
+/// It has an exit code if the rest is no quorum.
 #[test]
 fn a_duplicate_server_is_reported() {
     let cluster = ServerSet::start(2);
@@ -228,7 +245,8 @@ fn ipv6_addresses_are_shown_in_brackets() {
     assert!(out(&output).contains(" [::1]:1 "), "{output:?}");
 }
 
-/// A service with a longer restart delay than the CLI's gets no locks from a node that the CLI finds healthy.
+/// A service with a longer restart delay than the CLI's gets no locks from a node that the CLI
+/// finds healthy.
 #[test]
 fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_delay() {
     // Of two nodes, each command waits for both.
@@ -245,7 +263,10 @@ fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_dela
         let value = json(&servers, &format!("{words} --restart-delay 1m"));
         let age = &value[ages][1];
         let age = age.get("data_age_ms").unwrap_or(age).as_f64().expect("an age");
-        assert!((300_000.0..360_000.0).contains(&age) && value["restart_delay_ms"] == 60_000.0, "{value}");
+        assert!(
+            (300_000.0..360_000.0).contains(&age) && value["restart_delay_ms"] == 60_000.0,
+            "{value}"
+        );
     }
 }
 
@@ -260,5 +281,8 @@ fn a_full_node_still_shows_its_locks_and_doctor_counts_its_fencing_counters() {
     call(&servers, "status --free other", 0);
     let (_, _, value) = diagnose(&servers.urls(), &["--only", "memory-full"]);
     let advice = value["findings"][0]["mend"].as_str().expect("advice");
-    assert!(advice.contains("2 fencing counters") && advice.contains("fencing_retention"), "{advice}");
+    assert!(
+        advice.contains("2 fencing counters") && advice.contains("fencing_retention"),
+        "{advice}"
+    );
 }

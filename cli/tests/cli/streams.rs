@@ -1,4 +1,5 @@
-//! Invariant: the state of the standard streams affects neither the lock, the command, nor the exit code.
+//! Invariant: the state of the standard streams affects neither the lock, the command, nor the exit
+//! code.
 
 use std::fs::File;
 use std::io::{PipeReader, Write as _};
@@ -35,7 +36,9 @@ fn stream(state: State, readers: &mut Vec<PipeReader>) -> Stdio {
         State::Well | State::Closed => {
             File::options().read(true).write(true).open("/dev/null").expect("a file").into()
         }
-        State::Full => File::options().read(true).write(true).open("/dev/full").expect("a file").into(),
+        State::Full => {
+            File::options().read(true).write(true).open("/dev/full").expect("a file").into()
+        }
         State::Gone => std::io::pipe().expect("a pipe").1.into(),
         State::Unread => {
             let (reader, mut writer) = std::io::pipe().expect("a pipe");
@@ -71,13 +74,15 @@ fn streams_change_nothing(runs: u32) {
     for run in 0..runs {
         let mut draw = || *STATES.choose(&mut random).expect("a state");
         let states = [draw(), draw(), draw()];
-        let volume =
-            *["-q", "-v", "-vv", "-vvv", "--json", "--color=always"].choose(&mut random).expect("one");
+        let volume = *["-q", "-v", "-vv", "-vvv", "--json", "--color=always"]
+            .choose(&mut random)
+            .expect("one");
         // Every tenth is extended meanwhile, which is logged.
         let seconds = if random.random_ratio(1, 10) { "1.2" } else { "0" };
         let script = "echo $0 > $1; sleep $2; exit 7";
         let (number, path) = (run.to_string(), trace.to_str().expect("a path"));
-        let args = ["run", volume, "--ttl", "3s", "job", "--", "sh", "-c", script, &number, path, seconds];
+        let args =
+            ["run", volume, "--ttl", "3s", "job", "--", "sh", "-c", script, &number, path, seconds];
         let mut command = cli(&cluster, &args);
         if random.random_ratio(1, 4) {
             command.env("RUST_LOG", *["debug", "no=such=filter"].choose(&mut random).expect("one"));
@@ -119,7 +124,8 @@ fn a_broken_stderr_does_not_change_exit_codes() {
     }
 }
 
-/// A lock that is passed on in a file is held, extended and released, whatever becomes of the output.
+/// A lock that is passed on in a file is held, extended and released, whatever becomes of the
+/// output.
 #[test]
 fn broken_streams_do_not_affect_a_parts_file_lock() {
     let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
@@ -130,7 +136,8 @@ fn broken_streams_do_not_affect_a_parts_file_lock() {
         for error in STATES {
             let is_held = || cluster[0].exists("job");
             let step = |args: &[&str]| {
-                let code = with([State::Closed, output, error], &cli(&cluster, &[args, &parts].concat()));
+                let code =
+                    with([State::Closed, output, error], &cli(&cluster, &[args, &parts].concat()));
                 assert_eq!(code, 0, "{args:?} {output:?} {error:?}");
             };
             step(&["-vv", "acquire", "--ttl", "30s", "--fenced", "job"]);

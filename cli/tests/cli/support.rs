@@ -42,8 +42,8 @@ pub fn cli_without_nodes(args: &[&str]) -> Command {
 
 /// Like [`cli_without_nodes`], for the executable at this path.
 pub fn cli_at(program: &str, args: &[&str]) -> Command {
-    // Reset signal dispositions as an interactive shell would, because the CLI keeps ignoring signals that
-    // are ignored at its start.
+    // Reset signal dispositions as an interactive shell would, because the CLI keeps ignoring
+    // signals that are ignored at its start.
     let mut command = Command::new(if cfg!(target_os = "linux") { "env" } else { program });
     if cfg!(target_os = "linux") {
         command.args(["--default-signal", program]);
@@ -58,7 +58,8 @@ pub fn cli_at(program: &str, args: &[&str]) -> Command {
     command
 }
 
-/// Appends the command line of `inner` to a wrapper such as a shell, and gives the wrapper its environment.
+/// Appends the command line of `inner` to a wrapper such as a shell, and gives the wrapper its
+/// environment.
 pub fn wrap(wrapper: &mut Command, inner: &Command) {
     wrapper.arg(inner.get_program()).args(inner.get_args());
     for (name, value) in inner.get_envs() {
@@ -69,13 +70,17 @@ pub fn wrap(wrapper: &mut Command, inner: &Command) {
     }
 }
 
-/// The exit code as a shell reports it. SIGINT and SIGQUIT are the only signals that the CLI may die of.
+/// The exit code as a shell reports it. SIGINT and SIGQUIT are the only signals that the CLI may
+/// die of.
 pub fn code(output: &Output) -> i32 {
     use std::os::unix::process::ExitStatusExt as _;
 
     let typed = [Signal::SIGINT, Signal::SIGQUIT].map(|signal| signal as i32);
-    let by_signal =
-        output.status.signal().filter(|signal| typed.contains(signal)).map(|signal| exit::SIGNALLED + signal);
+    let by_signal = output
+        .status
+        .signal()
+        .filter(|signal| typed.contains(signal))
+        .map(|signal| exit::SIGNALLED + signal);
     output.status.code().or(by_signal).unwrap_or_else(|| panic!("ended by a signal: {output:?}"))
 }
 
@@ -95,7 +100,8 @@ pub fn run_to_end(mut command: Command) -> Output {
 
 /// Spawns it with its output captured.
 pub fn spawn(mut command: Command) -> Running {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the tool runs");
+    let mut child =
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the tool runs");
     let stdout = Capture::start(child.stdout.take().expect("a pipe"));
     let stderr = Capture::start(child.stderr.take().expect("a pipe"));
     Running { child, stdout, stderr }
@@ -268,7 +274,9 @@ impl Scratch {
     /// The process id that a command wrote to a file.
     pub fn pid(&self, name: &str) -> Pid {
         let text = self.read(name);
-        Pid::from_raw(text.trim().parse().unwrap_or_else(|_| panic!("no number in {name}: {text:?}")))
+        Pid::from_raw(
+            text.trim().parse().unwrap_or_else(|_| panic!("no number in {name}: {text:?}")),
+        )
     }
 }
 
@@ -300,9 +308,12 @@ pub fn json(cluster: &ServerSet, words: &str) -> Value {
 
 /// A `run` whose command has started.
 pub fn holding(cluster: &ServerSet, flags: &str) -> Running {
-    let command = ["--", "sh", "-c", "echo slot=$REDQUORUM_SLOT started >&2; exec sleep 600", "hunter2"];
-    let mut running =
-        spawn(cli(cluster, &["run"].into_iter().chain(flags.split(' ')).chain(command).collect::<Vec<_>>()));
+    let command =
+        ["--", "sh", "-c", "echo slot=$REDQUORUM_SLOT started >&2; exec sleep 600", "hunter2"];
+    let mut running = spawn(cli(
+        cluster,
+        &["run"].into_iter().chain(flags.split(' ')).chain(command).collect::<Vec<_>>(),
+    ));
     running.wait_for_stderr("started");
     running
 }
@@ -339,8 +350,8 @@ pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value
 
 /// Invariant: `doctor` and `nodes` agree. If `nodes` finds no quorum, `doctor` reports a danger.
 ///
-/// Skipped during a restart delay: servers report their uptime in whole seconds, so two clients may see it
-/// end a second apart.
+/// Skipped during a restart delay: servers report their uptime in whole seconds, so two clients may
+/// see it end a second apart.
 #[track_caller]
 fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
     let mut command = cli_without_nodes(&["--json", "nodes"]);

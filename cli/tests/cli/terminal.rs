@@ -23,10 +23,24 @@ impl Terminal {
             .join(" ");
         let program = command.get_program().to_string_lossy();
         let line = format!("{program} {args}; echo ended $?; sleep 60");
-        let set = command.get_envs().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
+        let set = command
+            .get_envs()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
         let variables: Vec<_> = set.collect();
         command = Command::new("tmux");
-        command.args(["-L", &socket, "-f", "/dev/null", "new-session", "-d", "-x", "80", "-y", "24", &line]);
+        command.args([
+            "-L",
+            &socket,
+            "-f",
+            "/dev/null",
+            "new-session",
+            "-d",
+            "-x",
+            "80",
+            "-y",
+            "24",
+            &line,
+        ]);
         let status = command.env_remove("TMUX").envs(variables).status().ok()?;
         assert!(status.success(), "tmux failed: {status}");
         Some(Self { socket })

@@ -22,7 +22,9 @@ fn waiters_are_not_known_while_the_queues_node_does_not_reply() {
         waiter.args(flags.split(' ')).args(["--", "true"]);
         let mut waiter = spawn(waiter);
         waiter.wait_for_stderr("waiting for");
-        eventually("it has queued", || cluster.iter().filter(|server| has_queue(server)).count() == 1);
+        eventually("it has queued", || {
+            cluster.iter().filter(|server| has_queue(server)).count() == 1
+        });
 
         let proxies = cluster.proxies();
         let queue_node = &proxies[cluster.iter().position(has_queue).expect("a queue")];
@@ -31,7 +33,10 @@ fn waiters_are_not_known_while_the_queues_node_does_not_reply() {
 
         queue_node.slow_connect(Duration::from_secs(600));
         let status = shown(&["status", "job"]);
-        assert!(status.contains("waiters not known") && !status.contains("none waiting"), "{status}");
+        assert!(
+            status.contains("waiters not known") && !status.contains("none waiting"),
+            "{status}"
+        );
 
         queue_node.refuse();
         let list = shown(&["list", "job"]);
@@ -65,7 +70,10 @@ fn a_run_without_nodes_counts_neither_permits_nor_waiters() {
     running.wait_for_stderr("waiting for a permit");
 
     let waiting = event(&stop(running), "waiting");
-    assert!(waiting["message"].to_string().contains("permits not known, waiters not known"), "{waiting}");
+    assert!(
+        waiting["message"].to_string().contains("permits not known, waiters not known"),
+        "{waiting}"
+    );
     assert_eq!(waiting["may_miss_waiters"], true);
 }
 
@@ -87,8 +95,18 @@ fn a_release_whose_reply_is_not_awaited_is_not_called_confirmed() {
 #[test]
 fn a_nested_refusal_is_no_loss_in_the_metrics_whatever_its_exit_code() {
     let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
-    let mut command = cli(&cluster, &["run", "--pass-nodes", "job", "--", env!("CARGO_BIN_EXE_redquorum")]);
-    command.args(["run", "--held-code", &exit::LOST.to_string(), "--metrics", "file", "job", "--", "true"]);
+    let mut command =
+        cli(&cluster, &["run", "--pass-nodes", "job", "--", env!("CARGO_BIN_EXE_redquorum")]);
+    command.args([
+        "run",
+        "--held-code",
+        &exit::LOST.to_string(),
+        "--metrics",
+        "file",
+        "job",
+        "--",
+        "true",
+    ]);
     command.current_dir(scratch.dir());
 
     assert_eq!(code(&run_to_end(command)), exit::LOST);

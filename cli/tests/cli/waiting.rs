@@ -29,7 +29,9 @@ fn a_standby_warns_once_of_a_long_outage_with_its_cause() {
 #[test]
 fn a_wait_that_runs_out_names_its_flag() {
     let nodes = durable_node();
-    for (key, kind) in [("lock", &[][..]), ("pool", &["--permits", "1"]), ("job", &["--once", "today"])] {
+    for (key, kind) in
+        [("lock", &[][..]), ("pool", &["--permits", "1"]), ("job", &["--once", "today"])]
+    {
         let run = |rest: &[&str]| cli(&nodes, &[&["run", key], kind, rest].concat());
         let mut holder = spawn(run(&["--", "sh", "-c", "echo started >&2; exec sleep 600"]));
         holder.wait_for_stderr("started");

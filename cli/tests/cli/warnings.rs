@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::support::*;
 use harness::{Proxy, Server, ServerSet};
 
-/// Proxies that let all other nodes connect well before those in `last`. A job waits only briefly for
-/// the nodes beyond its quorum, and does not compare its list on those that it has missed.
+/// Proxies that let all other nodes connect well before those in `last`. A job waits only briefly
+/// for the nodes beyond its quorum, and does not compare its list on those that it has missed.
 fn connecting_last(cluster: &ServerSet, last: &[usize]) -> Vec<Proxy> {
     let proxies = cluster.proxies();
     for node in last {
@@ -22,11 +22,15 @@ fn run_and_acquire_warn_about_eviction() {
     });
     let scratch = Scratch::new();
     let parts = scratch.path("parts");
-    for args in
-        [&["run", "job", "--", "true"][..], &["acquire", "other", "--parts", parts.to_str().expect("a path")]]
-    {
+    for args in [
+        &["run", "job", "--", "true"][..],
+        &["acquire", "other", "--parts", parts.to_str().expect("a path")],
+    ] {
         let output = run_to_end(cli(&cluster, args));
-        assert!(code(&output) == 0 && err(&output).matches("noeviction").count() == 1, "{output:?}");
+        assert!(
+            code(&output) == 0 && err(&output).matches("noeviction").count() == 1,
+            "{output:?}"
+        );
     }
     assert_eq!(err(&run_to_end(cli(&cluster, &["run", "-q", "job", "--", "true"]))), "");
 }
@@ -36,7 +40,8 @@ fn the_error_names_eviction_as_the_cause_after_the_marker_is_evicted() {
     let server = Server::builder().args(["--maxmemory-policy", "allkeys-lru"]).start();
     let run = |args: &[&str]| {
         run_to_end(cli_without_nodes(
-            &[&["-n", &server.url(), "run", "-q", "--ttl", "5s"], args, &["job", "--", "true"]].concat(),
+            &[&["-n", &server.url(), "run", "-q", "--ttl", "5s"], args, &["job", "--", "true"]]
+                .concat(),
         ))
     };
     assert_eq!(code(&run(&[])), 0);
@@ -48,12 +53,14 @@ fn the_error_names_eviction_as_the_cause_after_the_marker_is_evicted() {
     assert!(code(&output) == exit::NO_QUORUM && err(&output).contains("evict"), "{output:?}");
 }
 
-/// Runs a command that ends once the warning has appeared, and so outlasts the connection to every node.
+/// Runs a command that ends once the warning has appeared, and so outlasts the connection to every
+/// node.
 fn assert_run_warns(servers: &ServerSet, reason: &str) {
     let scratch = Scratch::new();
     let warned = scratch.path("warned");
     let script = format!("until [ -e '{}' ]; do sleep 0.05; done", warned.display());
-    let mut run = spawn(cli(servers, &["run", "--max-hold", "30s", "job", "--", "sh", "-c", &script]));
+    let mut run =
+        spawn(cli(servers, &["run", "--max-hold", "30s", "job", "--", "sh", "-c", &script]));
     run.wait_for_stderr(reason);
     std::fs::write(warned, "").expect("create the file");
     let output = run.end();
@@ -113,7 +120,8 @@ fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
     );
 }
 
-/// `nodes` takes a lock on each node alone. If that were recorded, other clients would warn about it.
+/// `nodes` takes a lock on each node alone. If that were recorded, other clients would warn about
+/// it.
 #[test]
 fn nodes_check_flag_does_not_record_a_node_list() {
     let cluster = ServerSet::start(3);
@@ -126,13 +134,15 @@ fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts()
     let cluster = ServerSet::start(5);
     let urls = cluster.urls();
     let run = |urls: &[String]| {
-        let output = run_to_end(cli_with(urls, &["run", "job", "--", "sh", "-c", "echo working >&2"]));
+        let output =
+            run_to_end(cli_with(urls, &["run", "job", "--", "sh", "-c", "echo working >&2"]));
         assert_eq!(code(&output), 0, "{output:?}");
         err(&output)
     };
     // The first job runs until the shared node knows that it is connected to all of its nodes.
     let first = spawn(cli_with(&urls[..3], &["run", "job", "--", "sleep", "600"]));
-    let all_named = regex::Regex::new("([0-9a-f]{16}@[0-9.:]+,){2}[0-9a-f]{16}@").expect("a pattern");
+    let all_named =
+        regex::Regex::new("([0-9a-f]{16}@[0-9.:]+,){2}[0-9a-f]{16}@").expect("a pattern");
     let record = || format!("{:?}", cluster[2].command(&["ZRANGE", "redquorum:lists", "0", "-1"]));
     eventually("its list is recorded", || all_named.is_match(&record()));
     assert_eq!(err(&stop(first)), "");
@@ -152,7 +162,9 @@ fn migrating_with_the_next_nodes_flag_causes_no_warning() {
     let proxies = connecting_last(&cluster, &[0, 1, 3, 4]);
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     let next = urls[2..].join(",");
-    for (urls, flags) in [(&urls[..3], &[][..]), (&urls[..3], &["--next-nodes", &next]), (&urls[2..], &[])] {
+    for (urls, flags) in
+        [(&urls[..3], &[][..]), (&urls[..3], &["--next-nodes", &next]), (&urls[2..], &[])]
+    {
         let output = run_to_end(cli_with(urls, &[flags, &["run", "job", "--", "true"]].concat()));
         assert_eq!((code(&output), err(&output).as_str()), (0, ""), "{flags:?}");
     }
@@ -161,43 +173,57 @@ fn migrating_with_the_next_nodes_flag_causes_no_warning() {
 #[test]
 fn a_job_warns_before_it_starts_if_a_restart_would_lose_its_record() {
     let run = |servers: &ServerSet, flags: &[&str]| {
-        let command = [&["run", "-q"], flags, &["job", "--", "sh", "-c", "echo working >&2"]].concat();
+        let command =
+            [&["run", "-q"], flags, &["job", "--", "sh", "-c", "echo working >&2"]].concat();
         err(&run_to_end(cli(servers, &command)))
     };
     let volatile = ServerSet::start(3);
 
     let shown = run(&volatile, &["--once", "1"]);
     let (before, _) = shown.split_once("working").expect("the job's output");
-    assert!(before.contains("appendonly yes") && before.contains("--allow-volatile-records"), "{shown}");
+    assert!(
+        before.contains("appendonly yes") && before.contains("--allow-volatile-records"),
+        "{shown}"
+    );
     assert_eq!(before.lines().count(), 1, "{shown}");
 
     assert_eq!(run(&volatile, &["--once", "1"]), "", "the job does not start");
     assert_eq!(run(&volatile, &["--once", "2", "--allow-volatile-records"]), "working\n");
-    assert_eq!(run(&ServerSet::start_with(3, |_| Server::builder().aof()), &["--once", "1"]), "working\n");
+    assert_eq!(
+        run(&ServerSet::start_with(3, |_| Server::builder().aof()), &["--once", "1"]),
+        "working\n"
+    );
 }
 
 /// Its success would make the scheduled run skip that period.
 #[test]
 fn a_job_warns_of_a_period_that_has_not_begun() {
     let cluster = durable_node();
-    let run =
-        |flags: &[&str]| err(&run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat())));
+    let run = |flags: &[&str]| {
+        err(&run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat())))
+    };
     let from_now = |hours| jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours);
 
     for id in [&from_now(1).to_string(), "2999-01-31", "bill-2999-01", "2999-W04"] {
         assert!(run(&["--once", id]).contains("has not begun"), "{id}");
     }
     // A date can have begun in the job's time zone, up to 14 hours before it does in UTC.
-    for id in [&from_now(0).to_string(), &from_now(13).to_string()[..10], "2020-01", "release-2999"] {
+    for id in [&from_now(0).to_string(), &from_now(13).to_string()[..10], "2020-01", "release-2999"]
+    {
         assert_eq!(run(&["--once", id]), "", "{id}");
     }
-    assert_eq!(run(&["-q", "--once", "2999-02-01"]), "", "a job may be named after the day that it prepares");
+    assert_eq!(
+        run(&["-q", "--once", "2999-02-01"]),
+        "",
+        "a job may be named after the day that it prepares"
+    );
 }
 
 #[test]
 fn a_node_without_a_memory_limit_gets_no_eviction_warning() {
-    let cluster =
-        ServerSet::start_with(1, |_| Server::builder().args(["--maxmemory-policy", "volatile-lru"]));
+    let cluster = ServerSet::start_with(1, |_| {
+        Server::builder().args(["--maxmemory-policy", "volatile-lru"])
+    });
 
     let output = run_to_end(cli(&cluster, &["run", "job", "--", "true"]));
 
@@ -209,8 +235,12 @@ fn a_list_that_gives_only_some_nodes_a_setting_gets_one_warning() {
     let cluster = ServerSet::start(2);
     let list = format!("127.0.0.1:{},127.0.0.1:{}/2", cluster[0].port(), cluster[1].port());
     for command in ["config", "nodes"] {
-        let output = run_to_end(cli_without_nodes(&["--no-restart-delay", "--nodes", &list, command]));
+        let output =
+            run_to_end(cli_without_nodes(&["--no-restart-delay", "--nodes", &list, command]));
 
-        assert!(code(&output) == 0 && err(&output).matches("no database for").count() == 1, "{output:?}");
+        assert!(
+            code(&output) == 0 && err(&output).matches("no database for").count() == 1,
+            "{output:?}"
+        );
     }
 }

@@ -30,15 +30,16 @@ fn watch_shows_changes_and_restores_the_terminal() {
     assert!(err(&piped).contains("status"), "{}", err(&piped));
 }
 
-/// A terminal of any size shows as many locks as it can, how many more there are, and the others when they are scrolled to.
-/// Events also go to a file.
+/// A terminal of any size shows as many locks as it can, how many more there are, and the others
+/// when they are scrolled to. Events also go to a file.
 #[test]
 fn watch_fits_any_terminal() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let keys: Vec<_> = (1..=15).map(|number| format!("lock-{number}")).collect();
     let file = scratch.path("events");
     let args =
-        [&["watch", "--every", "50ms", "--events", file.to_str().expect("a path")], &*each(&keys)].concat();
+        [&["watch", "--every", "50ms", "--events", file.to_str().expect("a path")], &*each(&keys)]
+            .concat();
     let Some(terminal) = Terminal::open(cli(&cluster, &args)) else {
         return harness::skip("needs tmux");
     };

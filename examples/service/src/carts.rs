@@ -1,17 +1,19 @@
 //! A handler that reads, changes and writes a value, with a time limit.
 //!
-//! A late write would undo the next holder's change. So the database enforces the limit, and the work keeps its lock until
-//! the database has replied. It also rolls back the transaction of a process that is paused. Unlike a fencing token, that does
-//! not help if the process pauses before it has set the limits, or loses its connection.
+//! A late write would undo the next holder's change. So the database enforces the limit, and the
+//! work keeps its lock until the database has replied. It also rolls back the transaction of a
+//! process that is paused. Unlike a fencing token, that does not help if the process pauses before
+//! it has set the limits, or loses its connection.
 //!
-//! A dead host sends no reply, so the work waits until TCP gives up. Shorten that only for fenced work: a commit can outlive its
-//! connection.
+//! A dead host sends no reply, so the work waits until TCP gives up. Shorten that only for fenced
+//! work: a commit can outlive its connection.
 
 use crate::error::Error;
 use crate::shop::Shop;
 
 const LOAD: &str = "SELECT products FROM carts WHERE id = $1";
-const STORE: &str = "INSERT INTO carts VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET products = $2";
+const STORE: &str =
+    "INSERT INTO carts VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET products = $2";
 
 impl Shop {
     pub async fn add_to_cart(&self, cart: i64, product: i64) -> Result<(), Error> {

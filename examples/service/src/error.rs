@@ -43,7 +43,9 @@ impl IntoResponse for Error {
         let status = match &self {
             Self::DoubleSubmit => StatusCode::CONFLICT,
             Self::ReusedId => StatusCode::UNPROCESSABLE_ENTITY,
-            Self::Lock(Acquire(redquorum::AcquireError::Invalid(_))) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Lock(Acquire(redquorum::AcquireError::Invalid(_))) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
             // The lock was not granted, so the work did not start:
             Self::Lock(Acquire(error)) if error.is_contention() => StatusCode::LOCKED,
             Self::Lock(Acquire(error)) if error.is_overload() => StatusCode::TOO_MANY_REQUESTS,

@@ -34,12 +34,19 @@ async fn top_up(
     Ok(format!("top-up {id} is booked\n"))
 }
 
-async fn add_to_cart(shop: State<Shop>, Path((cart, product)): Path<(i64, i64)>) -> Result<String, Error> {
+async fn add_to_cart(
+    shop: State<Shop>,
+    Path((cart, product)): Path<(i64, i64)>,
+) -> Result<String, Error> {
     shop.add_to_cart(cart, product).await?;
     Ok(format!("product {product} is in cart {cart}\n"))
 }
 
-async fn order(shop: State<Shop>, Path(id): Path<i64>, amount: Query<Amount>) -> Result<String, Error> {
+async fn order(
+    shop: State<Shop>,
+    Path(id): Path<i64>,
+    amount: Query<Amount>,
+) -> Result<String, Error> {
     shop.place_order(id, amount.cents.get().into()).await?;
     Ok(format!("order {id} is paid\n"))
 }
@@ -48,7 +55,8 @@ async fn price(shop: State<Shop>, Path(product): Path<i64>) -> Result<String, Er
     Ok(shop.price(product).await? + "\n")
 }
 
-/// Ignores the nodes. Their outage would take all instances out at once, although cached prices need no lock.
+/// Ignores the nodes. Their outage would take all instances out at once, although cached prices
+/// need no lock.
 async fn ready(shop: State<Shop>) -> StatusCode {
     let connection = with_timeout(async { Ok(shop.pool.get().await?) });
     if connection.await.is_ok() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }

@@ -1,7 +1,7 @@
 //! A scheduled job: each account gets one invoice for each day, in UTC.
 //!
-//! The schedule only says when to look, and the database says which days are open. So a changed schedule repeats no
-//! day, and a downtime skips none.
+//! The schedule only says when to look, and the database says which days are open. So a changed
+//! schedule repeats no day, and a downtime skips none.
 
 use std::time::Duration;
 
@@ -12,13 +12,15 @@ use redquorum::{OnceGuard, OnceStart};
 use crate::error::Error;
 use crate::shop::{Shop, with_timeout};
 
-/// How long the nodes remember a finished day. Until then, even a restored database does not have it billed again.
+/// How long the nodes remember a finished day. Until then, even a restored database does not have
+/// it billed again.
 const RETENTION: Duration = Duration::from_secs(40 * 86_400);
 
 const OPEN_DAYS: &str = "
     SELECT to_char(first_open_day + n, 'YYYY-MM-DD') AS day
     FROM billing, generate_series(0, $1::text::date - first_open_day) n ORDER BY n";
-const CLOSE_DAY: &str = "UPDATE billing SET first_open_day = greatest(first_open_day, $1::text::date + 1)";
+const CLOSE_DAY: &str =
+    "UPDATE billing SET first_open_day = greatest(first_open_day, $1::text::date + 1)";
 /// A range, because the periods of older invoices have a time after the date.
 const UNSENT: &str = "
     SELECT id FROM accounts
@@ -61,7 +63,8 @@ impl Shop {
             self.send_unsent(day, &guard).await?;
             guard.mark_done().await;
         }
-        with_timeout(async { Ok(self.pool.get().await?.execute(CLOSE_DAY, &[&day]).await?) }).await?;
+        with_timeout(async { Ok(self.pool.get().await?.execute(CLOSE_DAY, &[&day]).await?) })
+            .await?;
         Ok(())
     }
 
@@ -82,7 +85,9 @@ impl Shop {
 
     async fn send_invoice(&self, day: &str, account: i64) -> Result<(), Error> {
         let key = format!("invoice:{day}:{account}");
-        self.provider.post("invoices", &key, format!("invoice of {day} for account {account}")).await?;
+        self.provider
+            .post("invoices", &key, format!("invoice of {day} for account {account}"))
+            .await?;
         self.pool.get().await?.execute(MARK_SENT, &[&day, &account]).await?;
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! A shop that runs as several instances, and neither loses nor repeats work when they are replaced.
+//! A shop that runs as several instances, and neither loses nor repeats work when they are
+//! replaced.
 //!
 //! This file starts and stops an instance. `README.md` says which file has which pattern.
 
@@ -29,7 +30,8 @@ async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().init();
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".into());
     let schedule = env::var("INVOICE_SCHEDULE").unwrap_or_else(|_| "0 0 3 * * *".into());
-    let schedule = schedule.parse().context("INVOICE_SCHEDULE is not a cron schedule with seconds")?;
+    let schedule =
+        schedule.parse().context("INVOICE_SCHEDULE is not a cron schedule with seconds")?;
     let shop = Shop::connect().await?;
     cancel_on_signal(shop.shutdown.clone())?;
 
@@ -48,13 +50,15 @@ async fn serve(shop: &Shop, address: &str, schedule: &Schedule) -> anyhow::Resul
         migrated => migrated.context("cannot migrate the database")?,
     }
 
-    let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+    let listener =
+        TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
     let address = listener.local_addr()?.to_string();
     tracing::info!("ready; try: curl -X POST 'http://{address}/orders/1?cents=1999'");
     let server = axum::serve(listener, http::routes(shop.clone()))
         .with_graceful_shutdown(shop.shutdown.clone().cancelled_owned());
 
-    let (served, (), ()) = tokio::join!(server, shop.campaign(&address), shop.follow_schedule(schedule));
+    let (served, (), ()) =
+        tokio::join!(server, shop.campaign(&address), shop.follow_schedule(schedule));
     Ok(served?)
 }
 

@@ -18,9 +18,14 @@ impl Shop {
     }
 
     async fn charge_unless_paid(&self, id: i64, cents: i64) -> Result<(), Error> {
-        // The lock refuses only a submit that overlaps with the first. This check catches a later one.
+        // The lock refuses only a submit that overlaps with the first. This check catches a later
+        // one.
         if let Some(booked) = self.pool.get().await?.query_opt(FIND, &[&id]).await? {
-            return if booked.get::<_, i64>("cents") == cents { Ok(()) } else { Err(Error::ReusedId) };
+            return if booked.get::<_, i64>("cents") == cents {
+                Ok(())
+            } else {
+                Err(Error::ReusedId)
+            };
         }
         let key = format!("order:{id}");
         self.provider.post("charges", &key, format!("{cents} cents for order {id}")).await?;

@@ -13,14 +13,17 @@ const STORE: &str = "
     WHERE prices.token <= $3";
 
 impl Shop {
-    /// Under `run`, callers that give up sooner than the provider replies would cancel one fill after another.
+    /// Under `run`, callers that give up sooner than the provider replies would cancel one fill
+    /// after another.
     pub async fn price(&self, product: i64) -> Result<String, Error> {
         if let Some(price) = with_timeout(self.cached_price(product)).await? {
             return Ok(price);
         }
         let shop = self.clone();
         let request = self.redlock.lock(format!("price:{product}")).fenced();
-        request.run_to_completion(async move |guard| with_timeout(shop.fill(product, &guard)).await).await
+        request
+            .run_to_completion(async move |guard| with_timeout(shop.fill(product, &guard)).await)
+            .await
     }
 
     async fn fill(&self, product: i64, guard: &LockGuard) -> Result<String, Error> {

@@ -1,4 +1,5 @@
-//! The client of the provider, which charges cards, sends mail and quotes prices. No transaction can undo its calls.
+//! The client of the provider, which charges cards, sends mail and quotes prices. No transaction
+//! can undo its calls.
 //!
 //! The provider is a stand-in: see `bin/stand_in_provider.rs`.
 
@@ -16,10 +17,11 @@ impl Provider {
         Ok(Self { client: Client::new(), url })
     }
 
-    /// Returns a receipt. After a crash or a timeout, the next holder repeats the call. So derive `key` from the work,
-    /// never from the attempt: the provider ignores a key that it has seen.
+    /// Returns a receipt. After a crash or a timeout, the next holder repeats the call. So derive
+    /// `key` from the work, never from the attempt: the provider ignores a key that it has seen.
     pub async fn post(&self, path: &str, key: &str, body: String) -> reqwest::Result<String> {
-        let request = self.client.post(format!("{}/{path}", self.url)).header("Idempotency-Key", key);
+        let request =
+            self.client.post(format!("{}/{path}", self.url)).header("Idempotency-Key", key);
         request.body(body).send().await?.error_for_status()?.text().await
     }
 

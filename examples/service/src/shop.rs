@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use crate::error::Error;
 use crate::provider::Provider;
 
-/// The longest that one step of work may take. A request waits 30 s for its lock, so it outlasts a hung holder.
+/// The longest that one step of work may take. A request waits 30 s for its lock, so it outlasts a
+/// hung holder.
 pub const STEP_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long a background task rests after an error, or when it has nothing to do.
@@ -21,7 +22,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Shop {
     pub redlock: Redlock,
-    /// Never wait for a lock while you have a connection: waiters could empty the pool that the holder needs.
+    /// Never wait for a lock while you have a connection: waiters could empty the pool that the
+    /// holder needs.
     pub pool: Pool,
     pub provider: Provider,
     pub shutdown: CancellationToken,
@@ -29,18 +31,23 @@ pub struct Shop {
 
 impl Shop {
     pub async fn connect() -> anyhow::Result<Self> {
-        let database: Config = required("DATABASE_URL")?.parse().context("DATABASE_URL is invalid")?;
-        // A step that times out can return a connection that is still busy, so the pool tests each one.
+        let database: Config =
+            required("DATABASE_URL")?.parse().context("DATABASE_URL is invalid")?;
+        // A step that times out can return a connection that is still busy, so the pool tests each
+        // one.
         let recycling = ManagerConfig { recycling_method: RecyclingMethod::Verified };
         let pool = Pool::builder(Manager::from_config(database, NoTls, recycling))
             .max_size(10)
-            .post_create(Hook::async_fn(|connection, _| Box::pin(end_abandoned_statements(connection))))
+            .post_create(Hook::async_fn(|connection, _| {
+                Box::pin(end_abandoned_statements(connection))
+            }))
             .wait_timeout(Some(STEP_LIMIT))
             .create_timeout(Some(STEP_LIMIT))
             .recycle_timeout(Some(Duration::from_secs(2)))
             .runtime(Runtime::Tokio1)
             .build()?;
-        let provider = Provider::new(&required("PROVIDER_URL")?).context("PROVIDER_URL is invalid")?;
+        let provider =
+            Provider::new(&required("PROVIDER_URL")?).context("PROVIDER_URL is invalid")?;
         let nodes = required("REDQUORUM_NODES")?;
         let builder = Redlock::builder().node_list(nodes).prefix("shop:");
         let redlock = builder.holder_name(this_process()).keep_alive().build().await?;
@@ -52,15 +59,21 @@ impl Shop {
     }
 
     /// Drops `wait` at shutdown. Use it for waiting, never for work.
-    pub async fn unless_shutting_down<T>(&self, wait: impl IntoFuture<Output = T>) -> Result<T, Error> {
+    pub async fn unless_shutting_down<T>(
+        &self,
+        wait: impl IntoFuture<Output = T>,
+    ) -> Result<T, Error> {
         self.shutdown.run_until_cancelled(wait.into_future()).await.ok_or(Error::ShuttingDown)
     }
 }
 
-/// Lets the database end a statement whose client has gone. Not a start-up option, which PgBouncer would refuse.
+/// Lets the database end a statement whose client has gone. Not a start-up option, which PgBouncer
+/// would refuse.
 async fn end_abandoned_statements(connection: &Client) -> Result<(), HookError> {
     // Not every server has this setting, and it only saves resources.
-    if let Err(error) = connection.batch_execute("SET client_connection_check_interval = '1s'").await {
+    if let Err(error) =
+        connection.batch_execute("SET client_connection_check_interval = '1s'").await
+    {
         Error::from(error).log("setting client_connection_check_interval");
     }
     Ok(())
@@ -68,8 +81,8 @@ async fn end_abandoned_statements(connection: &Client) -> Result<(), HookError> 
 
 /// Stops waiting for a step that hangs, whose lock would otherwise be renewed for ever.
 ///
-/// **This stops nothing:** the step's call or statement may take effect after the
-/// release. So use it only if a fencing token or a unique key refuses that late write. Otherwise follow `carts.rs`.
+/// **This stops nothing:** the step's call or statement may take effect after the release. So use
+/// it only if a fencing token or a unique key refuses that late write. Otherwise follow `carts.rs`.
 pub async fn with_timeout<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     tokio::time::timeout(STEP_LIMIT, step).await?
 }

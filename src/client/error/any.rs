@@ -71,11 +71,17 @@ pub enum Error {
     /// A job's history or a semaphore's permits are not known.
     #[error(transparent)]
     Query(#[from] QueryError),
-    /// [`run_to_completion`](crate::LockRequest::run_to_completion) was polled outside a Tokio runtime. Nothing was sent.
-    #[error("`run_to_completion` needs a Tokio runtime for its work: call it inside one, or use `run`")]
+    /// [`run_to_completion`](crate::LockRequest::run_to_completion) was polled outside a Tokio
+    /// runtime. Nothing was sent.
+    #[error(
+        "`run_to_completion` needs a Tokio runtime for its work: call it inside one, or use `run`"
+    )]
     NoRuntime,
-    /// The runtime shut down during [`run_to_completion`](crate::LockRequest::run_to_completion). The work may be half done.
-    #[error("the work under lock \"{key}\" may be unfinished, because its Tokio runtime has shut down")]
+    /// The runtime shut down during [`run_to_completion`](crate::LockRequest::run_to_completion).
+    /// The work may be half done.
+    #[error(
+        "the work under lock \"{key}\" may be unfinished, because its Tokio runtime has shut down"
+    )]
     #[non_exhaustive]
     Interrupted {
         /// The key on the servers; of several, the first.
@@ -83,7 +89,12 @@ pub enum Error {
     },
 }
 
-fn lost(key: &Option<Key>, reason: &Lost, cause: &Option<String>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn lost(
+    key: &Option<Key>,
+    reason: &Lost,
+    cause: &Option<String>,
+    f: &mut fmt::Formatter<'_>,
+) -> fmt::Result {
     match key {
         Some(key) => write!(f, "lock \"{key}\" was lost: {reason}")?,
         None => write!(f, "lock was lost: {reason}")?,
@@ -100,7 +111,8 @@ impl Error {
         self
     }
 
-    /// Whether the lock was not acquired because another client has it. See [`AcquireError::is_contention`].
+    /// Whether the lock was not acquired because another client has it. See
+    /// [`AcquireError::is_contention`].
     pub fn is_contention(&self) -> bool {
         matches!(self, Self::Acquire(error) if error.is_contention())
     }
@@ -117,15 +129,17 @@ impl<T> From<WithLockError<T>> for Error {
     fn from(error: WithLockError<T>) -> Self {
         match error {
             WithLockError::Acquire(error) => Self::Acquire(error),
-            WithLockError::Lost { key, reason, .. } => Self::Lost { key: Some(key), reason, cause: None },
+            WithLockError::Lost { key, reason, .. } => {
+                Self::Lost { key: Some(key), reason, cause: None }
+            }
         }
     }
 }
 
 /// Lets [`LockRequest::run`](crate::LockRequest::run) take work that returns [`io::Result`].
 ///
-/// The crate's other error types do not convert into [`io::Error`] directly. Convert them into [`Error`] first, as in
-/// `guard.release().await.map_err(redquorum::Error::from)?`.
+/// The crate's other error types do not convert into [`io::Error`] directly. Convert them into
+/// [`Error`] first, as in `guard.release().await.map_err(redquorum::Error::from)?`.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         Self::other(error)

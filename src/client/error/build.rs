@@ -27,7 +27,9 @@ use crate::runtime::lease::cause::describe_fault;
 #[non_exhaustive]
 pub enum BuildError {
     /// No node was given.
-    #[error("no node given: a lock needs at least one, and three or five to survive the loss of nodes")]
+    #[error(
+        "no node given: a lock needs at least one, and three or five to survive the loss of nodes"
+    )]
     NoNodes,
     /// The client was given too many nodes.
     #[error("{given} nodes given, at most {maximum} are possible")]
@@ -37,14 +39,16 @@ pub enum BuildError {
         /// The largest number allowed.
         maximum: usize,
     },
-    /// Two addresses lead to the same server, which would vote twice, or to servers that have loaded the same data.
+    /// Two addresses lead to the same server, which would vote twice, or to servers that have
+    /// loaded the same data.
     ///
-    /// Equal addresses always cause this error. Different addresses of one server cause it only if the distinct servers
-    /// are too few for a quorum. Otherwise the client is built, and the later address has no vote
-    /// ([`NodeVote::SameServer`](crate::NodeVote::SameServer)).
+    /// Equal addresses always cause this error. Different addresses of one server cause it only if
+    /// the distinct servers are too few for a quorum. Otherwise the client is built, and the later
+    /// address has no vote ([`NodeVote::SameServer`](crate::NodeVote::SameServer)).
     #[error(
-        "nodes {first} and {second} are the same server, or have copies of the same data ({address}), so they have one vote. \
-         Name each independent server once, and give each its own data directory; databases of one server are not independent"
+        "nodes {first} and {second} are the same server, or have copies of the same data \
+         ({address}), so they have one vote. Name each independent server once, and give each its \
+         own data directory; databases of one server are not independent"
     )]
     DuplicateNode {
         /// The position of the first address, from 1.
@@ -54,10 +58,11 @@ pub enum BuildError {
         /// The address of the server.
         address: String,
     },
-    /// The current and the next node list name different databases of one server, which do not share locks.
+    /// The current and the next node list name different databases of one server, which do not
+    /// share locks.
     #[error(
-        "{present} and {next} are two databases of one server: a lock in one does not exist in the other. Name the same \
-         database in both lists, or another server"
+        "{present} and {next} are two databases of one server: a lock in one does not exist in \
+         the other. Name the same database in both lists, or another server"
     )]
     OtherDatabase {
         /// The address in the present list.
@@ -73,9 +78,11 @@ pub enum BuildError {
         /// The address's position in the list, and what is wrong with it.
         reason: String,
     },
-    /// A `rediss://` address, but the crate was compiled without a [TLS feature](crate::docs::security#tls).
+    /// A `rediss://` address, but the crate was compiled without a
+    /// [TLS feature](crate::docs::security#tls).
     #[error(
-        "\"{url}\" needs TLS: compile redquorum with its `tls` feature, or with `tls-isolated` if your application uses the redis crate with native-tls"
+        "\"{url}\" needs TLS: compile redquorum with its `tls` feature, or with `tls-isolated` if \
+         your application uses the redis crate with native-tls"
     )]
     TlsNotCompiled {
         /// The address, without its password.
@@ -84,7 +91,8 @@ pub enum BuildError {
     /// A setting is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
-    /// Too few nodes connected within the [startup timeout](crate::RedlockBuilder::startup_timeout). To start regardless, use
+    /// Too few nodes connected within the
+    /// [startup timeout](crate::RedlockBuilder::startup_timeout). To start regardless, use
     /// [`RedlockBuilder::build_lazy`](crate::RedlockBuilder::build_lazy).
     #[error(fmt = not_connected)]
     NotConnected {
@@ -100,8 +108,9 @@ pub enum BuildError {
         #[source]
         trouble: NodeTroubles,
     },
-    /// The running clients use different node lists, usually because this client missed a reconfiguration. It could
-    /// hold a lock at the same time as one of them, so configure it with their lists.
+    /// The running clients use different node lists, usually because this client missed a
+    /// reconfiguration. It could hold a lock at the same time as one of them, so configure it with
+    /// their lists.
     ///
     /// If the difference is intended, use
     /// [`RedlockBuilder::allow_other_lists`](crate::RedlockBuilder::allow_other_lists).
@@ -112,11 +121,11 @@ pub enum BuildError {
         /// The lists that the other clients use, as one of them spells the addresses.
         in_use: String,
     },
-    /// A client that [needs the caller's runtime](crate::RedlockBuilder::on_current_runtime) was built outside a Tokio runtime,
-    /// or in one without timers or I/O.
+    /// A client that [needs the caller's runtime](crate::RedlockBuilder::on_current_runtime) was
+    /// built outside a Tokio runtime, or in one without timers or I/O.
     #[error(
-        "no tokio runtime with timers and I/O here: build the client inside one (`#[tokio::main]` has them, and so has \
-         `runtime::Builder` with `enable_all()`)"
+        "no tokio runtime with timers and I/O here: build the client inside one (`#[tokio::main]` \
+         has them, and so has `runtime::Builder` with `enable_all()`)"
     )]
     NoRuntime,
     /// The client's thread could not be started.
@@ -129,8 +138,9 @@ pub enum BuildError {
         /// Which input is unusable, and why.
         reason: String,
     },
-    /// The addresses do not fit the servers' replication: they name Sentinels, replicas or an unknown group, or a server cannot
-    /// provide `confirm`. See [`docs::failover`](crate::docs::failover).
+    /// The addresses do not fit the servers' replication: they name Sentinels, replicas or an
+    /// unknown group, or a server cannot provide `confirm`. See
+    /// [`docs::failover`](crate::docs::failover).
     #[error("{reason}")]
     #[non_exhaustive]
     Topology {
@@ -140,9 +150,10 @@ pub enum BuildError {
     /// The current and the next node list give one host and port different TLS names. The client
     /// cannot tell whether those lead to one server or, through a gateway, to two.
     #[error(
-        "{address} has another tls_name in the new list, so a gateway may lead it to another server. \
-         If it is another server, give each a host name of its own, and use those in the addresses. \
-         If it is the same server, restart each client with the new tls_name in all its lists"
+        "{address} has another tls_name in the new list, so a gateway may lead it to another \
+         server. If it is another server, give each a host name of its own, and use those in the \
+         addresses. If it is the same server, restart each client with the new tls_name in all \
+         its lists"
     )]
     #[non_exhaustive]
     OtherTlsName {
@@ -161,18 +172,22 @@ fn not_connected(
 ) -> fmt::Result {
     const USE_LAZY: &str =
         "to start before the nodes are ready, use `Redlock::builder()` with `build_lazy()`";
-    let known = trouble.faults.iter().filter_map(|fault| Some((fault, describe_fault(*fault)?))).min();
+    let known =
+        trouble.faults.iter().filter_map(|fault| Some((fault, describe_fault(*fault)?))).min();
     write!(f, "connected to {connected} of {nodes} nodes")?;
     match known {
         // Neither more time nor a lazy start would help.
-        Some((fault, cause)) if fault.is_lasting() => write!(f, ", need {needed} (a node {cause})")?,
+        Some((fault, cause)) if fault.is_lasting() => {
+            write!(f, ", need {needed} (a node {cause})")?
+        }
         Some((_, cause)) if trouble.outlasted_startup => {
             write!(f, " within {within:?}, need {needed} (a node {cause}; {USE_LAZY})")?
         }
         Some((_, cause)) => write!(f, " within {within:?}, need {needed} (a node {cause})")?,
         None if trouble.outlasted_startup => write!(
             f,
-            " within {within:?}, need {needed} (the cause is not known, so read each node's error; {USE_LAZY})"
+            " within {within:?}, need {needed} (the cause is not known, so read each node's \
+             error; {USE_LAZY})"
         )?,
         None => write!(f, " within {within:?}, need {needed}")?,
     }
@@ -181,8 +196,9 @@ fn not_connected(
 
 fn other_lists(given: &str, in_use: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(
-        "all other clients use other nodes than this one, so two clients could hold the same lock: give this client the \
-         nodes that they use. Only if it shares no lock with them, start it with `allow_other_lists`",
+        "all other clients use other nodes than this one, so two clients could hold the same \
+         lock: give this client the nodes that they use. Only if it shares no lock with them, \
+         start it with `allow_other_lists`",
     )?;
     if f.alternate() { write!(f, " (this client: {given}; the others: {in_use})") } else { Ok(()) }
 }

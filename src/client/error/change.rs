@@ -25,8 +25,8 @@ use crate::config::InvalidRequest;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// The new configuration shares no node list with the current one, so two clients could hold the same lock. Switch
-    /// to both lists first.
+    /// The new configuration shares no node list with the current one, so two clients could hold
+    /// the same lock. Switch to both lists first.
     StepSkipped {
         /// The client's current lists.
         present: String,
@@ -35,24 +35,24 @@ pub enum ChangeError {
     },
     /// The new lists are invalid, or too few of their nodes are reachable.
     Unusable(BuildError),
-    /// The new nodes are connected, but too few of them vote. A new node votes one restart delay after its first client
-    /// connected.
+    /// The new nodes are connected, but too few of them vote. A new node votes one restart delay
+    /// after its first client connected.
     NoVotes {
         /// How long the client waited.
         waited: Duration,
         /// The state of each node.
         nodes: NodeTroubles,
     },
-    /// A concurrent call changed the lists again while this one was waiting for locks on the old nodes. Check which
-    /// lists the client should have before taking the next step.
+    /// A concurrent call changed the lists again while this one was waiting for locks on the old
+    /// nodes. Check which lists the client should have before taking the next step.
     ChangedAgain {
         /// The client's current lists.
         present: String,
     },
     /// The client was closed.
     Closed,
-    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime) has shut down, or this is a
-    /// forked process.
+    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime)
+    /// has shut down, or this is a forked process.
     RuntimeEnded,
 }
 
@@ -61,8 +61,8 @@ impl fmt::Display for ChangeError {
         match self {
             Self::StepSkipped { present, given } => write!(
                 f,
-                "a step of the change of nodes is missing: the client has the nodes {present}, and was given {given}. Give \
-                 it both lists first, the present one and the next one"
+                "a step of the change of nodes is missing: the client has the nodes {present}, \
+                 and was given {given}. Give it both lists first, the present one and the next one"
             ),
             Self::Unusable(error) => {
                 f.write_str("the client keeps its nodes, because the new ones cannot be used: ")?;
@@ -71,7 +71,8 @@ impl fmt::Display for ChangeError {
             Self::NoVotes { waited, nodes } => {
                 write!(
                     f,
-                    "the client keeps its nodes, because too few of the new ones vote after {waited:.1?}"
+                    "the client keeps its nodes, because too few of the new ones vote after \
+                     {waited:.1?}"
                 )?;
                 if f.alternate() { write!(f, ": {nodes}") } else { Ok(()) }
             }

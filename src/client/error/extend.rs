@@ -16,7 +16,8 @@ use crate::protocol::lock::message::Key;
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ExtendError {
-    /// Too few nodes confirmed the extension. The lock keeps its old validity; try again before that ends.
+    /// Too few nodes confirmed the extension. The lock keeps its old validity; try again before
+    /// that ends.
     Unconfirmed {
         /// The key on the servers.
         key: Key,
@@ -39,8 +40,8 @@ pub enum ExtendError {
         /// The key on the servers.
         key: Key,
     },
-    /// The client was closed, or its runtime has shut down. Nothing was sent; the lock keeps its old validity and then
-    /// expires.
+    /// The client was closed, or its runtime has shut down. Nothing was sent; the lock keeps its
+    /// old validity and then expires.
     Closed {
         /// The key on the servers.
         key: Key,
@@ -57,7 +58,8 @@ impl fmt::Display for ExtendError {
             Self::Unconfirmed { key, remaining, report } => {
                 write!(
                     f,
-                    "lock \"{key}\" not extended, too few nodes confirmed; it is still held for {remaining:.1?}"
+                    "lock \"{key}\" not extended, too few nodes confirmed; it is still held for \
+                     {remaining:.1?}"
                 )?;
                 report.hint().map_or(Ok(()), |hint| write!(f, "; {hint}"))?;
                 with_answers(f, Some(report))
@@ -70,8 +72,8 @@ impl fmt::Display for ExtendError {
             Self::Expired { key } => write!(f, "lock \"{key}\" expired before it was extended"),
             Self::Closed { key, remaining } => write!(
                 f,
-                "lock \"{key}\" not extended, the client was closed or its runtime has ended; it is still held for \
-                 {remaining:.1?}"
+                "lock \"{key}\" not extended, the client was closed or its runtime has ended; it \
+                 is still held for {remaining:.1?}"
             ),
             Self::Invalid(why) => write!(f, "invalid request: {why}"),
         }

@@ -14,12 +14,15 @@ use crate::runtime::epoch::{DATA_HINT, Epoch};
 use crate::runtime::lease::cause;
 
 /// Follows advice to use a longer TTL.
-pub(super) const RAISE_TTL: &str = "before you raise a TTL, give every client of the lock that much `restart_delay`, or it can get two holders";
+pub(super) const RAISE_TTL: &str = "before you raise a TTL, give every client of the lock that \
+                                    much `restart_delay`, or it can get two holders";
 
 /// A clause for the error's message, without addresses.
 pub(super) fn of(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<String> {
     match failed.failure {
-        Failure::TooYoung { .. } => new_term(failed, epoch).or_else(|| restart_delay(failed, epoch)),
+        Failure::TooYoung { .. } => {
+            new_term(failed, epoch).or_else(|| restart_delay(failed, epoch))
+        }
         Failure::Unavailable if failed.round.timed_out().is_empty() => refusal(failed, epoch),
         Failure::Unavailable => refusal(failed, epoch).or_else(|| distance(failed, params, epoch)),
         Failure::Exhausted { .. } => distance(failed, params, epoch),
@@ -29,17 +32,20 @@ pub(super) fn of(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<Stri
 
 /// Why no request can get a quorum, if too many addresses lead to no server of their own.
 pub(super) fn misrouted(epoch: &Epoch) -> Option<String> {
-    let objection = |node| match epoch.node_table.last_eligibility(node).objection(Instant::default()) {
-        Some(why @ (Uncounted::SameServer(_) | Uncounted::SeveralServers)) => Some((node, why)),
-        _ => None,
-    };
+    let objection =
+        |node| match epoch.node_table.last_eligibility(node).objection(Instant::default()) {
+            Some(why @ (Uncounted::SameServer(_) | Uncounted::SeveralServers)) => Some((node, why)),
+            _ => None,
+        };
     let nodes = || epoch.quorum.all().filter_map(objection);
     if epoch.quorum.is_reached_without(nodes().map(|(node, _)| node).collect()) {
         return None;
     }
-    let reasons: Vec<_> = nodes().map(|(node, why)| format!("{node} has no vote, since {why}")).collect();
+    let reasons: Vec<_> =
+        nodes().map(|(node, why)| format!("{node} has no vote, since {why}")).collect();
     Some(format!(
-        "{}. Each address must always lead to one server of its own; after a wrong route, its vote returns in a minute or more",
+        "{}. Each address must always lead to one server of its own; after a wrong route, its \
+         vote returns in a minute or more",
         reasons.join("; ")
     ))
 }
@@ -55,7 +61,9 @@ fn refusal(failed: &Failed, epoch: &Epoch) -> Option<String> {
     let obstacle = Obstacle::of(&failed.round).filter(|obstacle| match obstacle.kind {
         Kind::KeyMissing | Kind::TooYoung | Kind::Failing | Kind::Backlog => false,
         // A group that this client has never reached may well be misconfigured.
-        Kind::Unreachable => epoch.node_table.needs_confirmation(obstacle.node) && has_reached(obstacle.node),
+        Kind::Unreachable => {
+            epoch.node_table.needs_confirmation(obstacle.node) && has_reached(obstacle.node)
+        }
         _ => true,
     });
     Some(cause::describe(obstacle?, epoch))
@@ -67,8 +75,8 @@ fn new_term(failed: &Failed, epoch: &Epoch) -> Option<String> {
         matches!(eligibility, Eligibility::Confirmed { from, .. } if from > failed.round.started())
     })?;
     Some(format!(
-        "{node} is a replicated group, which waits for the delay plus {} s after its first use, a failover, or a change \
-         of replicas that could have hidden one",
+        "{node} is a replicated group, which waits for the delay plus {} s after its first use, a \
+         failover, or a change of replicas that could have hidden one",
         CONFIRMATION_VALIDITY.as_secs()
     ))
 }
@@ -77,10 +85,14 @@ fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<String> {
     let trips = epoch.quorum.all().filter_map(|node| epoch.node_table.round_trip(node).smoothed());
     let trip = trips.max()?;
     let waited = failed.at.since(failed.round.started());
-    let times =
-        |factor: u32| Duration::from_millis(((trip * factor).as_millis() as u64 + 1).next_multiple_of(10));
+    let times = |factor: u32| {
+        Duration::from_millis(((trip * factor).as_millis() as u64 + 1).next_multiple_of(10))
+    };
     Some(if params.timeouts.limit.is_none() && params.timeouts.reply < times(3) {
-        format!("a round trip takes {trip:.1?}: set a reply timeout of at least {:?}, or none", times(3))
+        format!(
+            "a round trip takes {trip:.1?}: set a reply timeout of at least {:?}, or none",
+            times(3)
+        )
     } else if params.ttl.duration() < times(10) {
         format!(
             "a round trip takes {trip:.1?}: use a TTL of at least {:?} on all clients; {RAISE_TTL}",
@@ -88,7 +100,8 @@ fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<String> {
         )
     } else {
         format!(
-            "the round took {waited:.1?}, where a round trip usually takes {trip:.1?}: the nodes or this process stalled"
+            "the round took {waited:.1?}, where a round trip usually takes {trip:.1?}: the nodes \
+             or this process stalled"
         )
     })
 }
@@ -99,17 +112,25 @@ fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<String> {
         .quorum
         .all()
         .filter(|node| table.last_eligibility(*node).objection(failed.round.started()).is_some());
-    young.map(|node| table.server_info(node)).find_map(|server_info| match (server_info.delayed_by?, server_info.active_eviction()) {
-        _ if server_info.uptime.is_none() => Some(
-            "the nodes report no uptime, so every new connection waits out the delay: allow INFO (ACL +info), or, if the \
-             service has no uptime to report, keep one client connected or wait longer than the delay"
-                .to_owned(),
-        ),
-        (Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately | Evidence::WentBack, Some(policy))
-            if policy.starts_with("allkeys") =>
-        {
-            Some(format!("a node may have evicted its marker, and locks with it: change maxmemory-policy from {policy} to noeviction"))
+    young.map(|node| table.server_info(node)).find_map(|server_info| {
+        match (server_info.delayed_by?, server_info.active_eviction()) {
+            _ if server_info.uptime.is_none() => Some(
+                "the nodes report no uptime, so every new connection waits out the delay: allow \
+                 INFO (ACL +info), or, if the service has no uptime to report, keep one client \
+                 connected or wait longer than the delay"
+                    .to_owned(),
+            ),
+            (
+                Evidence::MarkerLost
+                | Evidence::MarkerChanged
+                | Evidence::MarkedLately
+                | Evidence::WentBack,
+                Some(policy),
+            ) if policy.starts_with("allkeys") => Some(format!(
+                "a node may have evicted its marker, and locks with it: change maxmemory-policy \
+                 from {policy} to noeviction"
+            )),
+            _ => None,
         }
-        _ => None,
     })
 }

@@ -1,7 +1,8 @@
-//! The error types, one per operation. This folder knows how to word a failure. It must not know requests or guards.
+//! The error types, one per operation. This folder knows how to word a failure. It must not know
+//! requests or guards.
 //!
-//! An error that involved the nodes contains a [`Report`] of their replies. `{}` prints one sentence
-//! without addresses, and `{:#}` adds the report. No error shows a password.
+//! An error that involved the nodes contains a [`Report`] of their replies. `{}` prints one
+//! sentence without addresses, and `{:#}` adds the report. No error shows a password.
 
 use std::fmt;
 use std::sync::Arc;
@@ -34,14 +35,17 @@ pub use with_lock::WithLockError;
 
 pub use crate::config::InvalidRequest;
 
-const RUNTIME_ENDED: &str = "the tokio runtime that the client was built in has ended, or the process has forked: build another client, and without \
-     `on_current_runtime` if it must outlive its runtime";
+const RUNTIME_ENDED: &str = "the tokio runtime that the client was built in has ended, or the \
+                             process has forked: build another client, and without \
+                             `on_current_runtime` if it must outlive its runtime";
 
-/// A human-readable description of what went wrong on each node. It includes addresses but no passwords.
+/// A human-readable description of what went wrong on each node. It includes addresses but no
+/// passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeTroubles {
     text: Arc<str>,
-    /// Whether `build` has waited out its default time, so that its error should say how to start without the nodes.
+    /// Whether `build` has waited out its default time, so that its error should say how to start
+    /// without the nodes.
     pub(super) outlasted_startup: bool,
     /// Whether no node was asked, because the client is overloaded.
     is_overload: bool,
@@ -50,7 +54,12 @@ pub struct NodeTroubles {
 
 impl NodeTroubles {
     pub(crate) fn new(text: String) -> Self {
-        Self { text: text.into(), outlasted_startup: false, is_overload: false, faults: Box::default() }
+        Self {
+            text: text.into(),
+            outlasted_startup: false,
+            is_overload: false,
+            faults: Box::default(),
+        }
     }
 
     pub(crate) fn with_faults(self, faults: Vec<NodeFault>) -> Self {
@@ -102,7 +111,8 @@ impl fmt::Display for NodeTroubles {
 
 impl std::error::Error for NodeTroubles {}
 
-/// Adds the conversion by hand: `#[from]` would make the cause a `source`, although the message already includes it.
+/// Adds the conversion by hand: `#[from]` would make the cause a `source`, although the message
+/// already includes it.
 macro_rules! from_invalid_request {
     ($($error:ident)*) => { $(
         impl From<InvalidRequest> for $error {
@@ -127,7 +137,8 @@ fn with_answers(f: &mut fmt::Formatter<'_>, report: Option<&Report>) -> fmt::Res
 mod tests {
     use super::*;
 
-    /// Error libraries print the whole chain with `{}`, so each detail must appear in exactly one link of it.
+    /// Error libraries print the whole chain with `{}`, so each detail must appear in exactly one
+    /// link of it.
     #[test]
     fn each_detail_appears_once_in_an_errors_source_chain() {
         let printed = |error: &dyn std::error::Error| {
@@ -139,7 +150,8 @@ mod tests {
         let connected = 0;
         let nodes = 1;
         let needed = 1;
-        let unbuilt = BuildError::NotConnected { connected, nodes, needed, within, trouble: trouble() };
+        let unbuilt =
+            BuildError::NotConnected { connected, nodes, needed, within, trouble: trouble() };
         let text = "connected to 0 of 1 nodes within 1s, need 1: n1 10.0.0.1:6379: down";
         assert_eq!((printed(&unbuilt), format!("{unbuilt:#}")), (text.into(), text.into()));
         let unchanged = ChangeError::Unusable(unbuilt);
@@ -147,7 +159,10 @@ mod tests {
         let unvoted = ChangeError::NoVotes { waited: within, nodes: trouble() };
         assert_eq!(printed(&unvoted), format!("{unvoted:#}"));
         let invalid = InvalidRequest::EmptyKey;
-        assert_eq!(printed(&AcquireError::from(invalid.clone())), format!("invalid request: {invalid}"));
+        assert_eq!(
+            printed(&AcquireError::from(invalid.clone())),
+            format!("invalid request: {invalid}")
+        );
         assert_eq!(printed(&BuildError::from(invalid.clone())), invalid.to_string());
     }
 

@@ -21,7 +21,8 @@ pub enum LeaderError {
         #[source]
         nodes: NodeTroubles,
     },
-    /// The key is held, but by a plain lock, or by a leader whose name has not reached the nodes yet.
+    /// The key is held, but by a plain lock, or by a leader whose name has not reached the nodes
+    /// yet.
     #[error("\"{key}\" is held by a client that has not published a name and a term")]
     #[non_exhaustive]
     Unidentified {
@@ -142,12 +143,20 @@ pub enum QueryError {
 }
 
 /// Writes a sentence, to which `{:#}` adds each node's reply.
-fn with_replies(f: &mut Formatter<'_>, sentence: fmt::Arguments<'_>, nodes: &NodeTroubles) -> fmt::Result {
+fn with_replies(
+    f: &mut Formatter<'_>,
+    sentence: fmt::Arguments<'_>,
+    nodes: &NodeTroubles,
+) -> fmt::Result {
     if f.alternate() { write!(f, "{sentence}: {nodes}") } else { f.write_fmt(sentence) }
 }
 
 fn no_leader(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
-    with_replies(f, format_args!("cannot determine the leader of \"{key}\": {}", nodes.summary()), nodes)
+    with_replies(
+        f,
+        format_args!("cannot determine the leader of \"{key}\": {}", nodes.summary()),
+        nodes,
+    )
 }
 
 fn unscanned(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
@@ -155,13 +164,19 @@ fn unscanned(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
 }
 
 fn may_not_list(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
-    with_replies(f, format_args!("this user may not list locks: allow SCAN, GETRANGE and scripts"), nodes)
+    with_replies(
+        f,
+        format_args!("this user may not list locks: allow SCAN, GETRANGE and scripts"),
+        nodes,
+    )
 }
 
 fn may_not_revoke(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
     with_replies(
         f,
-        format_args!("this user may not revoke lock \"{key}\": allow the key, SET, PTTL and scripts"),
+        format_args!(
+            "this user may not revoke lock \"{key}\": allow the key, SET, PTTL and scripts"
+        ),
         nodes,
     )
 }

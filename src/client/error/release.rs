@@ -8,7 +8,8 @@ use super::with_answers;
 use crate::client::report::replies::Report;
 use crate::protocol::lock::message::Key;
 
-/// The lock had ended before its release, or the nodes have not confirmed the release. Neither needs a retry.
+/// The lock had ended before its release, or the nodes have not confirmed the release. Neither
+/// needs a retry.
 ///
 /// `{error}` is one sentence without addresses; `{error:#}` adds each node's reply.
 ///
@@ -29,8 +30,8 @@ use crate::protocol::lock::message::Key;
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ReleaseError {
-    /// The lock had expired, or the nodes had lost it, before the release. The work may have overlapped with another
-    /// holder's.
+    /// The lock had expired, or the nodes had lost it, before the release. The work may have
+    /// overlapped with another holder's.
     Expired {
         /// The key on the servers.
         key: Key,
@@ -38,8 +39,8 @@ pub enum ReleaseError {
         #[source]
         report: Report,
     },
-    /// The lock was revoked, or another client holds it now. That client's keys were not touched. Redis 8.4+ and Valkey
-    /// 9.0+ cannot distinguish this case, and report [`Self::Expired`].
+    /// The lock was revoked, or another client holds it now. That client's keys were not touched.
+    /// Redis 8.4+ and Valkey 9.0+ cannot distinguish this case, and report [`Self::Expired`].
     TakenOver {
         /// The key on the servers.
         key: Key,
@@ -47,8 +48,8 @@ pub enum ReleaseError {
         #[source]
         report: Report,
     },
-    /// The client was closed, or its runtime had shut down, before the release was confirmed. It is not retried; the
-    /// lock expires with its TTL.
+    /// The client was closed, or its runtime had shut down, before the release was confirmed. It is
+    /// not retried; the lock expires with its TTL.
     Closed {
         /// The key on the servers.
         key: Key,
@@ -56,8 +57,8 @@ pub enum ReleaseError {
         #[source]
         report: Report,
     },
-    /// Too few nodes replied, not counting an unconfirmed primary that lacks the key. The client retries in the background until
-    /// they do or the lock expires.
+    /// Too few nodes replied, not counting an unconfirmed primary that lacks the key. The client
+    /// retries in the background until they do or the lock expires.
     Unconfirmed {
         /// The key on the servers.
         key: Key,
@@ -79,11 +80,15 @@ impl fmt::Display for ReleaseError {
             Self::Closed { key, .. } => {
                 write!(
                     f,
-                    "lock \"{key}\" is left to its TTL: the client was closed or its runtime has ended"
+                    "lock \"{key}\" is left to its TTL: the client was closed or its runtime has \
+                     ended"
                 )?;
             }
             Self::Unconfirmed { key, .. } => {
-                write!(f, "release of lock \"{key}\" not confirmed yet, it goes on in the background")?;
+                write!(
+                    f,
+                    "release of lock \"{key}\" not confirmed yet, it goes on in the background"
+                )?;
             }
         }
         if let Some(hint) = self.report().hint() {

@@ -57,16 +57,18 @@ pub enum ResumeError {
         /// The key on the servers.
         key: Key,
     },
-    /// The parts come from another machine or an earlier boot, and are not [portable](LockParts::is_portable). Only Linux with
-    /// `/proc` can tell that a machine is the same.
+    /// The parts come from another machine or an earlier boot, and are not
+    /// [portable](LockParts::is_portable). Only Linux with `/proc` can tell that a machine is the
+    /// same.
     NotPortable {
         /// The key on the servers.
         key: Key,
     },
     /// The client was closed.
     Closed,
-    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime) has shut down, or this is a
-    /// forked process. Build another client. The lock keeps its old validity.
+    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime)
+    /// has shut down, or this is a forked process. Build another client. The lock keeps its old
+    /// validity.
     RuntimeEnded,
     /// The request is invalid. Nothing was sent, and the lock keeps its old validity.
     Invalid(InvalidRequest),
@@ -76,7 +78,9 @@ impl fmt::Display for ResumeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unconfirmed { report, .. } => {
-                f.write_str("lock not resumed: too few nodes confirmed it, but it may still be held")?;
+                f.write_str(
+                    "lock not resumed: too few nodes confirmed it, but it may still be held",
+                )?;
                 with_answers(f, Some(report))
             }
             Self::Lost { key, report } => {
@@ -87,8 +91,9 @@ impl fmt::Display for ResumeError {
             Self::NotPortable { key } => {
                 write!(
                     f,
-                    "lock \"{key}\" cannot be resumed here: a node had not replied when its parts were made, so they are \
-                     valid only on the same Linux machine, with /proc, until it restarts"
+                    "lock \"{key}\" cannot be resumed here: a node had not replied when its parts \
+                     were made, so they are valid only on the same Linux machine, with /proc, \
+                     until it restarts"
                 )
             }
             Self::Closed => f.write_str("the client is closed"),

@@ -26,8 +26,8 @@ use crate::runtime::epoch::watched::Lost;
 /// # }
 /// ```
 ///
-/// The error never prints the output, so `T` need not be [`Debug`](std::fmt::Debug). To return the error from a
-/// function with a different output type, discard the output:
+/// The error never prints the output, so `T` need not be [`Debug`](std::fmt::Debug). To return the
+/// error from a function with a different output type, discard the output:
 ///
 /// ```no_run
 /// # use redquorum::{Redlock, WithLockError};
@@ -42,8 +42,8 @@ pub enum WithLockError<T = ()> {
     /// The lock was not acquired, so the work did not start.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
-    /// The lock was lost before the work finished. Async work was dropped at its next `await`. Work that did not await
-    /// again, or blocking work, ran to completion, partly without the lock.
+    /// The lock was lost before the work finished. Async work was dropped at its next `await`. Work
+    /// that did not await again, or blocking work, ran to completion, partly without the lock.
     #[error("lock \"{key}\" was lost before its work had ended: {reason}")]
     Lost {
         /// The key on the servers.
@@ -56,7 +56,8 @@ pub enum WithLockError<T = ()> {
 }
 
 impl<T> WithLockError<T> {
-    /// Whether the work did not start because another client has the lock. See [`AcquireError::is_contention`].
+    /// Whether the work did not start because another client has the lock. See
+    /// [`AcquireError::is_contention`].
     pub fn is_contention(&self) -> bool {
         matches!(self, Self::Acquire(error) if error.is_contention())
     }
@@ -102,17 +103,24 @@ mod tests {
     #[test]
     fn with_lock_error_carries_the_output_without_printing_it() {
         struct Secret(u32);
-        let lost = |output| WithLockError::Lost { key: Key::new(*b"k"), reason: Lost::Expired, output };
+        let lost =
+            |output| WithLockError::Lost { key: Key::new(*b"k"), reason: Lost::Expired, output };
         let error = || lost(Some(Secret(7)));
 
-        assert_eq!(format!("{:?}", error()), "Lost { key: \"k\", reason: Expired, output: Some(_) }");
+        assert_eq!(
+            format!("{:?}", error()),
+            "Lost { key: \"k\", reason: Expired, output: Some(_) }"
+        );
         let text = "lock \"k\" was lost before its work had ended: the lock expired";
         assert_eq!(error().to_string(), text);
         assert_eq!(error().into_output().map(|secret| secret.0), Some(7));
         assert!(lost(None).into_output().is_none());
         let boxed: Box<dyn std::error::Error + Send + Sync> = error().into();
         assert_eq!(boxed.to_string(), text);
-        assert!(!error().is_contention() && !WithLockError::<()>::from(AcquireError::Closed).is_contention());
+        assert!(
+            !error().is_contention()
+                && !WithLockError::<()>::from(AcquireError::Closed).is_contention()
+        );
         let bare: WithLockError = error().without_output();
         assert_eq!(bare.to_string(), text);
         assert_eq!(bare.into_output(), None);
@@ -123,7 +131,10 @@ mod tests {
     fn with_lock_error_has_no_output_if_the_work_never_started() {
         let error = WithLockError::<u32>::from(AcquireError::Closed);
         assert_eq!(format!("{error:?}"), "Acquire(Closed)");
-        assert!(matches!(error.clone().without_output(), WithLockError::Acquire(AcquireError::Closed)));
+        assert!(matches!(
+            error.clone().without_output(),
+            WithLockError::Acquire(AcquireError::Closed)
+        ));
         assert_eq!(error.into_output(), None);
     }
 }

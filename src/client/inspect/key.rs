@@ -24,11 +24,12 @@ const PROBE_COST: u32 = 32;
 
 /// # Inspecting semaphores
 impl Redlock {
-    /// The slots of the semaphore `name` that any node has, with their numbers. Each one's [`state`](Inspection::state)
-    /// says whether that permit is in use, and each reports the waiters of the whole semaphore.
+    /// The slots of the semaphore `name` that any node has, with their numbers. Each one's
+    /// [`state`](Inspection::state) says whether that permit is in use, and each reports the
+    /// waiters of the whole semaphore.
     ///
-    /// Nodes that cannot probe all slots at once, for example without scripts, are asked for each of the 256 possible
-    /// slots. Dropping the future changes nothing.
+    /// Nodes that cannot probe all slots at once, for example without scripts, are asked for each
+    /// of the 256 possible slots. Dropping the future changes nothing.
     ///
     /// # Errors
     ///
@@ -57,15 +58,17 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
         .into_iter()
         .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
     let slots: Arc<[Key]> = slots.collect();
-    let is_quorum =
-        |replies: &[Reply], test: fn(&Reply) -> bool| epoch.quorum.is_reached_by(nodes_where(replies, test));
+    let is_quorum = |replies: &[Reply], test: fn(&Reply) -> bool| {
+        epoch.quorum.is_reached_by(nodes_where(replies, test))
+    };
     let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
     let probe = Broadcast::send(epoch, epoch.quorum.all(), key, Auxiliary::Probe(slots.clone()));
     let probed = probe.until(is_probed).await;
     let mut taken = Vec::new();
     if is_probed(&probed) {
         let shows = |reply: &Reply, slot: usize| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true));
-        taken.extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
+        taken
+            .extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
     } else if probed.iter().any(|reply| {
         !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
     }) {
@@ -89,7 +92,8 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
 
 /// Inspects a lock. One that is held takes a second round trip.
 pub(crate) async fn inspection(epoch: &Epoch, key: &Key) -> Inspection {
-    // Some of a key's waiters queue elsewhere: those of a slot with its semaphore, and others at the gate.
+    // Some of a key's waiters queue elsewhere: those of a slot with its semaphore, and others at
+    // the gate.
     let other_queue = match Semaphore::of_slot(key) {
         Some((queue, _)) => queue,
         None => auxiliary_key(key, &epoch.config.prefix, GATE_SUFFIX),
@@ -97,7 +101,8 @@ pub(crate) async fn inspection(epoch: &Epoch, key: &Key) -> Inspection {
     let (mut replies, others) =
         join(inspect::inspect(epoch, key), inspect::inspect(epoch, &other_queue)).await;
     let is_writer_waiting = is_writer_waiting(epoch.quorum, &replies, &others);
-    let has_queue = replies.iter().any(|reply| matches!(reply, Reply::Found(found) if found.waiting > 0));
+    let has_queue =
+        replies.iter().any(|reply| matches!(reply, Reply::Found(found) if found.waiting > 0));
     for pair in replies.iter_mut().zip(others) {
         if let (Reply::Found(lock), Reply::Found(other)) = pair {
             lock.waiting = lock.waiting.saturating_add(other.waiting);

@@ -30,7 +30,8 @@ const DEFAULT_LIMIT: usize = 10_000;
 /// The longest pattern, in bytes. The server's cost of matching each key grows with it.
 const MAX_PATTERN: usize = 1_024;
 
-/// The most keys that one step examines. The server does nothing else meanwhile, for a few milliseconds.
+/// The most keys that one step examines. The server does nothing else meanwhile, for a few
+/// milliseconds.
 const MAX_STEP: u32 = 1_000;
 
 /// After a step that finds fewer locks than this, the step size doubles.
@@ -41,16 +42,19 @@ const INSPECT_BATCH: usize = 32;
 
 /// # Listing locks
 impl Redlock {
-    /// Starts a request to list the held locks whose names match `pattern`, in which `*` matches any bytes and `?` one
-    /// byte.
+    /// Starts a request to list the held locks whose names match `pattern`, in which `*` matches
+    /// any bytes and `?` one byte.
     ///
-    /// It runs `SCAN` in a script on every node, so it needs that permission, and its cost grows with the database. It
-    /// changes nothing, and the result is not an atomic snapshot. Locks of other libraries cannot be told from ordinary
-    /// strings and are omitted. Any string of 32 upper-case hex digits counts as a lock.
+    /// It runs `SCAN` in a script on every node, so it needs that permission, and its cost grows
+    /// with the database. It changes nothing, and the result is not an atomic snapshot. Locks of
+    /// other libraries cannot be told from ordinary strings and are omitted. Any string of 32
+    /// upper-case hex digits counts as a lock.
     ///
-    /// After nodes have lost data, a held lock can be missing. Check [`Listing::may_miss_locks`] before you rely on its absence.
+    /// After nodes have lost data, a held lock can be missing. Check [`Listing::may_miss_locks`]
+    /// before you rely on its absence.
     ///
-    /// It reads the start of every string that matches. See [`Listing::marked_keys_as_used`] for the effect on a cache.
+    /// It reads the start of every string that matches. See [`Listing::marked_keys_as_used`] for
+    /// the effect on a cache.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -84,19 +88,23 @@ pub struct ListRequest {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Listing {
-    /// The locks, sorted by key. A key that exists on only a minority of the nodes has no [`Inspection::holder`].
+    /// The locks, sorted by key. A key that exists on only a minority of the nodes has no
+    /// [`Inspection::holder`].
     pub locks: Vec<Inspection>,
     /// Whether more locks matched than the limit allows.
     pub truncated: bool,
-    /// The nodes that could not be scanned, and why. They are a minority, but a held lock may show no holder.
+    /// The nodes that could not be scanned, and why. They are a minority, but a held lock may show
+    /// no holder.
     pub unscanned: Option<NodeTroubles>,
-    /// The nodes that were scanned but do not vote, and why. Such a node may lack a held lock, for example after a restart.
+    /// The nodes that were scanned but do not vote, and why. Such a node may lack a held lock, for
+    /// example after a restart.
     pub non_voting: Option<NodeTroubles>,
-    /// Whether the nodes that were scanned and vote are no quorum. A lock that is not listed may then be held.
+    /// Whether the nodes that were scanned and vote are no quorum. A lock that is not listed may
+    /// then be held.
     pub may_miss_locks: bool,
-    /// Whether a node that evicts by use has counted every matching string as used, so that it may now evict hot keys
-    /// in place of cold ones. A prefix or a narrow pattern avoids that. It does not happen where the client may send
-    /// `CLIENT NO-TOUCH` (Redis 7.2, Valkey).
+    /// Whether a node that evicts by use has counted every matching string as used, so that it may
+    /// now evict hot keys in place of cold ones. A prefix or a narrow pattern avoids that. It does
+    /// not happen where the client may send `CLIENT NO-TOUCH` (Redis 7.2, Valkey).
     pub marked_keys_as_used: bool,
 }
 
@@ -115,13 +123,15 @@ struct Candidate {
 }
 
 impl ListRequest {
-    /// Returns at most this many locks, those with the lowest keys. This bounds the memory. Default: 10,000.
+    /// Returns at most this many locks, those with the lowest keys. This bounds the memory.
+    /// Default: 10,000.
     pub fn limit(mut self, limit: usize) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Calls `progress` after each step, with an estimate of the keys examined so far on all nodes together.
+    /// Calls `progress` after each step, with an estimate of the keys examined so far on all nodes
+    /// together.
     pub fn on_progress(mut self, progress: impl Fn(u64) + Send + Sync + 'static) -> Self {
         self.progress = Some(Arc::new(progress));
         self
@@ -130,41 +140,50 @@ impl ListRequest {
     async fn list(self) -> Result<Listing, ListError> {
         let epoch = &*self.redlock.connected().await;
         if self.pattern.len() > MAX_PATTERN {
-            return Err(
-                InvalidRequest::PatternTooLong { length: self.pattern.len(), maximum: MAX_PATTERN }.into()
-            );
+            return Err(InvalidRequest::PatternTooLong {
+                length: self.pattern.len(),
+                maximum: MAX_PATTERN,
+            }
+            .into());
         }
         if epoch.is_shut_down() {
             return Err(ListError::Closed);
         }
         let started = epoch.clock.now();
         let results = Mutex::default();
-        let ends = join_all((0..epoch.nodes.len()).map(|node| self.scan(epoch, node, &results))).await;
+        let ends =
+            join_all((0..epoch.nodes.len()).map(|node| self.scan(epoch, node, &results))).await;
         let scanned = nodes_where(&ends, |end| matches!(end, Reply::Data(Data::Page { .. })));
         if !epoch.quorum.is_reached_by(scanned) {
             let nodes = NodeTroubles::of(&ends, &epoch.nodes);
-            let is_allowed =
-                epoch.quorum.is_reached_without(nodes_where(&ends, |end| matches!(end, Reply::Forbidden(_))));
+            let is_allowed = epoch
+                .quorum
+                .is_reached_without(nodes_where(&ends, |end| matches!(end, Reply::Forbidden(_))));
             return Err(if is_allowed {
                 ListError::NoQuorum { nodes }
             } else {
                 ListError::Forbidden { nodes }
             });
         }
-        let ScanResults { locks: candidates, gates, truncated, .. } = std::mem::take(&mut *results.lock());
+        let ScanResults { locks: candidates, gates, truncated, .. } =
+            std::mem::take(&mut *results.lock());
         // A writer may have the gate of a key that nobody holds.
-        let gated = gates.keys().filter_map(|gate| key_of_auxiliary(gate, &epoch.config.prefix, GATE_SUFFIX));
+        let gated = gates
+            .keys()
+            .filter_map(|gate| key_of_auxiliary(gate, &epoch.config.prefix, GATE_SUFFIX));
         let mut unsettled: Vec<_> = gated.filter(|key| !candidates.contains_key(key)).collect();
         let mut locks = Vec::new();
         for (key, Candidate { mut replies, info }) in candidates {
             (epoch.quorum.all() - scanned)
                 .for_each(|node| replies[node.index()] = ends[node.index()].clone());
-            // The nodes were scanned at different times, so a lock on which they differ is inspected again. So is a
-            // read-write lock, for its readers and the waiters at its gate, and a slot, for those of its semaphore.
+            // The nodes were scanned at different times, so a lock on which they differ is
+            // inspected again. So is a read-write lock, for its readers and the waiters at its
+            // gate, and a slot, for those of its semaphore.
             let value = replies.iter().find_map(value_in).filter(|value| !value.is_shared());
-            let is_agreed =
-                value.is_some() && nodes_where(&replies, |reply| value_in(reply) == value) == scanned;
-            let has_gate = gates.contains_key(&auxiliary_key(&key, &epoch.config.prefix, GATE_SUFFIX));
+            let is_agreed = value.is_some()
+                && nodes_where(&replies, |reply| value_in(reply) == value) == scanned;
+            let has_gate =
+                gates.contains_key(&auxiliary_key(&key, &epoch.config.prefix, GATE_SUFFIX));
             if is_agreed && !has_gate && Semaphore::of_slot(&key).is_none() {
                 let mut lock = Inspection::new(&key, replies, epoch);
                 lock.info = info;
@@ -180,10 +199,11 @@ impl ListRequest {
         locks.sort_by(|a, b| a.key().cmp(b.key()));
         let truncated = truncated || locks.len() > self.limit;
         locks.truncate(self.limit);
-        let unscanned =
-            (scanned != epoch.quorum.all()).then(|| NodeTroubles::except(scanned, &ends, &epoch.nodes));
-        let marked_keys_as_used =
-            scanned.into_iter().any(|node| epoch.node_table.server_info(node).is_disturbed_by_scans());
+        let unscanned = (scanned != epoch.quorum.all())
+            .then(|| NodeTroubles::except(scanned, &ends, &epoch.nodes));
+        let marked_keys_as_used = scanned
+            .into_iter()
+            .any(|node| epoch.node_table.server_info(node).is_disturbed_by_scans());
         let objection = |node| epoch.node_table.last_eligibility(node).objection(started);
         let may_miss_locks = !attests_absence(epoch.quorum, scanned, objection);
         let objections = scanned.filter_map(|node| {
@@ -202,12 +222,15 @@ impl ListRequest {
         let mut count = MAX_STEP;
         loop {
             let request = Auxiliary::Scan { pattern: self.pattern.clone(), cursor, count };
-            let reply = Broadcast::send(epoch, only, &prefix, request).all().await.swap_remove(node);
+            let reply =
+                Broadcast::send(epoch, only, &prefix, request).all().await.swap_remove(node);
             match &reply {
                 Reply::Data(Data::PageTooLarge) if count > 1 => count = count.div_ceil(4),
                 Reply::Data(Data::Page { cursor: next, locks }) => {
                     let mut results = results.lock();
-                    locks.iter().for_each(|lock| results.add(lock, node, epoch.nodes.len(), self.limit));
+                    locks
+                        .iter()
+                        .for_each(|lock| results.add(lock, node, epoch.nodes.len(), self.limit));
                     results.examined += u64::from(count);
                     self.progress.iter().for_each(|progress| progress(results.examined));
                     if *next == 0 {
@@ -225,7 +248,13 @@ impl ListRequest {
 }
 
 impl ScanResults {
-    fn add(&mut self, Scanned { key, found, record }: &Scanned, node: usize, nodes: usize, limit: usize) {
+    fn add(
+        &mut self,
+        Scanned { key, found, record }: &Scanned,
+        node: usize,
+        nodes: usize,
+        limit: usize,
+    ) {
         let is_gate = key.ends_with(GATE_SUFFIX);
         if !is_gate && RESERVED_SUFFIXES.iter().any(|suffix| key.ends_with(suffix.as_bytes())) {
             return;

@@ -21,21 +21,24 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Revoked {
-    /// The time until the revoked keys have expired and the lock is free. It is at most the holder's TTL.
+    /// The time until the revoked keys have expired and the lock is free. It is at most the
+    /// holder's TTL.
     pub free_in: Duration,
 }
 
 /// # Revoking locks
 impl Redlock {
-    /// Stops the holder with this `value` from extending the lock `key`, which then ends with its current TTL, or
-    /// when that holder releases it.
+    /// Stops the holder with this `value` from extending the lock `key`, which then ends with its
+    /// current TTL, or when that holder releases it.
     ///
-    /// No key is deleted or shortened, so there is never a second holder. A holder that keeps the lock alive gets
-    /// [`Lost::TakenOver`](crate::Lost::TakenOver) at its next extension. It works on locks of other Redlock libraries too.
+    /// No key is deleted or shortened, so there is never a second holder. A holder that keeps the
+    /// lock alive gets [`Lost::TakenOver`](crate::Lost::TakenOver) at its next extension. It works
+    /// on locks of other Redlock libraries too.
     ///
-    /// It changes any short string with an expiry that equals `value`. On a server with other data, check
-    /// [`Inspection::looks_like_lock`](crate::Inspection::looks_like_lock) before you pass on a value that you have read.
-    /// That check rules out counters, JSON and the like, but not other random text, such as a session token.
+    /// It changes any short string with an expiry that equals `value`. On a server with other data,
+    /// check [`Inspection::looks_like_lock`](crate::Inspection::looks_like_lock) before you pass on
+    /// a value that you have read. That check rules out counters, JSON and the like, but not other
+    /// random text, such as a session token.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -49,11 +52,13 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// After [`RevokeError::Unconfirmed`] it may or may not take effect. All other errors change nothing.
+    /// After [`RevokeError::Unconfirmed`] it may or may not take effect. All other errors change
+    /// nothing.
     ///
     /// # Cancellation safety
     ///
-    /// If the future is dropped, the revocation may or may not take effect. Repeating the call is safe.
+    /// If the future is dropped, the revocation may or may not take effect. Repeating the call is
+    /// safe.
     pub async fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
         self.epochs.first_connections().await;
         loop {
@@ -67,8 +72,9 @@ impl Redlock {
         }
     }
 
-    /// Frees a lock that was revoked from the holder of `parts`, and returns whether it found one. Call it once that
-    /// holder's work has stopped, if [`resume`](Self::resume) reports a loss. Releasing a guard does the same.
+    /// Frees a lock that was revoked from the holder of `parts`, and returns whether it found one.
+    /// Call it once that holder's work has stopped, if [`resume`](Self::resume) reports a loss.
+    /// Releasing a guard does the same.
     ///
     /// If the future is dropped, the lock may or may not be freed.
     pub async fn release_revoked(&self, parts: &LockParts) -> bool {
@@ -86,7 +92,8 @@ impl Redlock {
         let failure = |replies: &[Reply]| {
             let key = key.clone();
             let nodes = NodeTroubles::of(replies, &epoch.nodes);
-            let has_changed = replies.iter().any(|reply| matches!(reply, Reply::Data(Data::Revoked(_))));
+            let has_changed =
+                replies.iter().any(|reply| matches!(reply, Reply::Data(Data::Revoked(_))));
             let most = |test: fn(&Reply) -> bool| {
                 !has_changed && !quorum.is_reached_without(nodes_where(replies, test))
             };
@@ -103,15 +110,18 @@ impl Redlock {
             Ok(target) => target,
             Err(Obstacle::NotHeld) => return Err(RevokeError::NotHeld { key }),
             Err(Obstacle::HolderChanged) => return Err(RevokeError::HolderChanged { key }),
-            Err(Obstacle::NotRevocable(reason)) => return Err(RevokeError::NotRevocable { key, reason }),
+            Err(Obstacle::NotRevocable(reason)) => {
+                return Err(RevokeError::NotRevocable { key, reason });
+            }
             Err(Obstacle::NoQuorum) => return Err(failure(&replies)),
         };
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 epoch.clock.pause(RETRY_PAUSE).await;
             }
-            replies =
-                Broadcast::send(epoch, quorum.all(), &key, Auxiliary::Revoke(target.clone())).all().await;
+            replies = Broadcast::send(epoch, quorum.all(), &key, Auxiliary::Revoke(target.clone()))
+                .all()
+                .await;
             if let Some(free_in) = revocation::free_in(quorum, &replies) {
                 tracing::info!(%key, ?free_in, "lock revoked");
                 return Ok(Revoked { free_in });

@@ -1,4 +1,5 @@
-//! Work under a lock that runs in a task of its own, so that neither its caller nor a loss can cut it off.
+//! Work under a lock that runs in a task of its own, so that neither its caller nor a loss can cut
+//! it off.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -18,12 +19,13 @@ use crate::sync::Mutex;
 
 /// # Work that must finish
 impl<G: Guard> LockRequest<G> {
-    /// Waits for the lock, and renews it while `work` runs to its end, even if this future is dropped. Use it in a request handler
-    /// that writes.
+    /// Waits for the lock, and renews it while `work` runs to its end, even if this future is
+    /// dropped. Use it in a request handler that writes.
     ///
-    /// A web server drops a handler when its caller hangs up. [`run`](Self::run) then releases the lock at once, although a write may
-    /// still be on its way to the database. This call spawns the work on the caller's Tokio runtime, in the caller's `tracing` span,
-    /// and renews the lock until the work has ended.
+    /// A web server drops a handler when its caller hangs up. [`run`](Self::run) then releases the
+    /// lock at once, although a write may still be on its way to the database. This call spawns the
+    /// work on the caller's Tokio runtime, in the caller's `tracing` span, and renews the lock
+    /// until the work has ended.
     ///
     /// ```no_run
     /// # struct Pool;
@@ -42,40 +44,46 @@ impl<G: Guard> LockRequest<G> {
     /// # }
     /// ```
     ///
-    /// As with [`tokio::spawn`], the work must own what it uses, so a method gives it a clone of `self`. It does not see the
-    /// caller's task-local values, and cannot call `spawn_local`.
+    /// As with [`tokio::spawn`], the work must own what it uses, so a method gives it a clone of
+    /// `self`. It does not see the caller's task-local values, and cannot call `spawn_local`.
     ///
-    /// For an error type of another crate, such as axum's `StatusCode`, wrap the work's result in `Ok::<_, redquorum::Error>(…)`.
+    /// For an error type of another crate, such as axum's `StatusCode`, wrap the work's result in
+    /// `Ok::<_, redquorum::Error>(…)`.
     ///
-    /// The work keeps only this lock. Inside [`run`](Self::run), a caller that hangs up still frees the outer one.
+    /// The work keeps only this lock. Inside [`run`](Self::run), a caller that hangs up still frees
+    /// the outer one.
     ///
-    /// If you limit your open requests with a [`tokio::sync::Semaphore`], move the permit into the work. It is then kept until
-    /// the work ends, even if the caller hangs up.
+    /// If you limit your open requests with a [`tokio::sync::Semaphore`], move the permit into the
+    /// work. It is then kept until the work ends, even if the caller hangs up.
     ///
     /// # The guard
     ///
-    /// The lock is held whether or not the work keeps its guard. A clone of the guard, such as one that moves into
-    /// `spawn_blocking`, keeps the lock until it is dropped. The call does not wait for a clone that outlives the work.
+    /// The lock is held whether or not the work keeps its guard. A clone of the guard, such as one
+    /// that moves into `spawn_blocking`, keeps the lock until it is dropped. The call does not wait
+    /// for a clone that outlives the work.
     ///
     /// # If the lock is lost
     ///
-    /// The work goes on, possibly beside the next holder. Let it check [`is_valid`](Guard::is_valid) wherever it can stop
-    /// safely, and use a [fencing token](Self::fenced) if a late write would do harm.
+    /// The work goes on, possibly beside the next holder. Let it check
+    /// [`is_valid`](Guard::is_valid) wherever it can stop safely, and use a
+    /// [fencing token](Self::fenced) if a late write would do harm.
     ///
     /// # If the work hangs
     ///
-    /// It keeps its lock. **Stop the work where it runs:** for PostgreSQL, set `statement_timeout`, as
-    /// [time limits](Self#time-limits) shows. A Tokio timeout inside the work would free the lock while the statement goes on.
-    /// [`max_hold`](Self::max_hold) ends the lock, but neither the work nor this call.
+    /// It keeps its lock. **Stop the work where it runs:** for PostgreSQL, set `statement_timeout`,
+    /// as [time limits](Self#time-limits) shows. A Tokio timeout inside the work would free the
+    /// lock while the statement goes on. [`max_hold`](Self::max_hold) ends the lock, but neither
+    /// the work nor this call.
     ///
     /// # Shutdown
     ///
-    /// Call [`close`](crate::Redlock::close) before the runtime ends. It waits for work whose caller has left, which a web
-    /// server's graceful shutdown does not. Work that outlasts the deadline of `close` loses its lock, and goes on for as long as
-    /// the runtime does. A closing client grants no more locks, so take all that the work needs before it starts.
+    /// Call [`close`](crate::Redlock::close) before the runtime ends. It waits for work whose
+    /// caller has left, which a web server's graceful shutdown does not. Work that outlasts the
+    /// deadline of `close` loses its lock, and goes on for as long as the runtime does. A closing
+    /// client grants no more locks, so take all that the work needs before it starts.
     ///
-    /// actix-web ends its workers' runtimes, and the work on them, before you can call `close`. So take `Handle::current()` in `main`, and let
-    /// handlers spawn the call there:
+    /// actix-web ends its workers' runtimes, and the work on them, before you can call `close`. So
+    /// take `Handle::current()` in `main`, and let handlers spawn the call there:
     ///
     /// ```
     /// async fn on_main<T: Send + 'static>(
@@ -91,12 +99,15 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// In a handler, write `on_main(&main, request.run_to_completion(work)).await`.
     ///
-    /// A database connection ends with the runtime that opened it. If a handler opens a pooled connection on its worker, your work may later
-    /// get that connection, and lose it during shutdown. So give the work a pool of its own, or let all users of the pool go through `on_main`.
+    /// A database connection ends with the runtime that opened it. If a handler opens a pooled
+    /// connection on its worker, your work may later get that connection, and lose it during
+    /// shutdown. So give the work a pool of its own, or let all users of the pool go through
+    /// `on_main`.
     ///
     /// # Errors
     ///
-    /// - [`Error::Acquire`], or [`Error::NoRuntime`] outside a Tokio runtime: the work did not start.
+    /// - [`Error::Acquire`], or [`Error::NoRuntime`] outside a Tokio runtime: the work did not
+    ///   start.
     /// - [`Error::Lost`]: the lock ended before the work did, whatever the work returned.
     /// - [`Error::Interrupted`]: the runtime shut down, and dropped the work.
     /// - Otherwise the work's own error, which may be that of an [inner lock](Self::run).
@@ -107,8 +118,9 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future while it waits cancels the request, and the work never starts. Dropping it later only discards the
-    /// result. If that is a failure, the client logs a warning. It omits the text of the work's error, which may contain secrets.
+    /// Dropping the future while it waits cancels the request, and the work never starts. Dropping
+    /// it later only discards the result. If that is a failure, the client logs a warning. It omits
+    /// the text of the work's error, which may contain secrets.
     pub async fn run_to_completion<T, E, F>(
         self,
         work: impl FnOnce(Arc<G>) -> F + Send + 'static,
@@ -123,8 +135,9 @@ impl<G: Guard> LockRequest<G> {
         spawn_and_join(&runtime, guard, work).await
     }
 
-    /// Returns `Ok(None)` if the lock is held, and otherwise runs `work` to its end under the renewed lock, even if this future
-    /// is dropped. Use it in a request handler that refuses a double submit.
+    /// Returns `Ok(None)` if the lock is held, and otherwise runs `work` to its end under the
+    /// renewed lock, even if this future is dropped. Use it in a request handler that refuses a
+    /// double submit.
     ///
     /// ```no_run
     /// # struct Pool;
@@ -138,16 +151,18 @@ impl<G: Guard> LockRequest<G> {
     /// # }
     /// ```
     ///
-    /// **Skipping prevents overlap, not repetition.** A call that comes after the release runs its work too, so the work must
-    /// check whether it is still needed. Nor does a skip mean that the holder will succeed.
+    /// **Skipping prevents overlap, not repetition.** A call that comes after the release runs its
+    /// work too, so the work must check whether it is still needed. Nor does a skip mean that the
+    /// holder will succeed.
     ///
-    /// It waits for the holder only if this request sets a [`wait`](Self::wait). Everything else is as with
-    /// [`run_to_completion`](Self::run_to_completion).
+    /// It waits for the holder only if this request sets a [`wait`](Self::wait). Everything else is
+    /// as with [`run_to_completion`](Self::run_to_completion).
     ///
     /// # Errors
     ///
-    /// As with [`run_to_completion`](Self::run_to_completion). Only [contention](crate::AcquireError::is_contention) for this
-    /// lock yields `Ok(None)`. An outage, a lost lock and every error of the work stay errors.
+    /// As with [`run_to_completion`](Self::run_to_completion). Only
+    /// [contention](crate::AcquireError::is_contention) for this lock yields `Ok(None)`. An outage,
+    /// a lost lock and every error of the work stay errors.
     ///
     /// # Panics
     ///
@@ -155,7 +170,8 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Cancellation safety
     ///
-    /// As with [`run_to_completion`](Self::run_to_completion): the work either never starts, or runs to its end.
+    /// As with [`run_to_completion`](Self::run_to_completion): the work either never starts, or
+    /// runs to its end.
     pub async fn try_run_to_completion<T, E, F>(
         self,
         work: impl FnOnce(Arc<G>) -> F + Send + 'static,
@@ -173,8 +189,8 @@ impl<G: Guard> LockRequest<G> {
     }
 }
 
-/// Starts the work in a task, and returns the future of its result. Not an `async fn`, whose arguments would take room in
-/// every call that still waits for its lock.
+/// Starts the work in a task, and returns the future of its result. Not an `async fn`, whose
+/// arguments would take room in every call that still waits for its lock.
 fn spawn_and_join<G: Guard, T, E, F>(
     runtime: &Handle,
     guard: G,
@@ -208,8 +224,8 @@ where
 
 /// Runs the work whatever becomes of the lock meanwhile. The error is a loss.
 ///
-/// The work gets an `Arc`, because stable Rust cannot require a future that borrows its argument to be `Send`. An owned guard
-/// would be dropped at once by a closure that ignores it.
+/// The work gets an `Arc`, because stable Rust cannot require a future that borrows its argument to
+/// be `Send`. An owned guard would be dropped at once by a closure that ignores it.
 async fn complete_and_release<G: Guard, F: Future>(
     guard: G,
     work: impl FnOnce(Arc<G>) -> F,
@@ -231,7 +247,8 @@ fn check_held(guard: &impl Guard) -> Result<(), Error> {
 
 /// Passes the result from the task to its caller, and logs a failure that the caller never took.
 ///
-/// Whichever of the two ends last drops it. A channel would miss a caller that leaves just after the result was sent.
+/// Whichever of the two ends last drops it. A channel would miss a caller that leaves just after
+/// the result was sent.
 struct ResultSlot<T, E> {
     key: Key,
     state: Mutex<Completion<T, E>>,

@@ -28,16 +28,18 @@ use crate::runtime::lease::gate::Gate;
 use crate::runtime::lease::handle::LeaseHandle;
 use crate::runtime::lease::release::{clear_tombstones, repeat};
 
-/// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
+/// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the
+/// same lock.
 ///
 /// Ask for it with [`keep_alive`](crate::LockRequest::keep_alive), or it expires after one TTL.
 ///
-/// The guard cannot stop your code when the lock ends. Check [`LockGuard::is_valid`] before each step that matters, or
-/// race the work against [`LockGuard::lost`].
+/// The guard cannot stop your code when the lock ends. Check [`LockGuard::is_valid`] before each
+/// step that matters, or race the work against [`LockGuard::lost`].
 ///
-/// Dropping the guard releases the lock in the background, from any thread and also while unwinding.
-/// [`LockGuard::release`] does the same and reports the outcome. After [`std::mem::forget`], the lock expires with its
-/// TTL or, if it is auto-renewed, lasts until `max_hold` or the end of the client.
+/// Dropping the guard releases the lock in the background, from any thread and also while
+/// unwinding. [`LockGuard::release`] does the same and reports the outcome. After
+/// [`std::mem::forget`], the lock expires with its TTL or, if it is auto-renewed, lasts until
+/// `max_hold` or the end of the client.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -77,7 +79,8 @@ impl LockGuard {
         }
     }
 
-    /// Extracts the lease's driver. `None` cannot happen, since a guard owns its lease until this call.
+    /// Extracts the lease's driver. `None` cannot happen, since a guard owns its lease until this
+    /// call.
     pub(crate) async fn dissolve(self) -> Option<(Arc<Epoch>, Driver)> {
         let driver = self.lease.take().await?;
         Some((self.epoch, driver))
@@ -98,7 +101,10 @@ impl LockGuard {
         self.lease.watched()
     }
 
-    pub(super) fn lost_in(&self, process: Process) -> impl Future<Output = Lost> + Send + Sync + use<> {
+    pub(super) fn lost_in(
+        &self,
+        process: Process,
+    ) -> impl Future<Output = Lost> + Send + Sync + use<> {
         self.watched().lost(self.epoch.clock.clone(), process)
     }
 
@@ -137,15 +143,17 @@ impl LockGuard {
 
     /// Resolves when the holder must stop working, which is:
     ///
-    /// - 4 ms before the validity ends, because timers may fire late. On Windows they can be 15 ms late, so only
-    ///   [`is_valid`](Self::is_valid) is exact there;
-    /// - when an extension finds that the lock is lost, or the check that follows data loss on a node;
-    /// - before the first byte of a release is sent. It then yields [`Lost::Released`], which is no failure.
+    /// - 4 ms before the validity ends, because timers may fire late. On Windows they can be 15 ms
+    ///   late, so only [`is_valid`](Self::is_valid) is exact there;
+    /// - when an extension finds that the lock is lost, or the check that follows data loss on a
+    ///   node;
+    /// - before the first byte of a release is sent. It then yields [`Lost::Released`], which is no
+    ///   failure.
     ///
     /// After a loss, the remaining keys stay until the guard is released or dropped.
     ///
-    /// It does not depend on a reply from any node. The future does not borrow the guard, so it can move to another
-    /// task. Dropping it has no effect.
+    /// It does not depend on a reply from any node. The future does not borrow the guard, so it can
+    /// move to another task. Dropping it has no effect.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -166,8 +174,8 @@ impl LockGuard {
     ///
     /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms).
     ///
-    /// It can serve as the timeout of a read. A write that times out may still take effect, so it needs a
-    /// [fencing token](Self::fencing_token).
+    /// It can serve as the timeout of a read. A write that times out may still take effect, so it
+    /// needs a [fencing token](Self::fencing_token).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -183,12 +191,14 @@ impl LockGuard {
         validity.map_or(Duration::ZERO, |validity| validity.remaining(self.epoch.clock.now()))
     }
 
-    /// The fencing token, if the request asked for one ([`LockRequest::fenced`](crate::LockRequest::fenced)). It is
-    /// greater than that of every earlier fenced holder of this key, and stays the same until the lock ends.
+    /// The fencing token, if the request asked for one
+    /// ([`LockRequest::fenced`](crate::LockRequest::fenced)). It is greater than that of every
+    /// earlier fenced holder of this key, and stays the same until the lock ends.
     ///
-    /// Send it with every write. Let the resource, such as your database, store the greatest token that it has seen,
-    /// and refuse a write with a smaller one. If the work reads first, **the read must store the token** too, as
-    /// [read, then write](crate::docs::fencing#read-then-write) shows. A read that only compares it protects nothing.
+    /// Send it with every write. Let the resource, such as your database, store the greatest token
+    /// that it has seen, and refuse a write with a smaller one. If the work reads first, **the read
+    /// must store the token** too, as [read, then write](crate::docs::fencing#read-then-write)
+    /// shows. A read that only compares it protects nothing.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -205,11 +215,11 @@ impl LockGuard {
         self.token
     }
 
-    /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
-    /// confirmed that the key is gone; the other deletions finish in the background.
+    /// Releases the lock by deleting this holder's key on every node that may have it. Returns once
+    /// a quorum has confirmed that the key is gone; the other deletions finish in the background.
     ///
-    /// In a serverless function, always call this instead of dropping the guard. The platform may freeze the process before a
-    /// background release is sent.
+    /// In a serverless function, always call this instead of dropping the guard. The platform may
+    /// freeze the process before a background release is sent.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -223,11 +233,12 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
-    /// needs a retry.
+    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely
+    /// unconfirmed. Neither needs a retry.
     ///
-    /// If the client reconnects during the release of a valid lock, it cannot tell who deleted the key, and counts the lock
-    /// as released. `Ok` then does not rule out that somebody deleted or overwrote the key by hand.
+    /// If the client reconnects during the release of a valid lock, it cannot tell who deleted the
+    /// key, and counts the lock as released. `Ok` then does not rule out that somebody deleted or
+    /// overwrote the key by hand.
     ///
     /// # Cancellation safety
     ///
@@ -261,11 +272,14 @@ impl LockGuard {
         let follow_up = FollowUp::of(released, &driver.round());
         // Boxed, so that the usual release does not pay for their size.
         let released = match follow_up {
-            Some(FollowUp::Repeat(nodes)) if Box::pin(repeat(&epoch, &driver, nodes, was_valid)).await => {
+            Some(FollowUp::Repeat(nodes))
+                if Box::pin(repeat(&epoch, &driver, nodes, was_valid)).await =>
+            {
                 return Ok(());
             }
             Some(FollowUp::ClearTombstones) => {
-                let cleared = Box::pin(clear_tombstones(&epoch, &key, driver.lease().owner())).await;
+                let cleared =
+                    Box::pin(clear_tombstones(&epoch, &key, driver.lease().owner())).await;
                 if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
             }
             Some(FollowUp::Repeat(_)) | None => released,
@@ -276,18 +290,20 @@ impl LockGuard {
             Released::TakenOver => ReleaseError::TakenOver { key, report },
             Released::Gone => ReleaseError::Expired { key, report },
             _ if epoch.is_shut_down() => ReleaseError::Closed { key, report },
-            Released::Confirmed | Released::Unconfirmed => ReleaseError::Unconfirmed { key, report },
+            Released::Confirmed | Released::Unconfirmed => {
+                ReleaseError::Unconfirmed { key, report }
+            }
         })
     }
 }
 
 /// # Extending by hand
 impl LockGuard {
-    /// Extends the lock to `ttl` from now. Prefer [`keep_alive`](crate::LockRequest::keep_alive), unless only progress should
-    /// keep the lock. The validity never becomes shorter.
+    /// Extends the lock to `ttl` from now. Prefer [`keep_alive`](crate::LockRequest::keep_alive),
+    /// unless only progress should keep the lock. The validity never becomes shorter.
     ///
-    /// A quorum of nodes must have this holder's key, which the client restores on nodes that lack it.
-    /// On an auto-renewed lock, the next renewal uses the original TTL again.
+    /// A quorum of nodes must have this holder's key, which the client restores on nodes that lack
+    /// it. On an auto-renewed lock, the next renewal uses the original TTL again.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -308,14 +324,17 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::Unconfirmed`]: the lock keeps its old validity; try again. This error takes at least 50 ms, so
-    ///   a retry loop does not spin.
-    /// - [`ExtendError::Lost`] and [`ExtendError::Expired`]: stop the work. The lock cannot be revived.
-    /// - [`ExtendError::Closed`] and [`ExtendError::Invalid`]: nothing was sent, and the lock keeps its old validity.
+    /// - [`ExtendError::Unconfirmed`]: the lock keeps its old validity; try again. This error takes
+    ///   at least 50 ms, so a retry loop does not spin.
+    /// - [`ExtendError::Lost`] and [`ExtendError::Expired`]: stop the work. The lock cannot be
+    ///   revived.
+    /// - [`ExtendError::Closed`] and [`ExtendError::Invalid`]: nothing was sent, and the lock keeps
+    ///   its old validity.
     ///
     /// # Cancellation safety
     ///
-    /// If you drop the future, the lock keeps its old validity. Nodes may still keep the key for the longer time.
+    /// If you drop the future, the lock keeps its old validity. Nodes may still keep the key for
+    /// the longer time.
     pub async fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
         let ttl = self.epoch.config.ttl(ttl)?;
         // Checked here because the node tasks may not have noticed the shutdown yet.
@@ -352,7 +371,9 @@ impl LockGuard {
                     report: self.extension_report(),
                 })
             }
-            Err(NotExtended::Lost) => Err(ExtendError::Lost { key, report: self.extension_report() }),
+            Err(NotExtended::Lost) => {
+                Err(ExtendError::Lost { key, report: self.extension_report() })
+            }
             Err(NotExtended::Expired) => Err(ExtendError::Expired { key }),
         }
     }
@@ -383,8 +404,8 @@ impl LockGuard {
         Some(self.owner.whole())
     }
 
-    /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so slower nodes may still
-    /// show as [`Outcome::Pending`](crate::Outcome::Pending).
+    /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so
+    /// slower nodes may still show as [`Outcome::Pending`](crate::Outcome::Pending).
     pub fn report(&self) -> Report {
         let round = self.round();
         let mut report = Report::new(&round, &self.epoch.nodes);
@@ -392,8 +413,8 @@ impl LockGuard {
         report
     }
 
-    /// Why the latest extension failed or is overdue, such as a failover or a missing replica. `None` if it succeeded. The
-    /// text is for people, and has no addresses.
+    /// Why the latest extension failed or is overdue, such as a failover or a missing replica.
+    /// `None` if it succeeded. The text is for people, and has no addresses.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

@@ -14,7 +14,8 @@ use crate::runtime::epoch::watched::Lost;
 
 /// Any kind of held lock, for code that is generic over them. Only this crate implements it.
 ///
-/// Each guard has these methods itself, except for `locks`, so other code need not import the trait.
+/// Each guard has these methods itself, except for `locks`, so other code need not import the
+/// trait.
 pub trait Guard: Sealed + std::fmt::Debug + Send + Sync + Sized + 'static {
     /// The lock of each key, sorted by key. There is at least one.
     fn locks(&self) -> &[LockGuard];
@@ -68,7 +69,8 @@ pub(super) fn any_lost(
         [lock] => Either::Left(lock.lost_in(process)),
         locks => {
             // Unlike `select_all`, this polls only the futures that were woken.
-            let mut losses: FuturesUnordered<_> = locks.iter().map(|lock| lock.lost_in(process)).collect();
+            let mut losses: FuturesUnordered<_> =
+                locks.iter().map(|lock| lock.lost_in(process)).collect();
             Either::Right(async move { losses.next().await.unwrap_or(Lost::Released) })
         }
     }
@@ -81,8 +83,10 @@ pub(crate) fn first_loss(guard: &impl Guard) -> Option<(&Key, Lost)> {
 
 /// Extends all locks at once. A loss outranks other errors.
 pub(crate) async fn extend_all(locks: &mut [LockGuard], ttl: Duration) -> Result<(), ExtendError> {
-    let errors =
-        join_all(locks.iter_mut().map(|lock| lock.extend(ttl))).await.into_iter().filter_map(Result::err);
+    let errors = join_all(locks.iter_mut().map(|lock| lock.extend(ttl)))
+        .await
+        .into_iter()
+        .filter_map(Result::err);
     let remaining = |error: &ExtendError| match error {
         ExtendError::Unconfirmed { remaining, .. } | ExtendError::Closed { remaining, .. } => {
             Some(*remaining)
@@ -94,16 +98,19 @@ pub(crate) async fn extend_all(locks: &mut [LockGuard], ttl: Duration) -> Result
 
 /// Releases all locks at once. A loss outranks other errors.
 pub(crate) async fn release_all(locks: Vec<LockGuard>) -> Result<(), ReleaseError> {
-    let errors =
-        join_all(locks.into_iter().map(LockGuard::release)).await.into_iter().filter_map(Result::err);
+    let errors = join_all(locks.into_iter().map(LockGuard::release))
+        .await
+        .into_iter()
+        .filter_map(Result::err);
     let was_held = |error: &ReleaseError| {
         !matches!(error, ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })
     };
     errors.min_by_key(was_held).map_or(Ok(()), Err)
 }
 
-/// Implements [`Guard`], and its methods as inherent ones, for a struct with the field `locks: Vec<LockGuard>`.
-/// `ignores_loss` tells for a guard whether its release succeeds even if the lock is gone.
+/// Implements [`Guard`], and its methods as inherent ones, for a struct with the field
+/// `locks: Vec<LockGuard>`. `ignores_loss` tells for a guard whether its release succeeds even if
+/// the lock is gone.
 macro_rules! impl_guard {
     ($name:ident) => {
         impl_guard!($name, ignores_loss: |_| false);
@@ -125,7 +132,8 @@ macro_rules! impl_guard {
                 $crate::Guard::lost(self)
             }
 
-            /// Extends the lock to `ttl` from now. Errors and cancellation are those of [`LockGuard::extend`].
+            /// Extends the lock to `ttl` from now. Errors and cancellation are those of
+            /// [`LockGuard::extend`].
             pub async fn extend(&mut self, ttl: std::time::Duration) -> Result<(), $crate::ExtendError> {
                 $crate::client::lock::guard_trait::extend_all(&mut self.locks, ttl).await
             }

@@ -1,8 +1,11 @@
-//! Taking and holding a lock: [`run`] awaits a [`request`], whose [`target`] becomes a [`guard`], under which the [`work`] runs.
+//! Taking and holding a lock: [`run`] awaits a [`request`], whose [`target`] becomes a [`guard`],
+//! under which the [`work`] runs.
 //!
-//! This folder knows what all primitives share. It must not know their public types, or how the client was built.
+//! This folder knows what all primitives share. It must not know their public types, or how the
+//! client was built.
 
-// Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting these.
+// Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting
+// these.
 mod completion;
 mod run;
 

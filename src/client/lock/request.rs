@@ -18,7 +18,8 @@ use crate::protocol::waiting::strategy::Wait;
 
 /// # Taking a lock
 impl Redlock {
-    /// Starts a request for the lock `key`. Set any options, and end it with one of these calls. Each renews the lock.
+    /// Starts a request for the lock `key`. Set any options, and end it with one of these calls.
+    /// Each renews the lock.
     ///
     /// | | Wait for the lock | Skip it if held |
     /// | --- | --- | --- |
@@ -26,7 +27,8 @@ impl Redlock {
     /// | Work that may stop at any `await` | [`run`](LockRequest::run) | [`try_run`](LockRequest::try_run) |
     /// | A guard that you keep | [`keep_alive().await`](LockRequest::keep_alive) | [`without_waiting().keep_alive().await`](LockRequest::without_waiting) |
     ///
-    /// A request waits for up to 30 s, unless you set its [`wait`](LockRequest::wait). This is a handler:
+    /// A request waits for up to 30 s, unless you set its [`wait`](LockRequest::wait). This is a
+    /// handler:
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -39,25 +41,29 @@ impl Redlock {
     /// # }
     /// ```
     ///
-    /// - For a daily job, or any other that must run once per period, use [`once_per`](LockRequest::once_per). Skipping a held
-    ///   lock prevents overlap, not repetition.
-    /// - Work that hangs keeps its lock. Give it a [time limit](LockRequest#time-limits) that stops it where it runs.
-    /// - **If you await a request without `keep_alive`, its lock expires after one TTL,** 10 s by default.
+    /// - For a daily job, or any other that must run once per period, use
+    ///   [`once_per`](LockRequest::once_per). Skipping a held lock prevents overlap, not
+    ///   repetition.
+    /// - Work that hangs keeps its lock. Give it a [time limit](LockRequest#time-limits) that stops
+    ///   it where it runs.
+    /// - **If you await a request without `keep_alive`, its lock expires after one TTL,** 10 s by
+    ///   default.
     pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
         LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
     }
 }
 
-/// A request for a lock, from [`Redlock::lock`], which says how to end it. If you only await it, its guard is **not renewed** by
-/// default.
+/// A request for a lock, from [`Redlock::lock`], which says how to end it. If you only await it,
+/// its guard is **not renewed** by default.
 ///
-/// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
+/// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the
+/// guard that it yields.
 ///
 /// # Time limits
 ///
-/// [`wait`](Self::wait) limits only the wait for the lock. Work that hangs keeps its lock for ever, so give it a limit too:
-/// **stop the work where it runs,** or let the receiver refuse its late writes. For example, let the database cancel a slow
-/// statement:
+/// [`wait`](Self::wait) limits only the wait for the lock. Work that hangs keeps its lock for ever,
+/// so give it a limit too: **stop the work where it runs,** or let the receiver refuse its late
+/// writes. For example, let the database cancel a slow statement:
 ///
 /// ```no_run
 /// # use std::io::Result;
@@ -87,13 +93,15 @@ impl Redlock {
 /// # }
 /// ```
 ///
-/// The first limit applies to each statement. A commit that stalls can take longer, and keeps the lock meanwhile. If its connection
-/// breaks, it can even finish after the release. And a process that pauses before it has set the limits goes on without its lock.
-/// Only [fencing](crate::docs::fencing) makes those two cases safe.
+/// The first limit applies to each statement. A commit that stalls can take longer, and keeps the
+/// lock meanwhile. If its connection breaks, it can even finish after the release. And a process
+/// that pauses before it has set the limits goes on without its lock. Only
+/// [fencing](crate::docs::fencing) makes those two cases safe.
 ///
-/// **`tokio::time::timeout` inside the work can lose an update, and so can [`max_hold`](Self::max_hold).** Both free the lock while
-/// a statement, an HTTP call or a thread goes on. Use them only if the work just reads, or if its writes are
-/// [`fenced`](Self::fenced). Fenced work that reads and then writes must
+/// **`tokio::time::timeout` inside the work can lose an update, and so can
+/// [`max_hold`](Self::max_hold).** Both free the lock while a statement, an HTTP call or a thread
+/// goes on. Use them only if the work just reads, or if its writes are [`fenced`](Self::fenced).
+/// Fenced work that reads and then writes must
 /// [store its token as it reads](crate::docs::fencing#read-then-write).
 ///
 /// A timeout *around* `run_to_completion` is safe, but only limits how long your caller waits. The
@@ -101,15 +109,15 @@ impl Redlock {
 ///
 /// # Errors
 ///
-/// [`AcquireError::TimedOut`], with the last cause, when the wait ends. Some errors end the wait early:
-/// [`AcquireError::NodesTooYoung`] if the restart delay is longer than the wait, [`AcquireError::TokensExhausted`]
-/// for a fenced request, [`AcquireError::Closed`], [`AcquireError::RuntimeEnded`], [`AcquireError::Invalid`] and
-/// [`AcquireError::NoRandomness`].
+/// [`AcquireError::TimedOut`], with the last cause, when the wait ends. Some errors end the wait
+/// early: [`AcquireError::NodesTooYoung`] if the restart delay is longer than the wait,
+/// [`AcquireError::TokensExhausted`] for a fenced request, [`AcquireError::Closed`],
+/// [`AcquireError::RuntimeEnded`], [`AcquireError::Invalid`] and [`AcquireError::NoRandomness`].
 ///
 /// # Cancellation safety
 ///
-/// If the future is dropped, the client deletes in the background whatever keys it may have set. Its queue position
-/// is lost, so the next acquire joins at the back.
+/// If the future is dropped, the client deletes in the background whatever keys it may have set.
+/// Its queue position is lost, so the next acquire joins at the back.
 ///
 /// To keep the position in a `select!` loop, create the future once:
 ///
@@ -127,15 +135,16 @@ impl Redlock {
 /// # }
 /// ```
 ///
-/// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL without your
-/// knowledge.
+/// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL
+/// without your knowledge.
 ///
 /// # Compile errors
 ///
-/// The work's error type must implement `From<redquorum::Error>`. Some calls return a more specific error, such as the `ReleaseError` of
-/// `release`. To use `?` on those too, add [`impl_from_errors!`](crate::impl_from_errors). If you cannot change the type, as with axum's
-/// `StatusCode`, let the closure return `Ok::<_, redquorum::Error>(work().await)`. The outer `Result` is then the lock's, and the inner
-/// one your work's.
+/// The work's error type must implement `From<redquorum::Error>`. Some calls return a more specific
+/// error, such as the `ReleaseError` of `release`. To use `?` on those too, add
+/// [`impl_from_errors!`](crate::impl_from_errors). If you cannot change the type, as with axum's
+/// `StatusCode`, let the closure return `Ok::<_, redquorum::Error>(work().await)`. The outer
+/// `Result` is then the lock's, and the inner one your work's.
 ///
 /// The following errors usually appear where a task is spawned, or an axum handler is registered.
 ///
@@ -148,9 +157,10 @@ impl Redlock {
 ///
 /// # Fairness
 ///
-/// Waiters get the lock in order of arrival, across processes, with [a few exceptions](crate::docs::limits#waiting):
-/// for example, a newcomer can win between a release and the next waiter's claim. With
-/// [`RedlockBuilder::without_wait_queue`] there is no order.
+/// Waiters get the lock in order of arrival, across processes, with
+/// [a few exceptions](crate::docs::limits#waiting): for example, a newcomer can win between a
+/// release and the next waiter's claim. With [`RedlockBuilder::without_wait_queue`] there is no
+/// order.
 ///
 /// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
 #[must_use = "a request does nothing until it is awaited"]
@@ -162,7 +172,12 @@ pub struct LockRequest<G = LockGuard> {
 
 impl<G> LockRequest<G> {
     /// A request with the client's settings.
-    pub(crate) fn of(redlock: Redlock, name: Box<[u8]>, kind: Kind, into_guard: fn(Acquired) -> G) -> Self {
+    pub(crate) fn of(
+        redlock: Redlock,
+        name: Box<[u8]>,
+        kind: Kind,
+        into_guard: fn(Acquired) -> G,
+    ) -> Self {
         let options = Options::of(redlock.epochs.config());
         Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
     }
@@ -176,8 +191,8 @@ impl<G> LockRequest<G> {
 
 /// # Waiting
 impl<G> LockRequest<G> {
-    /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the limit and may end
-    /// after it.
+    /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the
+    /// limit and may end after it.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.target.options.wait = Some(Wait::AtMost(limit));
         self
@@ -189,7 +204,8 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Makes a single attempt, for a guard, or if a held lock is an error. To skip work, see [which call to use](crate#which-call).
+    /// Makes a single attempt, for a guard, or if a held lock is an error. To skip work, see
+    /// [which call to use](crate#which-call).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -206,28 +222,32 @@ impl<G> LockRequest<G> {
     ///
     /// Such a *try* fails if somebody holds the lock, is about to, or waits for it.
     ///
-    /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
-    /// and at most about twelve. A client that has recently seen waiters for the key also asks their queue. That takes one more,
-    /// or up to three more for the winner of simultaneous tries.
+    /// That usually takes one round trip. If clients try at the same moment, one of them wins,
+    /// usually after two or three, and at most about twelve. A client that has recently seen
+    /// waiters for the key also asks their queue. That takes one more, or up to three more for the
+    /// winner of simultaneous tries.
     ///
-    /// A try, or the end of a wait, can take about half a second if a release has left its key on the node that keeps the queue.
-    /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
+    /// A try, or the end of a wait, can take about half a second if a release has left its key on
+    /// the node that keeps the queue. Such a key looks like that of a waiter who is just taking the
+    /// lock, so the client asks again until it can tell.
     ///
-    /// If clients try at the same moment, and the work is shorter than a few round trips, the losers can find the lock free
-    /// again and run in turn. Use [`once_per`](LockRequest::once_per) if only one of them should run.
+    /// If clients try at the same moment, and the work is shorter than a few round trips, the
+    /// losers can find the lock free again and run in turn. Use [`once_per`](LockRequest::once_per)
+    /// if only one of them should run.
     ///
     /// # Errors
     ///
     /// [`AcquireError::Held`], [`AcquireError::NoQuorum`], [`AcquireError::NodesTooYoung`] or
     /// [`AcquireError::TooSlow`], each with every node's reply; [`AcquireError::Closed`];
-    /// [`AcquireError::RuntimeEnded`]; [`AcquireError::Invalid`]; [`AcquireError::NoRandomness`]. Never
-    /// [`AcquireError::TimedOut`].
+    /// [`AcquireError::RuntimeEnded`]; [`AcquireError::Invalid`]; [`AcquireError::NoRandomness`].
+    /// Never [`AcquireError::TimedOut`].
     ///
     /// # Fairness
     ///
-    /// A try yields to a waiter that has reached the key's queue. But asking that queue would make every free key slower. So a
-    /// client that has seen no waiter for the key in the last 10 s can overtake one, once. A client that is much further from the
-    /// queue's node than from a quorum can do so several times.
+    /// A try yields to a waiter that has reached the key's queue. But asking that queue would make
+    /// every free key slower. So a client that has seen no waiter for the key in the last 10 s can
+    /// overtake one, once. A client that is much further from the queue's node than from a quorum
+    /// can do so several times.
     pub fn without_waiting(mut self) -> Self {
         self.target.options.wait = Some(Wait::No);
         self
@@ -236,13 +256,16 @@ impl<G> LockRequest<G> {
 
 /// # Holding
 impl<G> LockRequest<G> {
-    /// Renews the lock in the background, about every third of its TTL, until the guard is released or dropped, the
-    /// lock is lost, or the client is closed. A failed renewal is retried while the lock is valid.
+    /// Renews the lock in the background, about every third of its TTL, until the guard is released
+    /// or dropped, the lock is lost, or the client is closed. A failed renewal is retried while the
+    /// lock is valid.
     ///
-    /// A client sends at most 2,000 renewals at a time. If all of those wait for a hung node, further renewals start late. So
-    /// if you hold thousands of locks, use a separate client for any whose TTL is only a few seconds.
+    /// A client sends at most 2,000 renewals at a time. If all of those wait for a hung node,
+    /// further renewals start late. So if you hold thousands of locks, use a separate client for
+    /// any whose TTL is only a few seconds.
     ///
-    /// Work that hangs keeps its lock until the process ends, so give it a [time limit](Self#time-limits).
+    /// Work that hangs keeps its lock until the process ends, so give it a
+    /// [time limit](Self#time-limits).
     ///
     /// ```no_run
     /// use redquorum::{Error, LockGuard, Redlock};
@@ -274,30 +297,33 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Renews the lock as [`keep_alive`](Self::keep_alive) does, but for at most this long, counted from the start of
-    /// the successful attempt. Then the lock is released, and the guard reports
+    /// Renews the lock as [`keep_alive`](Self::keep_alive) does, but for at most this long, counted
+    /// from the start of the successful attempt. Then the lock is released, and the guard reports
     /// [`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached). If you have set the client's
     /// [`min_validity`](crate::RedlockBuilder::min_validity), the limit must exceed it.
     ///
-    /// At the limit, [`run`](Self::run) drops its work, but that of [`run_to_completion`](Self::run_to_completion) goes on.
-    /// With either, a statement or thread that the work has started goes on without the lock: see [time limits](Self#time-limits).
+    /// At the limit, [`run`](Self::run) drops its work, but that of
+    /// [`run_to_completion`](Self::run_to_completion) goes on. With either, a statement or thread
+    /// that the work has started goes on without the lock: see [time limits](Self#time-limits).
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.target.options.keep_at_most(max_hold);
         self
     }
 
-    /// Keeps the lock for at least this long after it was acquired, even if the guard ends earlier. The duration may
-    /// not exceed the TTL minus the drift allowance, or `max_hold`.
+    /// Keeps the lock for at least this long after it was acquired, even if the guard ends earlier.
+    /// The duration may not exceed the TTL minus the drift allowance, or `max_hold`.
     ///
-    /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time is up. If the client
-    /// is dropped first, or `close` has an earlier deadline, they expire with their TTL. An earlier `into_parts` fails.
+    /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time
+    /// is up. If the client is dropped first, or `close` has an earlier deadline, they expire with
+    /// their TTL. An earlier `into_parts` fails.
     ///
-    /// With [`try_run`](Self::try_run), this limits how often something happens. It does not make a scheduled job run once, since an
-    /// instance whose timer fires later finds the lock free. Use [`once_per`](LockRequest::once_per) for that, and for
-    /// times longer than the TTL.
+    /// With [`try_run`](Self::try_run), this limits how often something happens. It does not make a
+    /// scheduled job run once, since an instance whose timer fires later finds the lock free. Use
+    /// [`once_per`](LockRequest::once_per) for that, and for times longer than the TTL.
     ///
-    /// This logs a reminder at most once in five seconds, across all processes. The lock is kept even if the work fails, and the
-    /// skipped calls are not repeated if the holder crashes. So use it only where a missed run does no harm.
+    /// This logs a reminder at most once in five seconds, across all processes. The lock is kept
+    /// even if the work fails, and the skipped calls are not repeated if the holder crashes. So use
+    /// it only where a missed run does no harm.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::Error> {
@@ -313,8 +339,8 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Lets a call that runs work return as soon as its release is queued, so that the lock costs its caller one round trip
-    /// instead of two.
+    /// Lets a call that runs work return as soon as its release is queued, so that the lock costs
+    /// its caller one round trip instead of two.
     ///
     /// ```no_run
     /// # async fn update() -> std::io::Result<()> { Ok(()) }
@@ -331,30 +357,37 @@ impl<G> LockRequest<G> {
     /// It is off by default, because it has a price:
     ///
     /// - **Another client's try can be refused** just after the call has returned.
-    /// - **A worker that locks in a loop can overtake another client's waiter,** usually once or twice. Its client learns of the
-    ///   waiter from the reply to a release, and the next request no longer waits for that reply.
-    /// - **A loss that only the release would reveal goes unreported,** such as a revocation or a deleted key since the last
-    ///   renewal. A loss that the client already knows of is still an error.
-    /// - **A process that dies at once leaves its key** until the TTL ends. So call [`close`](Redlock::close) before you exit,
-    ///   and do not use this option in a serverless function, which may be frozen before the release is sent.
+    /// - **A worker that locks in a loop can overtake another client's waiter,** usually once or
+    ///   twice. Its client learns of the waiter from the reply to a release, and the next request
+    ///   no longer waits for that reply.
+    /// - **A loss that only the release would reveal goes unreported,** such as a revocation or a
+    ///   deleted key since the last renewal. A loss that the client already knows of is still an
+    ///   error.
+    /// - **A process that dies at once leaves its key** until the TTL ends. So call
+    ///   [`close`](Redlock::close) before you exit, and do not use this option in a serverless
+    ///   function, which may be frozen before the release is sent.
     ///
-    /// The release is still repeated until the key is gone, counted in the metrics, and awaited by `close`. An explicit
-    /// [`release`](LockGuard::release) still waits for the nodes, and a job still records its result before it returns.
+    /// The release is still repeated until the key is gone, counted in the metrics, and awaited by
+    /// `close`. An explicit [`release`](LockGuard::release) still waits for the nodes, and a job
+    /// still records its result before it returns.
     pub fn release_in_background(mut self) -> Self {
         self.target.options.releases_in_background = true;
         self
     }
 
-    /// The TTL of this lock, rounded down to milliseconds. Default: the client's [`ttl`](crate::RedlockBuilder::ttl).
+    /// The TTL of this lock, rounded down to milliseconds. Default: the client's
+    /// [`ttl`](crate::RedlockBuilder::ttl).
     ///
-    /// It must exceed the drift allowance and may not exceed the client's [`max_ttl`](crate::RedlockBuilder::max_ttl).
-    /// A shorter TTL frees the lock sooner after a crash; a longer one survives longer pauses.
+    /// It must exceed the drift allowance and may not exceed the client's
+    /// [`max_ttl`](crate::RedlockBuilder::max_ttl). A shorter TTL frees the lock sooner after a
+    /// crash; a longer one survives longer pauses.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.target.options.ttl = Some(ttl);
         self
     }
 
-    /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
+    /// Turns renewal off for this lock, on a client built with
+    /// [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.target.options.do_not_keep();
         self
@@ -363,18 +396,22 @@ impl<G> LockRequest<G> {
 
 /// # Fencing and labels
 impl<G> LockRequest<G> {
-    /// Asks for a fencing token with the lock ([`LockGuard::fencing_token`](crate::LockGuard::fencing_token)): a number
-    /// greater than that of every earlier fenced holder of this key.
+    /// Asks for a fencing token with the lock
+    /// ([`LockGuard::fencing_token`](crate::LockGuard::fencing_token)): a number greater than that
+    /// of every earlier fenced holder of this key.
     ///
-    /// A paused holder may write after its lock has ended. If your database stores the greatest token that it has seen,
-    /// it can refuse such a late write by its smaller token. If the write depends on a read, store the token with that read already.
-    /// See [`docs::fencing`](crate::docs::fencing).
+    /// A paused holder may write after its lock has ended. If your database stores the greatest
+    /// token that it has seen, it can refuse such a late write by its smaller token. If the write
+    /// depends on a read, store the token with that read already. See
+    /// [`docs::fencing`](crate::docs::fencing).
     ///
-    /// A replicated group with `confirm=0` can have two holders at once, on two primaries. Their tokens are then ordered by
-    /// their clocks, and your database refuses the lower token once it has seen the higher.
+    /// A replicated group with `confirm=0` can have two holders at once, on two primaries. Their
+    /// tokens are then ordered by their clocks, and your database refuses the lower token once it
+    /// has seen the higher.
     ///
-    /// A fenced acquire pipelines a counter update with its `SET`, so it usually still takes one round trip. It takes a
-    /// second one if the nodes' counters disagree, as after a node was down. Each node keeps the counter for
+    /// A fenced acquire pipelines a counter update with its `SET`, so it usually still takes one
+    /// round trip. It takes a second one if the nodes' counters disagree, as after a node was down.
+    /// Each node keeps the counter for
     /// [`fencing_retention`](crate::RedlockBuilder::fencing_retention).
     ///
     /// ```no_run
@@ -392,15 +429,16 @@ impl<G> LockRequest<G> {
     /// Publishes a description of the holder, of at most 512 bytes, for
     /// [`Inspection::holder_info`](crate::Inspection::holder_info).
     ///
-    /// It costs one more background command per node after the acquire and after each extension. It has no effect on
-    /// who holds the lock, and is not included in [`LockParts`](crate::LockParts).
+    /// It costs one more background command per node after the acquire and after each extension. It
+    /// has no effect on who holds the lock, and is not included in [`LockParts`](crate::LockParts).
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.target.metadata = Some(metadata.into().into());
         self
     }
 
-    /// Adds the label `kind` to this lock's metrics, such as `"invoice"` for all invoice locks. The string is `'static`
-    /// because each value creates new time series. Has no effect without a `metrics` feature.
+    /// Adds the label `kind` to this lock's metrics, such as `"invoice"` for all invoice locks. The
+    /// string is `'static` because each value creates new time series. Has no effect without a
+    /// `metrics` feature.
     pub fn metrics_kind(mut self, kind: &'static str) -> Self {
         self.target.options.metrics_kind = Some(kind);
         self
@@ -418,18 +456,28 @@ impl<G: Guard> IntoFuture for LockRequest<G> {
 
 /// [Boxed](crate::client::boxed) apart from the guard's type, to shorten the application's build.
 #[inline(never)]
-fn boxed_acquire(redlock: Redlock, target: Target) -> BoxFuture<'static, Result<Acquired, AcquireError>> {
+fn boxed_acquire(
+    redlock: Redlock,
+    target: Target,
+) -> BoxFuture<'static, Result<Acquired, AcquireError>> {
     Box::pin(async move { target.acquire(&redlock.epochs).await })
 }
 
 impl<G> Clone for LockRequest<G> {
     fn clone(&self) -> Self {
-        Self { redlock: self.redlock.clone(), target: self.target.clone(), into_guard: self.into_guard }
+        Self {
+            redlock: self.redlock.clone(),
+            target: self.target.clone(),
+            into_guard: self.into_guard,
+        }
     }
 }
 
 impl<G> fmt::Debug for LockRequest<G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LockRequest").field("redlock", &self.redlock).field("target", &self.target).finish()
+        f.debug_struct("LockRequest")
+            .field("redlock", &self.redlock)
+            .field("target", &self.target)
+            .finish()
     }
 }

@@ -7,16 +7,18 @@ use crate::client::error::Error;
 
 /// # Work that may stop at any `await`
 impl<G: Guard> LockRequest<G> {
-    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
+    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock
+    /// is lost or this future is dropped.
     ///
-    /// **The work may stop at any `await`,** as when a web server's caller hangs up. For a request handler that writes, use
-    /// [`run_to_completion`](LockRequest::run_to_completion). With either, commit inside the work, or the next holder may
-    /// read the old data.
+    /// **The work may stop at any `await`,** as when a web server's caller hangs up. For a request
+    /// handler that writes, use [`run_to_completion`](LockRequest::run_to_completion). With either,
+    /// commit inside the work, or the next holder may read the old data.
     ///
-    /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`, `Box<dyn Error>`, `io::Error`,
-    /// or your own with `#[from] redquorum::Error`. For another crate's type, such as axum's `StatusCode`, wrap the work's
-    /// result in `Ok::<_, redquorum::Error>(…)`. If the closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot
-    /// infer a type between two `?`.
+    /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`,
+    /// `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. For another
+    /// crate's type, such as axum's `StatusCode`, wrap the work's result in
+    /// `Ok::<_, redquorum::Error>(…)`. If the closure uses `?` and ends in `Ok(…)`, state its
+    /// return type: Rust cannot infer a type between two `?`.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -33,11 +35,12 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Work that blocks
     ///
-    /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck: see
-    /// [time limits](Self#time-limits).
+    /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck:
+    /// see [time limits](Self#time-limits).
     ///
-    /// Do not use `spawn_blocking` inside `run`, or `tokio::fs`, which is built on it. If the future is dropped, the lock is
-    /// released while the thread goes on. Use [`run_to_completion`](LockRequest::run_to_completion), or give the thread the guard:
+    /// Do not use `spawn_blocking` inside `run`, or `tokio::fs`, which is built on it. If the
+    /// future is dropped, the lock is released while the thread goes on. Use
+    /// [`run_to_completion`](LockRequest::run_to_completion), or give the thread the guard:
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -62,26 +65,32 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Errors
     ///
-    /// [`Error::Acquire`] if the work did not start. [`Error::Lost`] if the lock ended before the work did, whatever
-    /// the work returned. Otherwise the work's own error, after the lock was released.
+    /// [`Error::Acquire`] if the work did not start. [`Error::Lost`] if the lock ended before the
+    /// work did, whatever the work returned. Otherwise the work's own error, after the lock was
+    /// released.
     ///
-    /// If the work takes another lock, that lock's error passes through as the work's own. An [`Error::Acquire`] then does not
-    /// mean that nothing was done. To have all locks before the work starts, use [`lock_all`](crate::Redlock::lock_all).
+    /// If the work takes another lock, that lock's error passes through as the work's own. An
+    /// [`Error::Acquire`] then does not mean that nothing was done. To have all locks before the
+    /// work starts, use [`lock_all`](crate::Redlock::lock_all).
     ///
     /// # Cancellation safety
     ///
     /// Dropping the future drops the work and releases the lock in the background.
-    pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&G) -> Result<T, E>) -> Result<T, E> {
+    pub async fn run<T, E: From<Error>>(
+        self,
+        work: impl AsyncFnOnce(&G) -> Result<T, E>,
+    ) -> Result<T, E> {
         let guard = self.keep_alive().await.map_err(Error::from)?;
         // Boxed, so that a call takes no memory for its work while it waits.
         Box::pin(run_and_release(guard, work)).await
     }
 
-    /// Returns `Ok(None)` if the lock is held, and otherwise renews it while running `work`, which is **cancelled** if the lock is
-    /// lost or this future is dropped.
+    /// Returns `Ok(None)` if the lock is held, and otherwise renews it while running `work`, which
+    /// is **cancelled** if the lock is lost or this future is dropped.
     ///
-    /// It waits for the holder only if this request sets a [`wait`](Self::wait). The client's wait does not apply.
-    /// For work that must finish, use [`try_run_to_completion`](LockRequest::try_run_to_completion).
+    /// It waits for the holder only if this request sets a [`wait`](Self::wait). The client's wait
+    /// does not apply. For work that must finish, use
+    /// [`try_run_to_completion`](LockRequest::try_run_to_completion).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -93,17 +102,21 @@ impl<G: Guard> LockRequest<G> {
     /// # }
     /// ```
     ///
-    /// **A skip does not mean that the work gets done.** The holder may fail, or may be dead, since a killed process keeps its
-    /// lock for up to one TTL. So do not acknowledge a skipped message: leave it in its queue, or wait with [`run`](Self::run).
+    /// **A skip does not mean that the work gets done.** The holder may fail, or may be dead, since
+    /// a killed process keeps its lock for up to one TTL. So do not acknowledge a skipped message:
+    /// leave it in its queue, or wait with [`run`](Self::run).
     ///
-    /// A lock needs a key of its own. If the work stored its data under the lock's key, every later call would be skipped.
+    /// A lock needs a key of its own. If the work stored its data under the lock's key, every later
+    /// call would be skipped.
     ///
-    /// The lock also counts as held if somebody is about to get it, or waits for it: see [`without_waiting`](Self::without_waiting).
+    /// The lock also counts as held if somebody is about to get it, or waits for it: see
+    /// [`without_waiting`](Self::without_waiting).
     ///
     /// # Errors
     ///
-    /// As with [`run`](Self::run). Only [contention](crate::AcquireError::is_contention) for this lock yields `Ok(None)`. An
-    /// outage, the restart delay of new servers, a lost lock and every error of the work stay errors.
+    /// As with [`run`](Self::run). Only [contention](crate::AcquireError::is_contention) for this
+    /// lock yields `Ok(None)`. An outage, the restart delay of new servers, a lost lock and every
+    /// error of the work stay errors.
     ///
     /// # Cancellation safety
     ///

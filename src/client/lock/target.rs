@@ -88,7 +88,8 @@ impl Target {
             let admission = backlog::enter(&running.epoch, &spec, started).await;
             let leases = self.start(admission, spec, started, &running).await;
             if matches!(leases, Err(AcquireError::Closed)) && epochs.is_after(&running) {
-                // The nodes were changed during the wait, so the request starts again on the new ones.
+                // The nodes were changed during the wait, so the request starts again on the new
+                // ones.
                 continue;
             }
             let lease = leases.as_ref().map(|leases| leases[first_guarded].lease());
@@ -104,7 +105,8 @@ impl Target {
         }
     }
 
-    /// Starts the request in one epoch. The future is boxed, so that a call in the backlog needs no room for it.
+    /// Starts the request in one epoch. The future is boxed, so that a call in the backlog needs no
+    /// room for it.
     fn start<'a>(
         &'a self,
         admission: AdmissionState,
@@ -127,7 +129,13 @@ impl Target {
         }))
     }
 
-    fn guards(&self, mut leases: Leases, ttl: Ttl, is_renewed: bool, running: &RunningEpoch) -> Acquired {
+    fn guards(
+        &self,
+        mut leases: Leases,
+        ttl: Ttl,
+        is_renewed: bool,
+        running: &RunningEpoch,
+    ) -> Acquired {
         let runtime = running.epoch.executor.handle();
         let guard = |mut driver: Driver| {
             if let Some(metadata) = &self.metadata {
@@ -148,7 +156,8 @@ impl Target {
         Acquired { first, rest: leases.into_iter().map(guard).collect() }
     }
 
-    /// Validates the request against the client's settings. Also returns whether its lock is to be renewed.
+    /// Validates the request against the client's settings. Also returns whether its lock is to be
+    /// renewed.
     fn check(&self, epoch: &Epoch) -> Result<(Box<Spec>, bool), InvalidRequest> {
         let config = &epoch.config;
         let options = &self.options;
@@ -157,7 +166,9 @@ impl Target {
                 return Err(InvalidRequest::TooManyKeys { maximum: MAX_KEYS });
             }
             Kind::All(names) => names.first().ok_or(InvalidRequest::NoKeys)?,
-            Kind::Read if options.fenced => return Err(InvalidRequest::NotForReaders { option: "fenced" }),
+            Kind::Read if options.fenced => {
+                return Err(InvalidRequest::NotForReaders { option: "fenced" });
+            }
             Kind::Read if self.metadata.is_some() => {
                 return Err(InvalidRequest::NotForReaders { option: "metadata" });
             }
@@ -165,7 +176,9 @@ impl Target {
         };
         let key = config.key(name)?;
         let (params, keeping) = options.params(config, epoch.quorum)?;
-        if let Some(length) = self.metadata.as_deref().map(str::len).filter(|length| *length > MAX_METADATA) {
+        if let Some(length) =
+            self.metadata.as_deref().map(str::len).filter(|length| *length > MAX_METADATA)
+        {
             return Err(InvalidRequest::MetadataTooLong { length, maximum: MAX_METADATA });
         }
         if !options.min_hold.is_zero() {
@@ -178,12 +191,13 @@ impl Target {
         let gate = || auxiliary_key(&key, &config.prefix, GATE_SUFFIX);
         let target = match &self.kind {
             Kind::Plain | Kind::Campaign | Kind::Job => request::Target::Lock(key),
-            Kind::All(names) => {
-                request::Target::All(names.iter().map(|name| config.key(name)).collect::<Result<_, _>>()?)
-            }
+            Kind::All(names) => request::Target::All(
+                names.iter().map(|name| config.key(name)).collect::<Result<_, _>>()?,
+            ),
             &Kind::Slots(permits) => {
                 let semaphore = Semaphore::new(&key, permits);
-                let semaphore = semaphore.ok_or(InvalidRequest::Permits { permits, maximum: MAX_PERMITS })?;
+                let semaphore =
+                    semaphore.ok_or(InvalidRequest::Permits { permits, maximum: MAX_PERMITS })?;
                 // The last slot has the longest name.
                 config.key(&semaphore.slot(*semaphore.slots().end())[config.prefix.len()..])?;
                 request::Target::Permit(semaphore)

@@ -30,10 +30,12 @@ pub(crate) async fn watched<T>(
     let clock = &guard.locks()[0].epoch().clock;
     let mut valid_until = Instant::default();
     poll_fn(|cx| {
-        // Also check the clock: after a suspend, this task may be polled before any timer has fired.
+        // Also check the clock: after a suspend, this task may be polled before any timer has
+        // fired.
         let reason = match lost.as_mut().poll(cx) {
             Poll::Ready(reason) => Some(reason),
-            // With several keys, only the earliest deadline is compared. `lost` reports any other end.
+            // With several keys, only the earliest deadline is compared. `lost` reports any other
+            // end.
             Poll::Pending if guard.locks().len() > 1 && clock.now() < valid_until => None,
             Poll::Pending => {
                 if guard.locks().len() > 1 {
@@ -50,8 +52,8 @@ pub(crate) async fn watched<T>(
     .await
 }
 
-/// Checks the lock once more after the work has finished. Its last step may have outlasted the lock while blocking the
-/// renewal and all timers.
+/// Checks the lock once more after the work has finished. Its last step may have outlasted the lock
+/// while blocking the renewal and all timers.
 pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError<T>> {
     match first_loss(guard) {
         Some((_, reason)) => Err(lost_to(guard, reason, Some(output))),
@@ -78,7 +80,8 @@ pub(crate) async fn finish<T>(
     released(release_after_work(guard).await, output)
 }
 
-/// Releases the lock as its request asked. The release of a lost lock is always awaited, so that the loss is reported.
+/// Releases the lock as its request asked. The release of a lost lock is always awaited, so that
+/// the loss is reported.
 pub(crate) async fn release_after_work(guard: impl Guard) -> Result<(), ReleaseError> {
     if guard.locks()[0].releases_in_background() && guard.is_valid() {
         for lock in guard.locks() {
@@ -89,9 +92,13 @@ pub(crate) async fn release_after_work(guard: impl Guard) -> Result<(), ReleaseE
     guard.release().await
 }
 
-/// Combines the work's output with the result of the release. The release may be the first to reveal that the nodes
-/// lost the lock after its last extension, which is an error. Other failures are only logged.
-pub(crate) fn released<T>(release: Result<(), ReleaseError>, output: T) -> Result<T, WithLockError<T>> {
+/// Combines the work's output with the result of the release. The release may be the first to
+/// reveal that the nodes lost the lock after its last extension, which is an error. Other failures
+/// are only logged.
+pub(crate) fn released<T>(
+    release: Result<(), ReleaseError>,
+    output: T,
+) -> Result<T, WithLockError<T>> {
     let Err(error) = release else { return Ok(output) };
     let (key, reason) = match error {
         ReleaseError::TakenOver { key, .. } => (key, Lost::TakenOver),

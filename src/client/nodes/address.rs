@@ -10,14 +10,15 @@ use crate::node::{Address, url};
 
 const HAS_TLS: bool = cfg!(feature = "tls-isolated-no-provider");
 
-/// A type that converts into a node address: a URL, `host:port`, or a `Client` or `ConnectionInfo` of the `redis`
-/// crate.
+/// A type that converts into a node address: a URL, `host:port`, or a `Client` or `ConnectionInfo`
+/// of the `redis` crate.
 pub trait IntoNode {
     /// Parses and validates the address.
     ///
     /// # Errors
     ///
-    /// [`BuildError::MalformedUrl`], also for more than 16,384 bytes; [`BuildError::TlsNotCompiled`].
+    /// [`BuildError::MalformedUrl`], also for more than 16,384 bytes;
+    /// [`BuildError::TlsNotCompiled`].
     fn into_node(self) -> Result<NodeAddress, BuildError>;
 }
 
@@ -79,7 +80,8 @@ impl IntoNode for &NodeAddress {
     }
 }
 
-/// Uses the `redis` client's address, credentials and certificates, but opens a separate connection.
+/// Uses the `redis` client's address, credentials and certificates, but opens a separate
+/// connection.
 impl IntoNode for &redis::Client {
     fn into_node(self) -> Result<NodeAddress, BuildError> {
         self.get_connection_info().clone().into_node()
@@ -101,9 +103,10 @@ pub(crate) fn entries_of(list: &str) -> Vec<Result<NodeAddress, BuildError>> {
             nodes
         }
         // The entries before it are unknown, and only keep the position.
-        Err((index, reason)) => {
-            (0..index).map(|_| "localhost".into_node()).chain([Err(BuildError::malformed(reason))]).collect()
-        }
+        Err((index, reason)) => (0..index)
+            .map(|_| "localhost".into_node())
+            .chain([Err(BuildError::malformed(reason))])
+            .collect(),
     }
 }
 
@@ -113,7 +116,8 @@ fn check_settings(entries: &[Cow<'_, str>], nodes: &[Result<NodeAddress, BuildEr
     if nodes.iter().any(Result::is_err) {
         return;
     }
-    let is_tcp = |info: &redis::ConnectionInfo| !matches!(info.addr(), redis::ConnectionAddr::Unix(_));
+    let is_tcp =
+        |info: &redis::ConnectionInfo| !matches!(info.addr(), redis::ConnectionAddr::Unix(_));
     let mut nodes = nodes.iter().flatten();
     for run in entries.chunk_by(|_, next| url::scheme(next).is_none()) {
         let infos = nodes.by_ref().take(run.len()).filter_map(NodeAddress::connection_info);
@@ -129,8 +133,8 @@ impl fmt::Display for NodeAddress {
 }
 
 impl NodeAddress {
-    /// Parses addresses that are separated by commas or white space, as in an environment variable. Quotes, brackets and a
-    /// trailing comma are allowed.
+    /// Parses addresses that are separated by commas or white space, as in an environment variable.
+    /// Quotes, brackets and a trailing comma are allowed.
     ///
     /// ```
     /// # use redquorum::{NodeAddress, Redlock};
@@ -152,31 +156,38 @@ impl NodeAddress {
     ///
     /// # Errors
     ///
-    /// [`BuildError::MalformedUrl`] with the position of the address, or [`BuildError::TlsNotCompiled`].
-    pub fn parse_each<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Result<Vec<Self>, BuildError> {
+    /// [`BuildError::MalformedUrl`] with the position of the address, or
+    /// [`BuildError::TlsNotCompiled`].
+    pub fn parse_each<N: IntoNode>(
+        nodes: impl IntoIterator<Item = N>,
+    ) -> Result<Vec<Self>, BuildError> {
         collect_list("node", nodes.into_iter().map(IntoNode::into_node))
     }
 
-    /// The `redis` crate's connection settings for this server, including credentials. `None` for an in-memory node.
+    /// The `redis` crate's connection settings for this server, including credentials. `None` for
+    /// an in-memory node.
     ///
-    /// For a Sentinel or cluster address this is the first seed, with the data servers' credentials.
-    /// [`GroupStatus::primary`](crate::GroupStatus::primary) names the server that holds the locks.
+    /// For a Sentinel or cluster address this is the first seed, with the data servers'
+    /// credentials. [`GroupStatus::primary`](crate::GroupStatus::primary) names the server that
+    /// holds the locks.
     pub fn connection_info(&self) -> Option<redis::ConnectionInfo> {
         Some(self.0.as_redis()?.with_protocol(redis::ProtocolVersion::RESP2))
     }
 
-    /// The address's [`tls_name`](crate::docs::security#tls), which [`connection_info`](Self::connection_info) cannot hold.
+    /// The address's [`tls_name`](crate::docs::security#tls), which
+    /// [`connection_info`](Self::connection_info) cannot hold.
     pub fn tls_name(&self) -> Option<&str> {
         self.0.as_redis()?.tls_name()
     }
 
-    /// Whether the address names a [replicated group](crate::docs::failover): by Sentinel, by cluster, or with a `confirm` above 0.
+    /// Whether the address names a [replicated group](crate::docs::failover): by Sentinel, by
+    /// cluster, or with a `confirm` above 0.
     pub fn is_group(&self) -> bool {
         self.0.topology().is_some_and(|topology| topology.is_group())
     }
 
-    /// The address as a URL with its seeds and options, but without credentials. `Display` gives a shorter name, which
-    /// reports and metrics use.
+    /// The address as a URL with its seeds and options, but without credentials. `Display` gives a
+    /// shorter name, which reports and metrics use.
     ///
     /// ```
     /// # use redquorum::IntoNode;

@@ -23,7 +23,8 @@ const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
 /// Extra time for the last of those polls.
 const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
 
-/// Waits until a new client is [`connected`]. If the default time runs out, the error explains how to start without nodes.
+/// Waits until a new client is [`connected`]. If the default time runs out, the error explains how
+/// to start without nodes.
 pub(crate) async fn connected_at_startup(epoch: &Epoch) -> Result<(), BuildError> {
     let limit = epoch.config.startup_timeout.or(epoch.config.connect_timeout);
     let default_deadline = epoch.clock.now().after(DEFAULT_STARTUP_TIMEOUT);
@@ -34,12 +35,14 @@ pub(crate) async fn connected_at_startup(epoch: &Epoch) -> Result<(), BuildError
     result
 }
 
-/// Waits up to `limit` until a quorum is connected, and for the rest briefly or while their votes are needed. Addresses with
-/// the same run ID or marker count once.
+/// Waits up to `limit` until a quorum is connected, and for the rest briefly or while their votes
+/// are needed. Addresses with the same run ID or marker count once.
 pub(crate) async fn connected(epoch: &Epoch, limit: Duration) -> Result<(), BuildError> {
     // With the default timeout, first attempts may finish. They time out if they stall.
-    let longest = if epoch.config.connect_timeout.is_some() { limit } else { limit.max(LONGEST_CONNECT) };
-    let limits = Limits { quorum: limit, first_attempts: longest, votes: epoch.config.connect_timeout() };
+    let longest =
+        if epoch.config.connect_timeout.is_some() { limit } else { limit.max(LONGEST_CONNECT) };
+    let limits =
+        Limits { quorum: limit, first_attempts: longest, votes: epoch.config.connect_timeout() };
     let mut startup = Startup::new(epoch.clock.now(), limits);
     let mut states: Vec<_> = epoch.nodes.iter().map(Node::state).collect();
     loop {
@@ -70,7 +73,8 @@ fn snapshot(epoch: &Epoch, states: &mut [watch::Receiver<State>]) -> Snapshot {
     let now = epoch.clock.now();
     let table = &epoch.node_table;
     let whose = |test: &dyn Fn(NodeId, &State) -> bool| {
-        let matches = |node: &NodeId| states.get(node.index()).is_some_and(|state| test(*node, state));
+        let matches =
+            |node: &NodeId| states.get(node.index()).is_some_and(|state| test(*node, state));
         epoch.quorum.all().filter(matches).collect()
     };
     // A provider may have other credentials for the next attempt.
@@ -79,7 +83,9 @@ fn snapshot(epoch: &Epoch, states: &mut [watch::Receiver<State>]) -> Snapshot {
         quorum: epoch.quorum,
         up: whose(&|_, state| *state == State::Up),
         connecting: whose(&|_, state| *state == State::Connecting),
-        refused: whose(&|_, state| is_login_fixed && state.fault() == Some(NodeFault::LoginRefused)),
+        refused: whose(&|_, state| {
+            is_login_fixed && state.fault() == Some(NodeFault::LoginRefused)
+        }),
         misconfigured: whose(&|_, state| state.fault().is_some_and(NodeFault::is_misconfigured)),
         replicas: topology::replicas_of_listed_servers(epoch),
         doubles: whose(&|node, _| table.double_of(node).is_some()),
@@ -93,11 +99,11 @@ async fn next_change(epoch: &Epoch, states: &mut [watch::Receiver<State>], until
     select(select_all(changes), pin!(epoch.clock.sleep_until(until))).await;
 }
 
-/// Rejects a client that has missed a reconfiguration, and so could hold a lock at the same time as the running
-/// clients.
+/// Rejects a client that has missed a reconfiguration, and so could hold a lock at the same time as
+/// the running clients.
 ///
-/// A client that has just exited leaves its entry on the nodes. So if there are conflicting entries, this waits a few
-/// seconds to see whether they are renewed.
+/// A client that has just exited leaves its entry on the nodes. So if there are conflicting
+/// entries, this waits a few seconds to see whether they are renewed.
 pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
     let lists = &epoch.lists_in_use;
     let clock = &epoch.clock;
@@ -113,28 +119,45 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
         match lists.compatibility(&first, clock.now()) {
             Compatibility::Clear => break,
             Compatibility::Conflict(in_use) => {
-                return Err(BuildError::OtherLists { given: lists.given(), in_use: in_use.to_string() });
+                return Err(BuildError::OtherLists {
+                    given: lists.given(),
+                    in_use: in_use.to_string(),
+                });
             }
             Compatibility::Undecided => {}
         }
         if !std::mem::replace(&mut is_told, true) {
-            Hazard::RecentOtherLists.report(Details::default(), "a client with a different list of nodes was active a moment ago: waiting to see whether it still is");
+            Hazard::RecentOtherLists.report(
+                Details::default(),
+                "a client with a different list of nodes was active a moment ago: waiting to see \
+                 whether it still is",
+            );
         }
         epoch.node_table.request_probes();
         clock.pause(READ_RECORDS_EVERY).await;
     }
     if let Some(last) = lists.missed_migration(clock.now()) {
-        Hazard::MissedNodeChange.report(Details { nodes: Some(&lists.given()), others: Some(&last), ..Details::default() }, "the last client of these nodes was about to change to others: check that this client has the present nodes");
+        Hazard::MissedNodeChange.report(
+            Details { nodes: Some(&lists.given()), others: Some(&last), ..Details::default() },
+            "the last client of these nodes was about to change to others: check that this client \
+             has the present nodes",
+        );
     }
     Ok(())
 }
 
-/// The error for too few connections. If all nodes are connected, two addresses must lead to one server.
+/// The error for too few connections. If all nodes are connected, two addresses must lead to one
+/// server.
 fn not_connected(epoch: &Epoch, nodes: &Snapshot, within: Duration) -> BuildError {
     let double = { nodes.doubles }.find_map(|node| Some((epoch.node_table.double_of(node)?, node)));
     if let Some((first, second)) = double.filter(|_| nodes.up == epoch.quorum.all()) {
-        let address = format!("{} and {}", topology::name(epoch, first), topology::name(epoch, second));
-        return BuildError::DuplicateNode { first: first.index() + 1, second: second.index() + 1, address };
+        let address =
+            format!("{} and {}", topology::name(epoch, first), topology::name(epoch, second));
+        return BuildError::DuplicateNode {
+            first: first.index() + 1,
+            second: second.index() + 1,
+            address,
+        };
     }
     let mut troubles = Vec::new();
     let mut faults = Vec::new();
@@ -142,13 +165,16 @@ fn not_connected(epoch: &Epoch, nodes: &Snapshot, within: Duration) -> BuildErro
         troubles.push(format!("a majority of each list is needed, {}", epoch.quorum));
     }
     for (index, node) in epoch.nodes.iter().enumerate() {
-        let trouble = match (&*node.state().borrow(), epoch.node_table.double_of(NodeId::new(index))) {
-            (State::Up, None) => continue,
-            (State::Up, Some(other)) => format!("the same server as {other}, or a copy of its data").into(),
-            (State::Connecting, _) => ServerMessage::new(NodeFault::Timeout, "no answer yet"),
-            (State::Suspect, _) => "silent".into(),
-            (State::Down(trouble), _) => trouble.clone(),
-        };
+        let trouble =
+            match (&*node.state().borrow(), epoch.node_table.double_of(NodeId::new(index))) {
+                (State::Up, None) => continue,
+                (State::Up, Some(other)) => {
+                    format!("the same server as {other}, or a copy of its data").into()
+                }
+                (State::Connecting, _) => ServerMessage::new(NodeFault::Timeout, "no answer yet"),
+                (State::Suspect, _) => "silent".into(),
+                (State::Down(trouble), _) => trouble.clone(),
+            };
         faults.push(trouble.fault());
         troubles.push(format!("n{} {}: {trouble}", index + 1, node.address()));
     }

@@ -1,8 +1,9 @@
-//! A client's epochs. An epoch is the time between two changes of the node lists, and has its own connections, tasks
-//! and locks.
+//! A client's epochs. An epoch is the time between two changes of the node lists, and has its own
+//! connections, tasks and locks.
 //!
-//! A lock stays in the epoch in which it was acquired. Only epochs that share a list exclude each other, so a new epoch
-//! may start only after all locks of epochs that share no list with it have ended.
+//! A lock stays in the epoch in which it was acquired. Only epochs that share a list exclude each
+//! other, so a new epoch may start only after all locks of epochs that share no list with it have
+//! ended.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -26,8 +27,8 @@ use crate::runtime::request::places::SharedPlaces;
 use crate::runtime::tasks::start::{ClientSettings, start};
 use crate::sync::RwLock;
 
-/// Backoff, from 1 ms to 50 ms, for polling whether locks and cleanups have ended. Polling costs only a client that
-/// closes or changes its nodes, whereas a notification would cost every release.
+/// Backoff, from 1 ms to 50 ms, for polling whether locks and cleanups have ended. Polling costs
+/// only a client that closes or changes its nodes, whereas a notification would cost every release.
 struct Pauses(Duration);
 
 impl Pauses {
@@ -47,7 +48,8 @@ const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 /// An [`Epoch`], with what the client needs to take new locks in it.
 pub(crate) struct RunningEpoch {
     pub(crate) epoch: Arc<Epoch>,
-    /// The renewal task. It is not part of `Epoch`, because the drivers that it owns refer to `Epoch`.
+    /// The renewal task. It is not part of `Epoch`, because the drivers that it owns refer to
+    /// `Epoch`.
     pub(crate) renewer: Arc<Renewer>,
     /// Not part of `Epoch` either, for the same reason.
     pub(crate) places: SharedPlaces,
@@ -76,7 +78,9 @@ impl RunningEpoch {
     fn start(settings: &ClientSettings, lists: Lists, before: Option<&Self>) -> Self {
         let held = before.map(|before| before.epoch.open_work.held.clone()).unwrap_or_default();
         let node_table = match before {
-            Some(before) => before.epoch.node_table.next(lists.quorum, &lists.indices_in(&before.lists)),
+            Some(before) => {
+                before.epoch.node_table.next(lists.quorum, &lists.indices_in(&before.lists))
+            }
             None => NodeTable::new(lists.quorum),
         };
         let name = name(&settings.client_name, &lists, &settings.config.prefix);
@@ -84,8 +88,8 @@ impl RunningEpoch {
         Self { epoch, renewer, places: SharedPlaces::default(), lists }
     }
 
-    /// Waits until the epoch has no locks or cleanups left, or until the deadline, and then closes its connections.
-    /// Returns whether nothing was left.
+    /// Waits until the epoch has no locks or cleanups left, or until the deadline, and then closes
+    /// its connections. Returns whether nothing was left.
     async fn end(&self, until: Instant) -> bool {
         let epoch = &self.epoch;
         let mut idle = epoch.open_work.is_idle(until);
@@ -99,8 +103,9 @@ impl RunningEpoch {
             pauses.next(&epoch.clock).await;
             idle = epoch.open_work.is_idle(until);
         }
-        // Work that stops when it is told drops its guard now, and that release needs the connections. So does one that a late
-        // wake-up causes. The wait is bounded, since other work may go on until its validity ends.
+        // Work that stops when it is told drops its guard now, and that release needs the
+        // connections. So does one that a late wake-up causes. The wait is bounded, since other
+        // work may go on until its validity ends.
         let released = async {
             let mut pauses = Pauses::new();
             let may_end_idle = self.renewer.close().await || idle;
@@ -135,8 +140,8 @@ impl Epochs {
         Self { settings, in_use, changing: tokio::sync::Mutex::default(), connecting_since }
     }
 
-    /// Gives a lazy client's first connection attempts the time of one round. Without this, a call that asks the nodes only
-    /// once would fail right after the client was built.
+    /// Gives a lazy client's first connection attempts the time of one round. Without this, a call
+    /// that asks the nodes only once would fail right after the client was built.
     pub(crate) async fn first_connections(&self) {
         let Some(since) = self.connecting_since else { return };
         let until = since.after(self.config().timeouts(self.config().ttl).longest());
@@ -163,7 +168,8 @@ impl Epochs {
         self.in_use.read().present.clone()
     }
 
-    /// Whether `running` has been replaced, so that a request it rejected can be repeated in the current one.
+    /// Whether `running` has been replaced, so that a request it rejected can be repeated in the
+    /// current one.
     pub(crate) fn is_after(&self, running: &Arc<RunningEpoch>) -> bool {
         !Arc::ptr_eq(&self.in_use.read().present, running)
     }
@@ -196,17 +202,19 @@ impl Epochs {
         }
         self.until_free(|running| !running.lists.is_same_as(lists)).await?;
         let present = self.present();
-        // A concurrent change has replaced these lists, so the caller must not proceed to the next step.
+        // A concurrent change has replaced these lists, so the caller must not proceed to the next
+        // step.
         if !present.lists.is_same_as(lists) {
             return Err(ChangeError::ChangedAgain { present: present.lists.to_string() });
         }
         Ok(())
     }
 
-    /// Starts an epoch with these lists, unless the current one has them. Returns false if an earlier epoch still holds
-    /// a lock that the new epoch would not exclude.
+    /// Starts an epoch with these lists, unless the current one has them. Returns false if an
+    /// earlier epoch still holds a lock that the new epoch would not exclude.
     async fn begin(self: &Arc<Self>, lists: &Lists) -> Result<bool, ChangeError> {
-        // This mutex is not held while waiting for locks, so that a change can be rolled back in that time.
+        // This mutex is not held while waiting for locks, so that a change can be rolled back in
+        // that time.
         let _alone = self.changing.lock().await;
         let present = self.present();
         if present.lists.is_same_as(lists) {
@@ -225,7 +233,8 @@ impl Epochs {
         let next = RunningEpoch::start(&self.settings, lists.clone(), Some(&present));
         if let Err(error) = connected(&next.epoch, self.config().connect_timeout()).await {
             still_serves(&present)?;
-            // A runtime that shuts down ends its tasks one by one, so the present epoch's may still exist.
+            // A runtime that shuts down ends its tasks one by one, so the present epoch's may still
+            // exist.
             let has_ended = next.epoch.nodes.iter().any(Node::has_ended);
             return Err(if has_ended { ChangeError::RuntimeEnded } else { error.into() });
         }
@@ -239,7 +248,10 @@ impl Epochs {
         let in_use = self.in_use.read();
         still_serves(&in_use.present)?;
         let now = self.clock().now();
-        Ok(in_use.earlier.iter().any(|running| kind(running) && running.epoch.open_work.has_locks(now)))
+        Ok(in_use
+            .earlier
+            .iter()
+            .any(|running| kind(running) && running.epoch.open_work.has_locks(now)))
     }
 
     /// Waits until no earlier epoch that matches `kind` has locks.
@@ -258,10 +270,14 @@ impl Epochs {
         Ok(())
     }
 
-    /// Waits until every node of the next epoch votes, except those that do not vote now either, so that the switch
-    /// neither delays locks nor reduces fault tolerance. A new node needs one restart delay; after that, a quorum
-    /// suffices.
-    async fn until_it_votes(&self, present: &RunningEpoch, next: &Epoch) -> Result<(), ChangeError> {
+    /// Waits until every node of the next epoch votes, except those that do not vote now either, so
+    /// that the switch neither delays locks nor reduces fault tolerance. A new node needs one
+    /// restart delay; after that, a quorum suffices.
+    async fn until_it_votes(
+        &self,
+        present: &RunningEpoch,
+        next: &Epoch,
+    ) -> Result<(), ChangeError> {
         let ClientSettings { delay, clock, config, .. } = &self.settings;
         let delay = delay.map_or(Duration::ZERO, |delay| delay.min_age());
         // The probe interval also covers the few seconds for which a new group waits in addition.
@@ -282,7 +298,11 @@ impl Epochs {
             if clock.now() >= until {
                 let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
                 let nodes = NodeTroubles::new(nodes);
-                return if enough { Ok(()) } else { Err(ChangeError::NoVotes { waited: longest, nodes }) };
+                return if enough {
+                    Ok(())
+                } else {
+                    Err(ChangeError::NoVotes { waited: longest, nodes })
+                };
             }
             pauses.next(clock).await;
         }
@@ -307,7 +327,8 @@ impl Epochs {
     /// Ends an epoch after its last lock.
     async fn see_off(epochs: Weak<Self>, running: Arc<RunningEpoch>) {
         running.end(Instant::FAR_FUTURE).await;
-        // Locks that were turned into parts may be valid until then, and must block an incompatible change.
+        // Locks that were turned into parts may be valid until then, and must block an incompatible
+        // change.
         running.epoch.clock.sleep_until(running.epoch.open_work.transferred_until()).await;
         if let Some(epochs) = epochs.upgrade() {
             epochs.in_use.write().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &running));

@@ -1,4 +1,5 @@
-//! The client's nodes: their addresses, the first connections, and the [`epochs`] between changes of them.
+//! The client's nodes: their addresses, the first connections, and the [`epochs`] between changes
+//! of them.
 //!
 //! This folder knows which nodes new locks use. It must not know requests or guards.
 

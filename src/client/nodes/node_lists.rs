@@ -21,12 +21,17 @@ pub(crate) struct Lists {
 impl Lists {
     /// Checks that the prefix keeps all keys in one slot, if a node is a cluster.
     pub(crate) fn check_prefix(&self, prefix: &[u8]) -> Result<(), InvalidRequest> {
-        let has_cluster = self.addresses.iter().filter_map(Address::topology).any(Topology::is_cluster);
-        if has_cluster && !has_tag(prefix) { Err(InvalidRequest::PrefixWithoutHashTag) } else { Ok(()) }
+        let has_cluster =
+            self.addresses.iter().filter_map(Address::topology).any(Topology::is_cluster);
+        if has_cluster && !has_tag(prefix) {
+            Err(InvalidRequest::PrefixWithoutHashTag)
+        } else {
+            Ok(())
+        }
     }
 
-    /// Digests of each list and of the prefix, by which operators compare clients. They ignore the order of the
-    /// addresses, but depend on their spelling.
+    /// Digests of each list and of the prefix, by which operators compare clients. They ignore the
+    /// order of the addresses, but depend on their spelling.
     pub(super) fn short_names(&self, prefix: &[u8]) -> String {
         // 32 bits suffice to tell the configurations of one fleet apart.
         let short = |text: &[u8]| format!("{:08x}", NodeName::of(text).to_bits() as u32);
@@ -52,7 +57,9 @@ impl Lists {
 
     /// Each node's index in `other`, if it is there.
     pub(super) fn indices_in(&self, other: &Self) -> Vec<Option<NodeId>> {
-        let place = |address: &Address| other.addresses.iter().position(|known| known.has_same_keys(address));
+        let place = |address: &Address| {
+            other.addresses.iter().position(|known| known.has_same_keys(address))
+        };
         self.addresses.iter().map(|address| place(address).map(NodeId::new)).collect()
     }
 
@@ -74,11 +81,17 @@ impl Lists {
 
     /// Fails if `next` gives one of these nodes another TLS name.
     pub(super) fn check_tls_names(&self, next: &Self) -> Result<(), BuildError> {
-        next.addresses.iter().try_for_each(|address| refuse_other_tls_name(&self.addresses, address))
+        next.addresses
+            .iter()
+            .try_for_each(|address| refuse_other_tls_name(&self.addresses, address))
     }
 
-    /// Numbers the nodes of `present` first, then those that are only in `next`. An empty `next` means a single list.
-    pub(crate) fn new(present: Vec<NodeAddress>, next: Vec<NodeAddress>) -> Result<Self, BuildError> {
+    /// Numbers the nodes of `present` first, then those that are only in `next`. An empty `next`
+    /// means a single list.
+    pub(crate) fn new(
+        present: Vec<NodeAddress>,
+        next: Vec<NodeAddress>,
+    ) -> Result<Self, BuildError> {
         if present.is_empty() {
             return Err(BuildError::NoNodes);
         }
@@ -90,7 +103,8 @@ impl Lists {
         refuse_duplicates(&present)?;
         refuse_duplicates(&next)?;
         let of_present = NodeSet::first(present.len());
-        let mut addresses: Vec<Address> = present.into_iter().map(NodeAddress::into_address).collect();
+        let mut addresses: Vec<Address> =
+            present.into_iter().map(NodeAddress::into_address).collect();
         let mut of_next = NodeSet::EMPTY;
         for address in next.into_iter().map(NodeAddress::into_address) {
             refuse_other_tls_name(&addresses, &address)?;
@@ -107,8 +121,11 @@ impl Lists {
                 addresses.push(address);
             }
         }
-        let quorum =
-            if of_next.is_empty() { Quorum::of_list(of_present) } else { Quorum::joint(of_present, of_next) };
+        let quorum = if of_next.is_empty() {
+            Quorum::of_list(of_present)
+        } else {
+            Quorum::joint(of_present, of_next)
+        };
         match quorum {
             Some(quorum) if addresses.len() <= MAX_NODES => Ok(Self { addresses, quorum }),
             _ => Err(BuildError::TooManyNodes { given: addresses.len(), maximum: MAX_NODES }),
@@ -119,8 +136,10 @@ impl Lists {
 impl fmt::Display for Lists {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, list) in self.quorum.lists().enumerate() {
-            let names: Vec<_> =
-                list.filter_map(|node| self.addresses.get(node.index())).map(Address::name).collect();
+            let names: Vec<_> = list
+                .filter_map(|node| self.addresses.get(node.index()))
+                .map(Address::name)
+                .collect();
             write!(f, "{}{}", if number == 0 { "" } else { " and next " }, names.join(" "))?;
         }
         Ok(())
@@ -136,11 +155,16 @@ fn refuse_other_tls_name(present: &[Address], next: &Address) -> Result<(), Buil
 
 fn refuse_duplicates(nodes: &[NodeAddress]) -> Result<(), BuildError> {
     for (second, node) in nodes.iter().enumerate() {
-        let first =
-            nodes[..second].iter().position(|earlier| earlier.address().is_same_server(node.address()));
+        let first = nodes[..second]
+            .iter()
+            .position(|earlier| earlier.address().is_same_server(node.address()));
         if let Some(first) = first {
             let address = node.address().name().to_string();
-            return Err(BuildError::DuplicateNode { first: first + 1, second: second + 1, address });
+            return Err(BuildError::DuplicateNode {
+                first: first + 1,
+                second: second + 1,
+                address,
+            });
         }
     }
     Ok(())
@@ -152,7 +176,8 @@ mod tests {
     use crate::client::nodes::address::IntoNode;
 
     fn lists(present: &[&str], next: &[&str]) -> Result<Lists, BuildError> {
-        let nodes = |urls: &[&str]| urls.iter().map(|url| url.into_node()).collect::<Result<Vec<_>, _>>();
+        let nodes =
+            |urls: &[&str]| urls.iter().map(|url| url.into_node()).collect::<Result<Vec<_>, _>>();
         Lists::new(nodes(present)?, nodes(next)?)
     }
 
@@ -160,8 +185,10 @@ mod tests {
     #[test]
     fn a_node_in_both_lists_is_stored_once_and_counts_in_each() {
         let found =
-            lists(&["redis://a", "redis://b", "redis://c"], &["redis://C:6379", "redis://d"]).unwrap();
-        let names: Vec<_> = found.addresses.iter().map(|address| address.name().to_string()).collect();
+            lists(&["redis://a", "redis://b", "redis://c"], &["redis://C:6379", "redis://d"])
+                .unwrap();
+        let names: Vec<_> =
+            found.addresses.iter().map(|address| address.name().to_string()).collect();
         assert_eq!(names, ["a:6379", "b:6379", "c:6379", "d:6379"]);
         let next = [2, 3].map(NodeId::new).into_iter().collect();
         assert_eq!(found.quorum, Quorum::joint(NodeSet::first(3), next).unwrap());
@@ -181,7 +208,10 @@ mod tests {
     fn one_server_with_different_databases_in_the_two_lists_is_refused() {
         let refused = lists(&["redis://a/1"], &["redis://a/2"]).unwrap_err();
         assert!(matches!(refused, BuildError::OtherDatabase { .. }), "{refused}");
-        assert!(lists(&["redis://a/1"], &["redis://user:secret@a/1"]).is_ok(), "the user does not matter");
+        assert!(
+            lists(&["redis://a/1"], &["redis://user:secret@a/1"]).is_ok(),
+            "the user does not matter"
+        );
     }
 
     /// Configurations are compatible if they share a list, in any order and with any credentials.
@@ -204,11 +234,16 @@ mod tests {
         let [short, of_both, of_new] = [&old, &both, &new].map(|lists| lists.short_names(b""));
         assert_eq!(of_both, format!("{short}+{of_new}"));
         let prefixed = both.short_names(b"app:");
-        assert!(prefixed.starts_with(&format!("{of_both}/")) && prefixed != both.short_names(b"web:"));
+        assert!(
+            prefixed.starts_with(&format!("{of_both}/")) && prefixed != both.short_names(b"web:")
+        );
         assert_eq!((again.short_names(b""), short.len()), (short, 8));
         assert_eq!(both.to_string(), "a:6379 b:6379 and next b:6379 c:6379");
         let more = lists(&["redis://a", "redis://b", "redis://c"], &[]).unwrap();
-        assert!(!more.has_a_list_of(&old) && !old.has_a_list_of(&more), "a part of a list is another list");
+        assert!(
+            !more.has_a_list_of(&old) && !old.has_a_list_of(&more),
+            "a part of a list is another list"
+        );
         let database = lists(&["redis://a/1", "redis://b"], &[]).unwrap();
         assert!(!database.has_a_list_of(&old), "other keys");
     }
@@ -221,7 +256,8 @@ mod tests {
         assert!(matches!(twice, Err(BuildError::DuplicateNode { first: 1, second: 3, .. })));
         let many: Vec<_> = (0..40).map(|port| format!("redis://a:{}", port + 1)).collect();
         let others: Vec<_> = (0..40).map(|port| format!("redis://b:{}", port + 1)).collect();
-        let [many, others] = [&many, &others].map(|urls| urls.iter().map(String::as_str).collect::<Vec<_>>());
+        let [many, others] =
+            [&many, &others].map(|urls| urls.iter().map(String::as_str).collect::<Vec<_>>());
         assert!(matches!(lists(&many, &others), Err(BuildError::TooManyNodes { given: 80, .. })));
     }
 

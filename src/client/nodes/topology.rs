@@ -1,4 +1,5 @@
-//! Recognises node lists that cannot work because of how the servers are related, and says which address to use instead.
+//! Recognises node lists that cannot work because of how the servers are related, and says which
+//! address to use instead.
 
 use crate::client::error::BuildError;
 use crate::node::State;
@@ -8,7 +9,8 @@ use crate::runtime::epoch::Epoch;
 
 /// The error for a list that has no quorum without these replicas and misconfigured nodes.
 pub(super) fn error(epoch: &Epoch, replicas: NodeSet, misconfigured: NodeSet) -> BuildError {
-    let mut reasons: Vec<_> = [sentinels(epoch), one_group(epoch, replicas)].into_iter().flatten().collect();
+    let mut reasons: Vec<_> =
+        [sentinels(epoch), one_group(epoch, replicas)].into_iter().flatten().collect();
     for node in misconfigured.filter(|node| epoch.node_table.group(*node).monitored.is_none()) {
         let state = epoch.nodes.get(node.index()).map(|node| node.state().borrow().clone());
         if let Some(State::Down(why)) = state {
@@ -18,11 +20,17 @@ pub(super) fn error(epoch: &Epoch, replicas: NodeSet, misconfigured: NodeSet) ->
     BuildError::Topology { reason: reasons.join("; ") }
 }
 
-/// The replicas that share their replication ID with another node. A lone replica is not among them: it may be a hosted primary
-/// in the middle of a failover.
+/// The replicas that share their replication ID with another node. A lone replica is not among
+/// them: it may be a hosted primary in the middle of a failover.
 pub(super) fn replicas_of_listed_servers(epoch: &Epoch) -> NodeSet {
-    let is_replica = |node: &NodeId| epoch.node_table.server_info(*node).role == Some(Role::Replica);
-    epoch.quorum.all().filter(is_replica).filter(|node| same_history(epoch, *node).len() > 1).collect()
+    let is_replica =
+        |node: &NodeId| epoch.node_table.server_info(*node).role == Some(Role::Replica);
+    epoch
+        .quorum
+        .all()
+        .filter(is_replica)
+        .filter(|node| same_history(epoch, *node).len() > 1)
+        .collect()
 }
 
 fn same_history(epoch: &Epoch, node: NodeId) -> NodeSet {
@@ -33,20 +41,26 @@ fn same_history(epoch: &Epoch, node: NodeId) -> NodeSet {
 
 fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
     let members = same_history(epoch, replicas.next()?);
-    let primary = { members }.find(|node| epoch.node_table.server_info(*node).role == Some(Role::Primary));
+    let primary =
+        { members }.find(|node| epoch.node_table.server_info(*node).role == Some(Role::Primary));
     let known = primary.map_or(0, |primary| epoch.node_table.group(primary).replicas.len());
     let confirm = known.max(members.len() - 1).div_ceil(2);
-    let url = primary.map_or_else(|| "redis://PRIMARY".to_owned(), |primary| url(&name(epoch, primary), ""));
+    let url = primary
+        .map_or_else(|| "redis://PRIMARY".to_owned(), |primary| url(&name(epoch, primary), ""));
     Some(format!(
-        "{} replicate the same data, and replicas do not vote. Give the whole group as one node: {url}?confirm={confirm}, or \
-         a redis+sentinel:// or redis+cluster:// address, which follows a failover",
+        "{} replicate the same data, and replicas do not vote. Give the whole group as one node: \
+         {url}?confirm={confirm}, or a redis+sentinel:// or redis+cluster:// address, which \
+         follows a failover",
         list(members)
     ))
 }
 
 fn sentinels(epoch: &Epoch) -> Option<String> {
-    let nodes: NodeSet =
-        epoch.quorum.all().filter(|node| epoch.node_table.group(*node).monitored.is_some()).collect();
+    let nodes: NodeSet = epoch
+        .quorum
+        .all()
+        .filter(|node| epoch.node_table.group(*node).monitored.is_some())
+        .collect();
     let names: Vec<_> = nodes.map(|node| name(epoch, node)).collect();
     let (first, database) = split_database(names.first()?);
     let first = url(first, "+sentinel");
@@ -61,7 +75,8 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
     };
     let are = if nodes.len() == 1 { "is a Sentinel" } else { "are Sentinels" };
     Some(format!(
-        "{} {are} and cannot store locks. Use the one address {first}/{group}{database}{query}{choices}",
+        "{} {are} and cannot store locks. Use the one address \
+         {first}/{group}{database}{query}{choices}",
         list(nodes)
     ))
 }

@@ -1,4 +1,5 @@
-//! Warns of a node list that is written as if its addresses shared their settings, as the seeds of a Sentinel address do.
+//! Warns of a node list that is written as if its addresses shared their settings, as the seeds of
+//! a Sentinel address do.
 //!
 //! Such a list is valid and may be in use, so it is neither refused nor completed.
 
@@ -19,8 +20,13 @@ pub(super) fn warn_if_uneven(nodes: &[ConnectionInfo]) {
         return;
     }
     let scheme = if nodes.iter().any(has_tls) { "rediss" } else { "redis" };
-    let user = if nodes.iter().any(|node| node.redis_settings().username().is_some()) { "USER" } else { "" };
-    let login = if nodes.iter().any(has_password) { format!("{user}:PASSWORD@") } else { String::new() };
+    let user = if nodes.iter().any(|node| node.redis_settings().username().is_some()) {
+        "USER"
+    } else {
+        ""
+    };
+    let login =
+        if nodes.iter().any(has_password) { format!("{user}:PASSWORD@") } else { String::new() };
     let database = if nodes.iter().any(has_database) { "/DATABASE" } else { "" };
     tracing::warn!(
         differences = %differences.join("; "),

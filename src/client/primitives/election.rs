@@ -18,7 +18,8 @@ use crate::protocol::primitives::holder::Occupancy;
 use crate::runtime::query::admission::admitted;
 use crate::runtime::query::inspect::inspect_voters;
 
-/// Attempts to read the leader. A new leader publishes its name up to two round trips after acquiring the key.
+/// Attempts to read the leader. A new leader publishes its name up to two round trips after
+/// acquiring the key.
 const MAX_LEADER_READS: u32 = 4;
 
 const LEADER_READ_PAUSE: Duration = Duration::from_millis(25);
@@ -43,14 +44,16 @@ impl Redlock {
     }
 }
 
-/// Elects one leader at a time, among candidates in the order of their arrival. See [`Redlock::election`].
+/// Elects one leader at a time, among candidates in the order of their arrival. See
+/// [`Redlock::election`].
 #[derive(Clone, Debug)]
 pub struct Election {
     redlock: Redlock,
     name: Box<[u8]>,
 }
 
-/// The leader as an observer sees it. It may have changed since; only [`Leadership`] permits acting as the leader.
+/// The leader as an observer sees it. It may have changed since; only [`Leadership`] permits acting
+/// as the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leader {
@@ -61,32 +64,38 @@ pub struct Leader {
 }
 
 impl Election {
-    /// A request to become the leader, whose lock is renewed. Observers see `value`, such as an address, of at most 512 bytes.
+    /// A request to become the leader, whose lock is renewed. Observers see `value`, such as an
+    /// address, of at most 512 bytes.
     ///
-    /// By default it waits without limit, and the leadership is kept alive regardless of the client's `max_hold`.
-    /// A crashed leader is replaced after the TTL.
+    /// By default it waits without limit, and the leadership is kept alive regardless of the
+    /// client's `max_hold`. A crashed leader is replaced after the TTL.
     ///
     /// # A leader whose thread is stuck
     ///
-    /// The client renews on a thread of its own, so a leader that is stuck in a deadlock stays the leader. To have it replaced,
-    /// run its work on a current-thread Tokio runtime, and build a separate client there with
-    /// [`on_current_runtime`](crate::RedlockBuilder::on_current_runtime). Renewal then stops with the leader's thread, and
-    /// another candidate leads after one TTL. A multi-thread runtime could go on renewing on another thread.
+    /// The client renews on a thread of its own, so a leader that is stuck in a deadlock stays the
+    /// leader. To have it replaced, run its work on a current-thread Tokio runtime, and build a
+    /// separate client there with
+    /// [`on_current_runtime`](crate::RedlockBuilder::on_current_runtime). Renewal then stops with
+    /// the leader's thread, and another candidate leads after one TTL. A multi-thread runtime could
+    /// go on renewing on another thread.
     ///
-    /// The price is that a healthy leader can lose its lock too, if any task blocks that thread for two thirds of the TTL.
+    /// The price is that a healthy leader can lose its lock too, if any task blocks that thread for
+    /// two thirds of the TTL.
     pub fn campaign(&self, value: impl Into<String>) -> LockRequest<Leadership> {
         let mut request =
-            LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Campaign, |acquired| Leadership {
-                locks: acquired.into_locks(),
+            LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Campaign, |acquired| {
+                Leadership { locks: acquired.into_locks() }
             });
         request.target.options.keep_forever();
         request.fenced().metadata(value)
     }
 
-    /// The current leader; `None` if there is none, or it was revoked. Dropping the future changes nothing.
+    /// The current leader; `None` if there is none, or it was revoked. Dropping the future changes
+    /// nothing.
     ///
-    /// If the nodes have lost the leader's key, this returns `None` while that leader may act until its next renewal.
-    /// It can also return `None` while the leadership passes to the next candidate, so ask again before you raise an alarm.
+    /// If the nodes have lost the leader's key, this returns `None` while that leader may act until
+    /// its next renewal. It can also return `None` while the leadership passes to the next
+    /// candidate, so ask again before you raise an alarm.
     ///
     /// # Errors
     ///
@@ -129,10 +138,12 @@ impl Election {
         }
     }
 
-    /// Polls [`leader`](Self::leader) at this interval, and yields its first result and each change.
+    /// Polls [`leader`](Self::leader) at this interval, and yields its first result and each
+    /// change.
     ///
-    /// The stream may skip short terms, but never returns to an earlier one. An outage yields one error, and polling
-    /// continues. The stream ends after [`LeaderError::Closed`] or [`LeaderError::Invalid`].
+    /// The stream may skip short terms, but never returns to an earlier one. An outage yields one
+    /// error, and polling continues. The stream ends after [`LeaderError::Closed`] or
+    /// [`LeaderError::Invalid`].
     pub fn observe(&self, interval: Duration) -> LeaderStream {
         let start = (self.clone(), None::<Observation>, 0);
         let changes = stream::unfold(start, move |(election, last, highest)| async move {
@@ -142,7 +153,9 @@ impl Election {
                     None => {}
                     Some(Err(LeaderError::Closed | LeaderError::Invalid(_))) => return None,
                     Some(_) => {
-                        clock.sleep_until(clock.now().after(interval.max(Duration::from_millis(1)))).await
+                        clock
+                            .sleep_until(clock.now().after(interval.max(Duration::from_millis(1))))
+                            .await
                     }
                 }
                 let seen = election.leader().await;
@@ -194,7 +207,8 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// A number above that of every earlier leader, with gaps. It is the lock's [`FencingToken`]: send it with each write.
+    /// A number above that of every earlier leader, with gaps. It is the lock's [`FencingToken`]:
+    /// send it with each write.
     pub fn term(&self) -> u64 {
         self.locks.iter().find_map(LockGuard::fencing_token).map_or(0, FencingToken::as_u64)
     }

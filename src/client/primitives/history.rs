@@ -12,10 +12,11 @@ use crate::runtime::query::broadcast::Broadcast;
 impl Redlock {
     /// The last attempt of up to ten periods of the job under the lock `key`, newest first.
     ///
-    /// They are the periods that ran last. If IDs contain ISO 8601 dates or times, the five latest of those are always included.
+    /// They are the periods that ran last. If IDs contain ISO 8601 dates or times, the five latest
+    /// of those are always included.
     ///
-    /// The history expires one retention after the job's last run. It is informational, and may lack a run.
-    /// Dropping the future changes nothing.
+    /// The history expires one retention after the job's last run. It is informational, and may
+    /// lack a run. Dropping the future changes nothing.
     ///
     /// # Errors
     ///
@@ -27,10 +28,15 @@ impl Redlock {
             return Err(QueryError::Closed);
         }
         let record = history_key(&key, &epoch.config.prefix);
-        let read = || Broadcast::send(&epoch, epoch.quorum.all(), &record, Auxiliary::ReadLongRecord).all();
+        let read = || {
+            Broadcast::send(&epoch, epoch.quorum.all(), &record, Auxiliary::ReadLongRecord).all()
+        };
         let replies = admitted(&epoch, 1, read).await.unwrap_or_else(|unasked| unasked);
         if !is_read(epoch.quorum, &replies) {
-            return Err(QueryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &epoch.nodes) });
+            return Err(QueryError::NoQuorum {
+                key,
+                nodes: NodeTroubles::of(&replies, &epoch.nodes),
+            });
         }
         Ok(History::merge(&replies).runs().iter().cloned().map(JobRun::of).collect())
     }

@@ -1,6 +1,8 @@
-//! The primitives beside the plain lock. All share [`LockRequest`](crate::LockRequest) and build on its guard.
+//! The primitives beside the plain lock. All share [`LockRequest`](crate::LockRequest) and build on
+//! its guard.
 //!
-//! This folder knows their public types. It must not know how their keys are acquired, which the protocol decides.
+//! This folder knows their public types. It must not know how their keys are acquired, which the
+//! protocol decides.
 
 pub(crate) mod election;
 pub(crate) mod history;

@@ -11,15 +11,17 @@ use crate::protocol::request::MAX_KEYS;
 
 /// # Several keys
 impl Redlock {
-    /// A request for 1 to 256 locks, all or none, which by default are **not renewed** if you only await it. See
-    /// [which call to use](crate#which-call). Duplicates count once.
+    /// A request for 1 to 256 locks, all or none, which by default are **not renewed** if you only
+    /// await it. See [which call to use](crate#which-call). Duplicates count once.
     ///
-    /// Free keys take one round trip. Requests cannot deadlock, in whatever order they name their keys, unless a caller
-    /// already holds another lock. Each key is an ordinary lock, and others see those of a waiting request as held.
-    /// `max_hold` counts from the key that was acquired first.
+    /// Free keys take one round trip. Requests cannot deadlock, in whatever order they name their
+    /// keys, unless a caller already holds another lock. Each key is an ordinary lock, and others
+    /// see those of a waiting request as held. `max_hold` counts from the key that was acquired
+    /// first.
     ///
-    /// A request that does not wait takes two round trips, because it asks for its first key in sorted order alone. So one
-    /// of several simultaneous tries wins, if their first keys are the same.
+    /// A request that does not wait takes two round trips, because it asks for its first key in
+    /// sorted order alone. So one of several simultaneous tries wins, if their first keys are the
+    /// same.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -29,7 +31,10 @@ impl Redlock {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn lock_all(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> LockRequest<MultiLockGuard> {
+    pub fn lock_all(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> LockRequest<MultiLockGuard> {
         let mut names = BTreeSet::new();
         for key in keys {
             names.insert(key.as_ref().into());
@@ -46,7 +51,8 @@ impl Redlock {
 
 /// The locks of [`Redlock::lock_all`]. It is valid as long as all of them are.
 ///
-/// If one is lost, the others stay held until the guard is released or dropped, because the work may still be stopping.
+/// If one is lost, the others stay held until the guard is released or dropped, because the work
+/// may still be stopping.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the locks at once"]
 pub struct MultiLockGuard {
@@ -59,7 +65,8 @@ impl MultiLockGuard {
         self.locks.iter().map(LockGuard::key)
     }
 
-    /// The fencing token of a key, named as in the request. `None` for other keys, or if the request was not fenced.
+    /// The fencing token of a key, named as in the request. `None` for other keys, or if the
+    /// request was not fenced.
     pub fn fencing_token(&self, key: impl AsRef<[u8]>) -> Option<FencingToken> {
         let is_named = |lock: &&LockGuard| {
             lock.key().strip_prefix(&lock.epoch().config.prefix[..]) == Some(key.as_ref())

@@ -1,8 +1,9 @@
 //! A lock for many readers or one writer.
 //!
-//! The order is loose during a hand-over. For about three round trips, a new reader can join the readers whose turn has come.
-//! On a busy lock most readers overtake a writer while the turn passes to it, but each writer gets its turn. A writer whose
-//! wait ends returns one round trip late, because it first lets in the readers that it held back.
+//! The order is loose during a hand-over. For about three round trips, a new reader can join the
+//! readers whose turn has come. On a busy lock most readers overtake a writer while the turn passes
+//! to it, but each writer gets its turn. A writer whose wait ends returns one round trip late,
+//! because it first lets in the readers that it held back.
 
 use crate::client::lock::guard_trait::impl_guard;
 use crate::client::lock::target::Kind;
@@ -29,14 +30,15 @@ impl Redlock {
 
 /// A lock for up to 10,000 readers or one writer. See [`Redlock::rw_lock`].
 ///
-/// A plain lock of the same name, of any Redlock library, counts as a writer. There is no upgrade or downgrade.
+/// A plain lock of the same name, of any Redlock library, counts as a writer. There is no upgrade
+/// or downgrade.
 ///
 /// # Fairness
 ///
-/// A waiting [`write`](Self::write) holds back new readers, so a task must not wait for a second read lock while it
-/// holds one. Waiters are served in the order of arrival, and all readers ahead of the next writer enter together. A
-/// newcomer can overtake them during a hand-over. Plain locks take no part in this order: they and the readers can
-/// starve each other.
+/// A waiting [`write`](Self::write) holds back new readers, so a task must not wait for a second
+/// read lock while it holds one. Waiters are served in the order of arrival, and all readers ahead
+/// of the next writer enter together. A newcomer can overtake them during a hand-over. Plain locks
+/// take no part in this order: they and the readers can starve each other.
 #[derive(Clone, Debug)]
 pub struct RwLock {
     redlock: Redlock,
@@ -54,21 +56,26 @@ impl RwLock {
         })
     }
 
-    /// A request for exclusive access, which by default is **not renewed** if you only await it. See
-    /// [which call to use](crate#which-call).
+    /// A request for exclusive access, which by default is **not renewed** if you only await it.
+    /// See [which call to use](crate#which-call).
     pub fn write(&self) -> LockRequest {
-        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Write, |acquired| acquired.first)
+        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Write, |acquired| {
+            acquired.first
+        })
     }
 
-    /// A [`read`](Self::read) without waiting, which by default is **not renewed** if you only await it.
+    /// A [`read`](Self::read) without waiting, which by default is **not renewed** if you only
+    /// await it.
     pub fn try_read(&self) -> LockRequest<ReadGuard> {
         self.read().without_waiting()
     }
 
-    /// A [`write`](Self::write) without waiting, which by default is **not renewed** if you only await it.
+    /// A [`write`](Self::write) without waiting, which by default is **not renewed** if you only
+    /// await it.
     ///
-    /// Simultaneous calls can all be refused, because a write lock consists of two keys. If one caller must win, use
-    /// [`Redlock::lock`] with the same name, which also excludes readers and writers.
+    /// Simultaneous calls can all be refused, because a write lock consists of two keys. If one
+    /// caller must win, use [`Redlock::lock`] with the same name, which also excludes readers and
+    /// writers.
     pub fn try_write(&self) -> LockRequest {
         self.write().without_waiting()
     }
@@ -76,7 +83,8 @@ impl RwLock {
 
 /// Shared access to a [`RwLock`]: while it is valid, there is no writer.
 ///
-/// Readers have no fencing token, and a paused reader may see a later write. Check `is_valid` *after* reading.
+/// Readers have no fencing token, and a paused reader may see a later write. Check `is_valid`
+/// *after* reading.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock at once"]
 pub struct ReadGuard {

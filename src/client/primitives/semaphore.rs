@@ -8,7 +8,8 @@ use crate::protocol::primitives::slots;
 
 /// # Semaphores
 impl Redlock {
-    /// The semaphore `name` with 1 to 256 permits. This sends nothing; invalid arguments fail its requests.
+    /// The semaphore `name` with 1 to 256 permits. This sends nothing; invalid arguments fail its
+    /// requests.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -25,16 +26,17 @@ impl Redlock {
 
 /// Admits a limited number of holders. See [`Redlock::semaphore`].
 ///
-/// The permits are the ordinary locks `<name>:slot:0`, `<name>:slot:1` and so on. If clients disagree on their number,
-/// the largest applies.
+/// The permits are the ordinary locks `<name>:slot:0`, `<name>:slot:1` and so on. If clients
+/// disagree on their number, the largest applies.
 ///
 /// # Fairness
 ///
-/// Waiters share one queue and are served in the order of arrival, as for a lock. A released permit goes to the first of
-/// them. While plain locks wait for single slots, the order holds only for each slot.
+/// Waiters share one queue and are served in the order of arrival, as for a lock. A released permit
+/// goes to the first of them. While plain locks wait for single slots, the order holds only for
+/// each slot.
 ///
-/// In a Redis Cluster, the name or the prefix needs a hash tag, such as `{licences}`. Otherwise waiters retry instead of
-/// queueing.
+/// In a Redis Cluster, the name or the prefix needs a hash tag, such as `{licences}`. Otherwise
+/// waiters retry instead of queueing.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     redlock: Redlock,
@@ -43,17 +45,23 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// A request that waits for one permit, which by default is **not renewed** if you only await it. See
-    /// [which call to use](crate#which-call).
+    /// A request that waits for one permit, which by default is **not renewed** if you only await
+    /// it. See [which call to use](crate#which-call).
     pub fn acquire(&self) -> LockRequest<SemaphorePermit> {
-        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Slots(self.permits), |acquired| {
-            let slot = slots::Semaphore::of_slot(acquired.first.key()).map_or(0, |(_, slot)| slot.into());
-            SemaphorePermit { slot, locks: acquired.into_locks() }
-        })
+        LockRequest::of(
+            self.redlock.clone(),
+            self.name.clone(),
+            Kind::Slots(self.permits),
+            |acquired| {
+                let slot = slots::Semaphore::of_slot(acquired.first.key())
+                    .map_or(0, |(_, slot)| slot.into());
+                SemaphorePermit { slot, locks: acquired.into_locks() }
+            },
+        )
     }
 
-    /// A request for one permit [without waiting](LockRequest::without_waiting), which by default is **not renewed** if you only
-    /// await it. See [which call to use](crate#which-call).
+    /// A request for one permit [without waiting](LockRequest::without_waiting), which by default
+    /// is **not renewed** if you only await it. See [which call to use](crate#which-call).
     pub fn try_acquire(&self) -> LockRequest<SemaphorePermit> {
         self.acquire().without_waiting()
     }
@@ -73,7 +81,8 @@ impl SemaphorePermit {
         self.slot
     }
 
-    /// The fencing token, if the request was fenced. Tokens rise for each slot; those of different slots are unrelated.
+    /// The fencing token, if the request was fenced. Tokens rise for each slot; those of different
+    /// slots are unrelated.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.locks.first()?.fencing_token()
     }

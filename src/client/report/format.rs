@@ -18,7 +18,8 @@ pub(crate) struct Printable<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Printable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Unlike that of a character, the `escape_debug` of a string keeps the combining marks after its first character.
+        // Unlike that of a character, the `escape_debug` of a string keeps the combining marks
+        // after its first character.
         self.0.split_inclusive(['"', '\'']).try_for_each(|part| {
             let text = part.trim_end_matches(['"', '\'']);
             text.escape_debug()

@@ -8,8 +8,9 @@ use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::HolderValue;
 use crate::protocol::primitives::holder::HolderRecord;
 
-/// The description that a holder published with [`LockRequest::metadata`](crate::LockRequest::metadata),
-/// or else its client's [`holder_name`](crate::RedlockBuilder::holder_name).
+/// The description that a holder published with
+/// [`LockRequest::metadata`](crate::LockRequest::metadata), or else its client's
+/// [`holder_name`](crate::RedlockBuilder::holder_name).
 ///
 /// `Display` shows the metadata on one line, with control and invisible characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,18 +22,20 @@ pub struct HolderInfo {
     pub acquired_at: SystemTime,
     /// The holder's fencing token, if it has one.
     pub fencing_token: Option<FencingToken>,
-    /// Whether the holder is a [`lock_all`](crate::Redlock::lock_all) request that still waits for another key. Such a request
-    /// is described even if it has no metadata.
+    /// Whether the holder is a [`lock_all`](crate::Redlock::lock_all) request that still waits for
+    /// another key. Such a request is described even if it has no metadata.
     pub is_waiting: bool,
 }
 
 impl HolderInfo {
-    /// Decodes a stored record if it belongs to `holder`. For a revoked lock, that is the owner named in the tombstone.
+    /// Decodes a stored record if it belongs to `holder`. For a revoked lock, that is the owner
+    /// named in the tombstone.
     pub(crate) fn decode(stored: &[u8], holder: &HolderValue) -> Option<Self> {
         let HolderValue::Owner(owner) = holder.revoked().unwrap_or_else(|| holder.clone()) else {
             return None;
         };
-        let HolderRecord { token, acquired, metadata, is_waiting } = HolderRecord::decode(stored, owner)?;
+        let HolderRecord { token, acquired, metadata, is_waiting } =
+            HolderRecord::decode(stored, owner)?;
         let acquired_at = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(acquired))?;
         Some(Self { metadata, acquired_at, fencing_token: token, is_waiting })
     }

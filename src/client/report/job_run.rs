@@ -8,7 +8,8 @@ use crate::protocol::primitives::once::Run;
 
 /// One attempt to run a job. Its times are those of the runner's clock.
 ///
-/// Anyone who can write to the nodes can set its text. `Display` shows one line, with control characters escaped.
+/// Anyone who can write to the nodes can set its text. `Display` shows one line, with control
+/// characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobRun {
@@ -16,7 +17,8 @@ pub struct JobRun {
     pub period: String,
     /// The number of this attempt within the period, from 1.
     pub attempt: u32,
-    /// The first 128 bytes of the request's [`metadata`](crate::LockRequest::metadata), or else its process and host.
+    /// The first 128 bytes of the request's [`metadata`](crate::LockRequest::metadata), or else its
+    /// process and host.
     pub runner: String,
     /// The request's [`utc_offset`](crate::OnceRequest::utc_offset) in seconds, if it had one.
     pub utc_offset: Option<i32>,

@@ -1,6 +1,7 @@
 //! What callers read about the nodes and their replies, as plain values that print safely.
 //!
-//! This folder knows how to describe those. It must not call a node, or know the errors that contain its values.
+//! This folder knows how to describe those. It must not call a node, or know the errors that
+//! contain its values.
 
 pub(crate) mod format;
 pub(crate) mod holder;

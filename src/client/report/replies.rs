@@ -8,7 +8,9 @@ use std::time::Duration;
 use super::format::rounded;
 use super::holder::HolderInfo;
 use crate::node::Node;
-use crate::protocol::lock::message::{Found, Holder, HolderValue, Key, NodeFault, NotSent, Reply, Uncounted};
+use crate::protocol::lock::message::{
+    Found, Holder, HolderValue, Key, NodeFault, NotSent, Reply, Uncounted,
+};
 use crate::protocol::lock::round::{Round, Vote};
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use crate::protocol::primitives::holder::{LockState, Occupancy, lock_state, value_in};
@@ -39,8 +41,8 @@ pub struct Report {
     /// Whether an acquire failed because of the restart delay.
     pub(crate) is_too_young: bool,
     pub(crate) is_lost_in_failover: bool,
-    /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type would make
-    /// `AcquireError` so large that Clippy warns in its users' code.
+    /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type
+    /// would make `AcquireError` so large that Clippy warns in its users' code.
     pub(crate) quorum_delay_ms: Option<NonZeroU16>,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
@@ -86,8 +88,8 @@ impl HolderKind {
     }
 }
 
-/// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may have changed since
-/// the nodes replied. `Display` prints one line per node.
+/// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may
+/// have changed since the nodes replied. `Display` prints one line per node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
     key: Key,
@@ -121,7 +123,8 @@ pub struct NodeInspection {
 pub struct NodeState {
     /// The key's value, abbreviated as in [`Outcome::Held`]; `None` if the lock is free.
     pub holder: Option<String>,
-    /// The key's value with all 32 hex digits, for comparison with [`LockGuard::value`](crate::LockGuard::value).
+    /// The key's value with all 32 hex digits, for comparison with
+    /// [`LockGuard::value`](crate::LockGuard::value).
     pub value: Option<String>,
     /// The key's remaining TTL; `None` if the lock is free or never expires.
     pub remaining: Option<Duration>,
@@ -137,7 +140,9 @@ impl Inspection {
     pub(crate) fn new(key: &Key, told: Vec<Reply>, epoch: &Epoch) -> Self {
         let quorum = epoch.quorum;
         let now = epoch.clock.now();
-        let state = lock_state(quorum, &told, |node| epoch.node_table.last_eligibility(node).objection(now));
+        let state = lock_state(quorum, &told, |node| {
+            epoch.node_table.last_eligibility(node).objection(now)
+        });
         let held = match Occupancy::of(quorum, &told) {
             Occupancy::Held(value) => Some(value),
             Occupancy::Vacant | Occupancy::Unknown => None,
@@ -150,16 +155,18 @@ impl Inspection {
             Reply::Found(Found { holder, waiting }) => Ok(NodeState {
                 remaining: holder.as_ref().and_then(|holder| holder.remaining),
                 value: holder.as_ref().map(|holder| holder.value.whole()),
-                has_other_type: holder.as_ref().is_some_and(|holder| holder.value == HolderValue::NotALock),
+                has_other_type: holder
+                    .as_ref()
+                    .is_some_and(|holder| holder.value == HolderValue::NotALock),
                 holder: holder.map(|holder| holder.value.to_string()),
                 waiting,
             }),
             other => Err(Outcome::new(&other, Instant::default()).to_string()),
         };
-        let nodes = told
-            .into_iter()
-            .zip(epoch.nodes.iter())
-            .map(|(told, node)| NodeInspection { address: node.address().clone(), state: on_node(told) });
+        let nodes = told.into_iter().zip(epoch.nodes.iter()).map(|(told, node)| NodeInspection {
+            address: node.address().clone(),
+            state: on_node(told),
+        });
         Self {
             key: key.clone(),
             quorum,
@@ -192,10 +199,12 @@ impl Inspection {
         &self.nodes
     }
 
-    /// The holder's abbreviated value, if a majority of the nodes has it. It may belong to a holder whose validity has
-    /// just ended. `None` does not mean that the lock is free: ask [`state`](Self::state).
+    /// The holder's abbreviated value, if a majority of the nodes has it. It may belong to a holder
+    /// whose validity has just ended. `None` does not mean that the lock is free: ask
+    /// [`state`](Self::state).
     ///
-    /// During a reconfiguration a majority of either list suffices, because the holder may know only that list.
+    /// During a reconfiguration a majority of either list suffices, because the holder may know
+    /// only that list.
     pub fn holder(&self) -> Option<&str> {
         let carries = |name: &str| {
             let nodes = self.nodes.iter().enumerate();
@@ -204,7 +213,10 @@ impl Inspection {
                 .map(|(index, _)| NodeId::new(index))
                 .collect()
         };
-        self.nodes.iter().filter_map(NodeInspection::holder).find(|name| self.quorum.may_hold(carries(name)))
+        self.nodes
+            .iter()
+            .filter_map(NodeInspection::holder)
+            .find(|name| self.quorum.may_hold(carries(name)))
     }
 
     /// The key on the servers, prefix included.
@@ -233,8 +245,9 @@ impl Inspection {
         self.is_revoked
     }
 
-    /// Whether the majority's value, or else every value, may be a lock's owner, of this or another Redlock library. If
-    /// not, the key probably holds an application's data. This is a guess: any random token passes, such as a session's.
+    /// Whether the majority's value, or else every value, may be a lock's owner, of this or another
+    /// Redlock library. If not, the key probably holds an application's data. This is a guess: any
+    /// random token passes, such as a session's.
     pub fn looks_like_lock(&self) -> bool {
         self.looks_like_lock
     }
@@ -247,15 +260,17 @@ impl Inspection {
             && !self.is_writer_waiting
     }
 
-    /// The number of queued waiters, summed over the nodes that replied. It omits the first waiter while the queue's node has
-    /// reserved the key for it, which happens during a hand-over and when the holder has no key on that node. The
-    /// waiters of a killed process count until the holder releases the lock.
+    /// The number of queued waiters, summed over the nodes that replied. It omits the first waiter
+    /// while the queue's node has reserved the key for it, which happens during a hand-over and
+    /// when the holder has no key on that node. The waiters of a killed process count until the
+    /// holder releases the lock.
     pub fn waiting(&self) -> u32 {
         let queued = self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting));
         queued.fold(self.is_writer_unqueued.into(), u32::saturating_add)
     }
 
-    /// Whether a writer holds back new readers while it waits for the present ones. It counts as [`waiting`](Self::waiting).
+    /// Whether a writer holds back new readers while it waits for the present ones. It counts as
+    /// [`waiting`](Self::waiting).
     pub fn is_writer_waiting(&self) -> bool {
         self.is_writer_waiting
     }
@@ -307,8 +322,8 @@ pub enum Outcome {
     Granted,
     /// The key belongs to another holder.
     Held {
-        /// The holder's value, if the server reported it: the first 16 of 32 hex digits for a redquorum lock, and the
-        /// first 64 bytes of any other value.
+        /// The holder's value, if the server reported it: the first 16 of 32 hex digits for a
+        /// redquorum lock, and the first 64 bytes of any other value.
         holder: Option<String>,
         /// The key's remaining TTL, if the server reported it.
         remaining: Option<Duration>,
@@ -348,14 +363,17 @@ impl Report {
         self.is_lost_in_failover
     }
 
-    /// The likely cause of a failed request and the setting that fixes it, if the client can tell. The error message
-    /// includes it.
+    /// The likely cause of a failed request and the setting that fixes it, if the client can tell.
+    /// The error message includes it.
     pub fn hint(&self) -> Option<&str> {
         self.hint.as_deref()
     }
 
     pub(crate) fn new(round: &Round, nodes: &[Node]) -> Self {
-        let nodes = round.votes().zip(nodes).map(|(vote, node)| NodeReport::new(vote, node, round.started()));
+        let nodes = round
+            .votes()
+            .zip(nodes)
+            .map(|(vote, node)| NodeReport::new(vote, node, round.started()));
         Self::of_nodes(round.quorum(), nodes.collect())
     }
 
@@ -435,10 +453,15 @@ impl Report {
         self.holder_kind() == Some(HolderKind::Revoked)
     }
 
-    /// Whether a refusal shows no more than that another client has the lock. The CLI then adds who that is.
+    /// Whether a refusal shows no more than that another client has the lock. The CLI then adds who
+    /// that is.
     #[doc(hidden)]
     pub fn is_plain_refusal(&self) -> bool {
-        !(self.is_split() || self.is_slot || self.is_own || self.is_held_by_readers() || self.hint.is_some())
+        !(self.is_split()
+            || self.is_slot
+            || self.is_own
+            || self.is_held_by_readers()
+            || self.hint.is_some())
     }
 
     /// The number of nodes that granted, extended or deleted the lock as requested.
@@ -448,7 +471,8 @@ impl Report {
 
     /// The number of grants that make a quorum: a majority of the configured nodes.
     ///
-    /// During a reconfiguration, it is the size of the smallest set that is a majority of both lists.
+    /// During a reconfiguration, it is the size of the smallest set that is a majority of both
+    /// lists.
     pub fn needed(&self) -> usize {
         self.quorum.fewest()
     }
@@ -486,7 +510,8 @@ impl Report {
         let down = self.nodes.iter().enumerate().filter(|(_, node)| node.is_down);
         let down: NodeSet = down.map(|(index, _)| NodeId::new(index)).collect();
         let names: Vec<_> = down.map(|node| node.to_string()).collect();
-        let (last, others) = names.split_last().filter(|_| !self.quorum.is_reached_without(down))?;
+        let (last, others) =
+            names.split_last().filter(|_| !self.quorum.is_reached_without(down))?;
         Some(match others {
             [] => format!("{last} is not connected"),
             _ => format!("{} and {last} are not connected", others.join(", ")),
@@ -535,10 +560,15 @@ impl NodeReport {
         let Self { address, outcome, elapsed, .. } = self;
         match outcome {
             Outcome::Granted => write!(f, "{address} {done} after {elapsed:.1?}"),
-            _ if self.round_age.is_some() => write!(f, "{address} {outcome}, at the last poll of its queue"),
+            _ if self.round_age.is_some() => {
+                write!(f, "{address} {outcome}, at the last poll of its queue")
+            }
             // The client knew this outcome without asking.
             Outcome::NonVoting(_) if elapsed.is_zero() => write!(f, "{address} {outcome}"),
-            Outcome::TooYoung { .. } | Outcome::NonVoting(_) | Outcome::NotOurs | Outcome::Held { .. } => {
+            Outcome::TooYoung { .. }
+            | Outcome::NonVoting(_)
+            | Outcome::NotOurs
+            | Outcome::Held { .. } => {
                 write!(f, "{address} {outcome}, answered after {elapsed:.1?}")
             }
             Outcome::Refused(_) | Outcome::NotSent(_) | Outcome::Unknown(_) | Outcome::Pending => {
@@ -551,12 +581,14 @@ impl NodeReport {
 impl Outcome {
     fn new(reply: &Reply, answered: Instant) -> Self {
         match reply {
-            Reply::Granted | Reply::Fenced(_) | Reply::Awaited | Reply::HandedOver | Reply::Reserved => {
-                Self::Granted
-            }
-            Reply::Uncounted(Uncounted::TooYoung { until }) => {
-                Self::TooYoung { remaining: (*until != Instant::FAR_FUTURE).then(|| until.since(answered)) }
-            }
+            Reply::Granted
+            | Reply::Fenced(_)
+            | Reply::Awaited
+            | Reply::HandedOver
+            | Reply::Reserved => Self::Granted,
+            Reply::Uncounted(Uncounted::TooYoung { until }) => Self::TooYoung {
+                remaining: (*until != Instant::FAR_FUTURE).then(|| until.since(answered)),
+            },
             Reply::Uncounted(why) => Self::NonVoting(why.to_string()),
             Reply::Held(Holder { value, remaining })
             | Reply::HeldWithWaiters(Holder { value, remaining }) => {
@@ -571,8 +603,12 @@ impl Outcome {
             | Reply::QueueFull
             | Reply::Found(_)
             | Reply::Data(_) => Self::Pending,
-            Reply::CounterExhausted => Self::Refused("the fencing counter is at its end, or is none".into()),
-            Reply::Refused(message) | Reply::Forbidden(message) => Self::Refused(message.to_string()),
+            Reply::CounterExhausted => {
+                Self::Refused("the fencing counter is at its end, or is none".into())
+            }
+            Reply::Refused(message) | Reply::Forbidden(message) => {
+                Self::Refused(message.to_string())
+            }
             Reply::NotSent(reason) => Self::NotSent(reason.to_string()),
             Reply::Unknown(reason) => Self::Unknown(reason.to_string()),
         }
@@ -608,19 +644,26 @@ impl fmt::Display for Report {
         {
             write!(f, ". The other replies are {age:.1?} old")?;
         }
-        // Advice for developers. A service may show the error's own text to its callers, and error libraries do not pass
-        // `#` on, but they do print this source.
+        // Advice for developers. A service may show the error's own text to its callers, and error
+        // libraries do not pass `#` on, but they do print this source.
         if self.is_too_young {
             if self.hint.is_none() {
-                f.write_str(". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`, on all clients alike")?;
+                f.write_str(
+                    ". Wait; the delay is the longest TTL, so prefer a short TTL with \
+                     `keep_alive`, on all clients alike",
+                )?;
             }
-            f.write_str(". In tests only, `without_restart_delay` turns the delay off: a lock can then have two holders")?;
+            f.write_str(
+                ". In tests only, `without_restart_delay` turns the delay off: a lock can then \
+                 have two holders",
+            )?;
         }
         Ok(())
     }
 }
 
-/// A report is the `source` of its error, so that libraries which print error chains show each node's reply.
+/// A report is the `source` of its error, so that libraries which print error chains show each
+/// node's reply.
 impl std::error::Error for Report {}
 
 impl fmt::Display for NodeReport {
@@ -640,7 +683,9 @@ impl fmt::Display for Outcome {
             Self::TooYoung { remaining: Some(left) } => {
                 write!(f, "may have forgotten a lock (too young for {left:.1?} more)")
             }
-            Self::TooYoung { remaining: None } => f.write_str("may have forgotten a lock (too young)"),
+            Self::TooYoung { remaining: None } => {
+                f.write_str("may have forgotten a lock (too young)")
+            }
             Self::NonVoting(why) => write!(f, "does not vote ({why})"),
             Self::NotOurs => f.write_str("not ours"),
             Self::Refused(message) => write!(f, "refused: {message}"),
@@ -658,8 +703,10 @@ mod tests {
     /// Votes are split only if no client can have a majority, whatever the remaining nodes reply.
     #[test]
     fn votes_are_split_if_no_client_can_have_a_majority() {
-        let held =
-            |holder: Option<&str>| Outcome::Held { holder: holder.map(str::to_owned), remaining: None };
+        let held = |holder: Option<&str>| Outcome::Held {
+            holder: holder.map(str::to_owned),
+            remaining: None,
+        };
         let granted = Outcome::Granted;
         let a = held(Some("a"));
         let b = held(Some("b"));
@@ -683,8 +730,10 @@ mod tests {
                 fault: None,
                 holder_kind: None,
             };
-            let report =
-                Report::of_nodes(Quorum::of(outcomes.len()).unwrap(), outcomes.iter().map(node).collect());
+            let report = Report::of_nodes(
+                Quorum::of(outcomes.len()).unwrap(),
+                outcomes.iter().map(node).collect(),
+            );
 
             assert_eq!(report.is_split(), split, "{report}");
         }
@@ -728,6 +777,9 @@ mod tests {
             fault: None,
             holder_kind: None,
         };
-        assert_eq!(node.to_string(), "node held by another client (9.0s left), answered after 2.0ms");
+        assert_eq!(
+            node.to_string(),
+            "node held by another client (9.0s left), answered after 2.0ms"
+        );
     }
 }

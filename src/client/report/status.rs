@@ -12,8 +12,8 @@ use crate::protocol::nodes::restart::{Eligibility, Role};
 use crate::registry::{GroupInfo, Scripts, ServerInfo};
 use crate::runtime::epoch::Epoch;
 
-/// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the node was never
-/// connected or the ACL hides the value. `Display` prints one line.
+/// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the
+/// node was never connected or the ACL hides the value. `Display` prints one line.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -34,7 +34,8 @@ pub struct NodeStatus {
     pub vote: NodeVote,
     /// Why the node refuses all locks, as when its memory or disk is full, or an ACL forbids `SET`.
     pub refusal: Option<Arc<str>>,
-    /// Whether the node keeps stalling while a quorum does not. It still votes, but can delay waiters.
+    /// Whether the node keeps stalling while a quorum does not. It still votes, but can delay
+    /// waiters.
     pub is_erratic: bool,
     /// Which of the client's node lists contains the node.
     pub list: NodeList,
@@ -46,14 +47,16 @@ pub struct NodeStatus {
     pub run_id: Option<Arc<str>>,
     /// The time since the server started.
     pub uptime: Option<Duration>,
-    /// How long the node is known to have kept its data, by its uptime, its marker and a group's last failover. A new
-    /// client counts its vote only if this exceeds that client's restart delay.
+    /// How long the node is known to have kept its data, by its uptime, its marker and a group's
+    /// last failover. A new client counts its vote only if this exceeds that client's restart
+    /// delay.
     pub data_age: Option<Duration>,
     /// The present time on the server's clock, estimated from the last probe.
     pub time: Option<SystemTime>,
     /// The server's persistence mode.
     pub persistence: Option<Persistence>,
-    /// The server's `maxmemory-policy`. Anything but `noeviction` may evict a held lock or a job's records.
+    /// The server's `maxmemory-policy`. Anything but `noeviction` may evict a held lock or a job's
+    /// records.
     pub eviction_policy: Option<Arc<str>>,
     /// Whether this client may run Lua scripts on the node.
     pub scripts: Option<Scripts>,
@@ -66,15 +69,18 @@ pub struct NodeStatus {
     pub fault: Option<NodeFault>,
 }
 
-/// The primary and replicas of a [replicated group](crate::docs::failover), as of the client's last contact.
+/// The primary and replicas of a [replicated group](crate::docs::failover), as of the client's last
+/// contact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupStatus {
-    /// The `host:port` that Sentinel or the cluster named. `None` for a plain address, and before the first connection.
+    /// The `host:port` that Sentinel or the cluster named. `None` for a plain address, and before
+    /// the first connection.
     pub primary: Option<Arc<str>>,
     /// The replicas that the primary reports.
     pub replicas: Vec<ReplicaStatus>,
-    /// How many replicas must acknowledge the primary. `None` if the address does not say, which means none.
+    /// How many replicas must acknowledge the primary. `None` if the address does not say, which
+    /// means none.
     pub confirm: Option<u8>,
     /// Why the primary is not confirmed, if confirmations fail.
     pub unconfirmed: Option<Arc<str>>,
@@ -86,7 +92,8 @@ pub struct GroupStatus {
 pub struct ReplicaStatus {
     /// The replica's `host:port`.
     pub address: Arc<str>,
-    /// Whether the replica has finished synchronising and has acknowledged within the last few seconds.
+    /// Whether the replica has finished synchronising and has acknowledged within the last few
+    /// seconds.
     pub in_sync: bool,
 }
 
@@ -95,10 +102,18 @@ impl GroupStatus {
         let GroupInfo { is_group, primary, replicas, confirm, unconfirmed, .. } = info;
         let replicas: Vec<_> = replicas
             .into_iter()
-            .map(|replica| ReplicaStatus { in_sync: replica.is_in_sync(), address: replica.address })
+            .map(|replica| ReplicaStatus {
+                in_sync: replica.is_in_sync(),
+                address: replica.address,
+            })
             .collect();
         let unconfirmed = unconfirmed.as_deref().map(Into::into);
-        (is_group || !replicas.is_empty()).then_some(Self { primary, replicas, confirm, unconfirmed })
+        (is_group || !replicas.is_empty()).then_some(Self {
+            primary,
+            replicas,
+            confirm,
+            unconfirmed,
+        })
     }
 }
 
@@ -155,20 +170,22 @@ pub enum NodeVote {
     },
     /// The node does not vote because it is a replica.
     Replica,
-    /// The node does not vote because it is the same server as another node. A promoted replica also appears this way
-    /// until it has a marker of its own.
+    /// The node does not vote because it is the same server as another node. A promoted replica
+    /// also appears this way until it has a marker of its own.
     SameServer {
-        /// The other node's position in the list, from 1. It precedes this node, unless this one is a promoted replica.
+        /// The other node's position in the list, from 1. It precedes this node, unless this one is
+        /// a promoted replica.
         earlier: usize,
     },
-    /// The node does not vote because several servers alternate behind its address, as with a load balancer.
+    /// The node does not vote because several servers alternate behind its address, as with a load
+    /// balancer.
     SeveralServers,
-    /// The node does not vote because it is a replicated group, and too few replicas have confirmed its primary.
-    /// [`GroupStatus::unconfirmed`] says why.
+    /// The node does not vote because it is a replicated group, and too few replicas have confirmed
+    /// its primary. [`GroupStatus::unconfirmed`] says why.
     Unconfirmed,
-    /// The node would vote, but refuses all locks, as when its memory or disk is full. [`NodeStatus::refusal`] says
-    /// why. Extensions that it confirms still count. A node whose disk is full (`MISCONF`) also refuses `PING`, so a new
-    /// connection finds it down instead.
+    /// The node would vote, but refuses all locks, as when its memory or disk is full.
+    /// [`NodeStatus::refusal`] says why. Extensions that it confirms still count. A node whose disk
+    /// is full (`MISCONF`) also refuses `PING`, so a new connection finds it down instead.
     Refusing,
 }
 
@@ -192,10 +209,12 @@ pub enum NodeVote {
 pub enum Persistence {
     /// The server writes an append-only file.
     AppendOnly {
-        /// The server's `appendfsync` setting, if readable. Only `always` guarantees that a restart loses no lock.
+        /// The server's `appendfsync` setting, if readable. Only `always` guarantees that a restart
+        /// loses no lock.
         fsync: Option<Arc<str>>,
     },
-    /// The server has no append-only file. A restart loses all keys written since the last snapshot, if there is one.
+    /// The server has no append-only file. A restart loses all keys written since the last
+    /// snapshot, if there is one.
     Snapshots,
 }
 
@@ -222,7 +241,16 @@ pub(crate) fn of(epoch: &Epoch) -> Vec<NodeStatus> {
 
 fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
     let ServerInfo {
-        version, run_id, role, uptime, append_only, fsync, eviction, scripts, marker_date, ..
+        version,
+        run_id,
+        role,
+        uptime,
+        append_only,
+        fsync,
+        eviction,
+        scripts,
+        marker_date,
+        ..
     } = epoch.node_table.server_info(id);
     let refusal = epoch.node_table.refusal(id);
     let uptime = uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read)));
@@ -241,7 +269,11 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         },
         vote: match epoch.node_table.last_eligibility(id) {
             Eligibility::CountsFrom(from) | Eligibility::Confirmed { from, .. } if from <= now => {
-                if refusal.is_some() { NodeVote::Refusing } else { NodeVote::Counts }
+                if refusal.is_some() {
+                    NodeVote::Refusing
+                } else {
+                    NodeVote::Counts
+                }
             }
             eligibility @ (Eligibility::CountsFrom(_) | Eligibility::Confirmed { .. }) => {
                 NodeVote::TooYoung { remaining: eligibility.remaining(now) }
@@ -263,7 +295,8 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         run_id,
         uptime,
         data_age: [uptime, marker_age, term_age(epoch, id, now)].into_iter().flatten().min(),
-        time: time.and_then(|micros| SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))),
+        time: time
+            .and_then(|micros| SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))),
         persistence: append_only.map(|append_only| match append_only {
             true => Persistence::AppendOnly { fsync },
             false => Persistence::Snapshots,
@@ -278,7 +311,9 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
 
 /// The longest restart delay with which a confirmed group would vote now.
 fn term_age(epoch: &Epoch, id: NodeId, now: Instant) -> Option<Duration> {
-    let Eligibility::Confirmed { from, .. } = epoch.node_table.last_eligibility(id) else { return None };
+    let Eligibility::Confirmed { from, .. } = epoch.node_table.last_eligibility(id) else {
+        return None;
+    };
     // The client's clock cannot express an earlier time than its start.
     if from == Instant::default() {
         return None;
@@ -298,7 +333,9 @@ impl fmt::Display for NodeStatus {
             self.uptime.map(|uptime| format!("up for {} s", uptime.as_secs())),
             self.persistence.as_ref().map(|persistence| persistence.to_string()),
             self.eviction_policy.as_ref().map(|policy| policy.to_string()),
-            self.scripts.filter(|scripts| *scripts != Scripts::Allowed).map(|scripts| scripts.to_string()),
+            self.scripts
+                .filter(|scripts| *scripts != Scripts::Allowed)
+                .map(|scripts| scripts.to_string()),
             self.round_trip.map(|round_trip| format!("answers in {round_trip:.1?}")),
         ];
         texts.iter().flatten().try_for_each(|text| write!(f, ", {text}"))
@@ -337,7 +374,9 @@ impl fmt::Display for NodeVote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Counts => f.write_str("votes"),
-            Self::TooYoung { remaining: Some(left) } => write!(f, "too young for another {}", rounded(*left)),
+            Self::TooYoung { remaining: Some(left) } => {
+                write!(f, "too young for another {}", rounded(*left))
+            }
             Self::TooYoung { remaining: None } => {
                 f.write_str("too young until it has been probed and has a marker")
             }

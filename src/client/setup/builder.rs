@@ -69,7 +69,8 @@ impl Redlock {
         Self::builder().nodes(nodes).build().await
     }
 
-    /// Starts building a client. Use it for other settings than the defaults, or to pass a `redis::Client`.
+    /// Starts building a client. Use it for other settings than the defaults, or to pass a
+    /// `redis::Client`.
     pub fn builder() -> RedlockBuilder {
         RedlockBuilder::new()
     }
@@ -104,7 +105,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Batches sets however often their keys are held, for tests of refused batches. Not part of the stable API.
+    /// Batches sets however often their keys are held, for tests of refused batches. Not part of
+    /// the stable API.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn always_batch_sets(mut self) -> Self {
@@ -112,7 +114,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Calls the credentials provider this often, for tests of rotations. Not part of the stable API.
+    /// Calls the credentials provider this often, for tests of rotations. Not part of the stable
+    /// API.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn credentials_interval(mut self, interval: Duration) -> Self {
@@ -120,7 +123,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Rewrites the marker on every connection, for tests of that rare step. Not part of the stable API.
+    /// Rewrites the marker on every connection, for tests of that rare step. Not part of the stable
+    /// API.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn always_rewrite_marker(mut self) -> Self {
@@ -134,11 +138,12 @@ impl RedlockBuilder {
     /// Adds a node. The address is one of
     ///
     /// - `redis://[user:password@]host[:port][/db]`,
-    /// - `rediss://…` for TLS (feature `tls`, or `tls-isolated` if your application uses the `redis` crate with native-tls),
+    /// - `rediss://…` for TLS (feature `tls`, or `tls-isolated` if your application uses the
+    ///   `redis` crate with native-tls),
     /// - `redis+unix:///path/to/socket?db=0`,
     /// - `host:port`,
-    /// - `redis+sentinel://host[:26379]/name`, `redis+cluster://host[:port]`, or any of the above with `?confirm=1`, for a
-    ///   [replicated group](crate::docs::failover),
+    /// - `redis+sentinel://host[:26379]/name`, `redis+cluster://host[:port]`, or any of the above
+    ///   with `?confirm=1`, for a [replicated group](crate::docs::failover),
     /// - a `Client` or `ConnectionInfo` of the `redis` crate.
     ///
     /// An invalid address is reported by [`build`](Self::build).
@@ -147,8 +152,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds several [nodes](Self::node). All clients of a lock must use the same set; [`next_nodes`](Self::next_nodes)
-    /// explains how to change it.
+    /// Adds several [nodes](Self::node). All clients of a lock must use the same set;
+    /// [`next_nodes`](Self::next_nodes) explains how to change it.
     ///
     /// ```
     /// # use redquorum::Redlock;
@@ -160,7 +165,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds [`nodes`](Self::nodes) from text, in which commas or white space separate the addresses.
+    /// Adds [`nodes`](Self::nodes) from text, in which commas or white space separate the
+    /// addresses.
     ///
     /// ```no_run
     /// # fn example() -> Result<(), std::env::VarError> {
@@ -173,11 +179,12 @@ impl RedlockBuilder {
         self
     }
 
-    /// A prefix for every key that this client uses on the servers. Clients with different prefixes share no locks.
-    /// Default: none.
+    /// A prefix for every key that this client uses on the servers. Clients with different prefixes
+    /// share no locks. Default: none.
     ///
-    /// The prefix is used exactly as given. Building logs a warning if it has quotes or spaces around it, a comment, an unexpanded
-    /// variable or an invisible character, since programs differ in how they read those in an env file.
+    /// The prefix is used exactly as given. Building logs a warning if it has quotes or spaces
+    /// around it, a comment, an unexpanded variable or an invisible character, since programs
+    /// differ in how they read those in an env file.
     ///
     /// ```
     /// # use redquorum::Redlock;
@@ -216,7 +223,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Validates the settings, connects to the nodes, and returns the client once a quorum is connected.
+    /// Validates the settings, connects to the nodes, and returns the client once a quorum is
+    /// connected.
     ///
     /// ```no_run
     /// # async fn example() {
@@ -235,13 +243,13 @@ impl RedlockBuilder {
     ///
     /// # Errors
     ///
-    /// [`BuildError::NotConnected`] if too few nodes are reachable. [`BuildError::OtherLists`] if this client has
-    /// missed a reconfiguration. [`BuildError::NoThread`] if the operating system refuses the client's thread. The
-    /// other errors name an invalid setting.
+    /// [`BuildError::NotConnected`] if too few nodes are reachable. [`BuildError::OtherLists`] if
+    /// this client has missed a reconfiguration. [`BuildError::NoThread`] if the operating system
+    /// refuses the client's thread. The other errors name an invalid setting.
     ///
-    /// With [`on_current_runtime`](Self::on_current_runtime), also [`BuildError::NoRuntime`] outside a Tokio runtime, or in one
-    /// without timers or I/O. Detecting the latter involves a panic inside Tokio, which is caught but printed. With `panic =
-    /// "abort"` it ends the process.
+    /// With [`on_current_runtime`](Self::on_current_runtime), also [`BuildError::NoRuntime`]
+    /// outside a Tokio runtime, or in one without timers or I/O. Detecting the latter involves a
+    /// panic inside Tokio, which is caught but printed. With `panic = "abort"` it ends the process.
     ///
     /// # Cancellation safety
     ///
@@ -252,12 +260,13 @@ impl RedlockBuilder {
         Ok(redlock)
     }
 
-    /// Builds a client without waiting for any node, for a service that must start while its nodes are down. It needs no `await` and
-    /// no runtime, so it also suits a `static` or a plain constructor.
+    /// Builds a client without waiting for any node, for a service that must start while its nodes
+    /// are down. It needs no `await` and no runtime, so it also suits a `static` or a plain
+    /// constructor.
     ///
-    /// The client connects in the background. Until a quorum is connected, acquires wait or fail. A call that does not
-    /// wait still allows for the first connection attempts. The price is that wrong addresses, wrong passwords
-    /// and a stale node list do not fail at start-up.
+    /// The client connects in the background. Until a quorum is connected, acquires wait or fail. A
+    /// call that does not wait still allows for the first connection attempts. The price is that
+    /// wrong addresses, wrong passwords and a stale node list do not fail at start-up.
     ///
     /// ```no_run
     /// use std::sync::LazyLock;
@@ -283,7 +292,8 @@ impl RedlockBuilder {
         self.connect_in_background().start()
     }
 
-    /// Lets [`build`](Self::build) and `build_blocking` return without waiting for any node, as [`build_lazy`](Self::build_lazy) does.
+    /// Lets [`build`](Self::build) and `build_blocking` return without waiting for any node, as
+    /// [`build_lazy`](Self::build_lazy) does.
     #[deprecated(
         since = "0.1.9",
         note = "end the builder with `build_lazy()` or `build_blocking_lazy()` instead"
@@ -302,22 +312,23 @@ impl RedlockBuilder {
 impl RedlockBuilder {
     /// The TTL of a lock whose request sets none, rounded down to milliseconds. Default: 10 s.
     ///
-    /// A shorter TTL frees a crashed holder's lock sooner. A longer one survives longer pauses and outages, and needs
-    /// fewer renewals. Keep it above fifty network round trips: at least 1 s if a round trip takes 20 ms.
+    /// A shorter TTL frees a crashed holder's lock sooner. A longer one survives longer pauses and
+    /// outages, and needs fewer renewals. Keep it above fifty network round trips: at least 1 s if
+    /// a round trip takes 20 ms.
     ///
-    /// Unless set separately, this is also [`max_ttl`](Self::max_ttl) and the restart delay. If other clients lock the
-    /// same names with longer TTLs, set [`restart_delay`](Self::restart_delay) to the longest of them. The CLI uses 10
-    /// s by default.
+    /// Unless set separately, this is also [`max_ttl`](Self::max_ttl) and the restart delay. If
+    /// other clients lock the same names with longer TTLs, set
+    /// [`restart_delay`](Self::restart_delay) to the longest of them. The CLI uses 10 s by default.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.config.ttl = ttl;
         self
     }
 
-    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s, not counting a
-    /// restart delay of up to 3 minutes. A limit that is set here includes it.
+    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s, not
+    /// counting a restart delay of up to 3 minutes. A limit that is set here includes it.
     ///
-    /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of the nodes. A shorter
-    /// one reports contention and outages sooner.
+    /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of
+    /// the nodes. A shorter one reports contention and outages sooner.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.config.wait = Some(Wait::AtMost(limit));
         self
@@ -329,9 +340,11 @@ impl RedlockBuilder {
         self
     }
 
-    /// Renews every lock of this client automatically, as [`LockRequest::keep_alive`] does for one. Default: off.
+    /// Renews every lock of this client automatically, as [`LockRequest::keep_alive`] does for one.
+    /// Default: off.
     ///
-    /// Work that hangs then holds its lock until the process ends, so give it a [time limit](crate::LockRequest#time-limits).
+    /// Work that hangs then holds its lock until the process ends, so give it a
+    /// [time limit](crate::LockRequest#time-limits).
     ///
     /// [`LockRequest::keep_alive`]: crate::LockRequest::keep_alive
     pub fn keep_alive(mut self) -> Self {
@@ -339,12 +352,15 @@ impl RedlockBuilder {
         self
     }
 
-    /// The longest time for which a lock is renewed, unless its request sets another limit. Default: no limit.
+    /// The longest time for which a lock is renewed, unless its request sets another limit.
+    /// Default: no limit.
     ///
-    /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does not turn renewal on:
-    /// it applies to locks with [`keep_alive`](Self::keep_alive), and to all calls that run work.
+    /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does
+    /// not turn renewal on: it applies to locks with [`keep_alive`](Self::keep_alive), and to all
+    /// calls that run work.
     ///
-    /// A statement or thread that the work has started goes on without the lock: see [time limits](crate::LockRequest#time-limits).
+    /// A statement or thread that the work has started goes on without the lock: see
+    /// [time limits](crate::LockRequest#time-limits).
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.config.keeping.max_hold = Some(max_hold);
         self
@@ -353,25 +369,30 @@ impl RedlockBuilder {
 
 /// # Long TTLs and restarts
 impl RedlockBuilder {
-    /// The longest TTL that a request or an extension may ask for. Default: the client's TTL. A client without a restart
-    /// delay accepts any TTL up to its [`fencing_retention`](Self::fencing_retention).
+    /// The longest TTL that a request or an extension may ask for. Default: the client's TTL. A
+    /// client without a restart delay accepts any TTL up to its
+    /// [`fencing_retention`](Self::fencing_retention).
     ///
-    /// This is also the default restart delay, so a larger value keeps a restarted node from voting for longer, on all
-    /// of this client's locks. For long work, prefer a short TTL with [`keep_alive`](Self::keep_alive).
+    /// This is also the default restart delay, so a larger value keeps a restarted node from voting
+    /// for longer, on all of this client's locks. For long work, prefer a short TTL with
+    /// [`keep_alive`](Self::keep_alive).
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.config.max_ttl = Some(max_ttl);
         self
     }
 
-    /// The time for which a node does not vote after it may have lost data. Default: [`max_ttl`](Self::max_ttl).
+    /// The time for which a node does not vote after it may have lost data. Default:
+    /// [`max_ttl`](Self::max_ttl).
     ///
-    /// It must cover the longest TTL that *any* client uses for the names that this client locks; services with
-    /// disjoint names need no agreement. Too short a delay can produce two holders. A longer one prolongs the outage
-    /// when a majority restarts. A delay below this client's `max_ttl` is rejected.
+    /// It must cover the longest TTL that *any* client uses for the names that this client locks;
+    /// services with disjoint names need no agreement. Too short a delay can produce two holders. A
+    /// longer one prolongs the outage when a majority restarts. A delay below this client's
+    /// `max_ttl` is rejected.
     ///
-    /// The delay starts after a restart without durable writes, a flush, a promotion or a step of the node's clock, and
-    /// the drift allowance is added to it. Meanwhile the node's grants do not count, but it still confirms extensions
-    /// of locks that it never lost. See [restarts](crate::docs::operations#restarts).
+    /// The delay starts after a restart without durable writes, a flush, a promotion or a step of
+    /// the node's clock, and the drift allowance is added to it. Meanwhile the node's grants do not
+    /// count, but it still confirms extensions of locks that it never lost. See
+    /// [restarts](crate::docs::operations#restarts).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -387,8 +408,9 @@ impl RedlockBuilder {
 
     /// Lets every node vote immediately, even if it may have lost data.
     ///
-    /// Use it only in tests on freshly started or flushed nodes. In production, one node that restarts empty could then
-    /// give a lock to a second holder. So could a failover, even with `confirm`.
+    /// Use it only in tests on freshly started or flushed nodes. In production, one node that
+    /// restarts empty could then give a lock to a second holder. So could a failover, even with
+    /// `confirm`.
     ///
     /// Unless [`max_ttl`](Self::max_ttl) is set, requests may then ask for any TTL up to the
     /// [`fencing_retention`](Self::fencing_retention), except on `MemoryCluster::builder()`.
@@ -403,12 +425,12 @@ impl RedlockBuilder {
     /// Adds nodes to the list that will replace [`nodes`](Self::nodes) in a
     /// [reconfiguration](crate::docs::operations#change-the-nodes). Default: none.
     ///
-    /// A client with both lists needs a majority of each, so it excludes clients that have either list alone. A client
-    /// with only the old list and one with only the new list do not exclude each other. Therefore give every client
-    /// both lists first, and only then the new list alone.
+    /// A client with both lists needs a majority of each, so it excludes clients that have either
+    /// list alone. A client with only the old list and one with only the new list do not exclude
+    /// each other. Therefore give every client both lists first, and only then the new list alone.
     ///
-    /// Spell the address of a node that is in both lists identically. It gets each request once, and its vote counts in
-    /// both.
+    /// Spell the address of a node that is in both lists identically. It gets each request once,
+    /// and its vote counts in both.
     ///
     /// ```
     /// # use redquorum::Redlock;
@@ -422,7 +444,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds [`next_nodes`](Self::next_nodes) from text, as [`node_list`](Self::node_list) does. The text may be empty.
+    /// Adds [`next_nodes`](Self::next_nodes) from text, as [`node_list`](Self::node_list) does. The
+    /// text may be empty.
     pub fn next_node_list(mut self, list: impl AsRef<str>) -> Self {
         self.next.extend(entries_of(list.as_ref()));
         self
@@ -430,9 +453,9 @@ impl RedlockBuilder {
 
     /// Starts the client even if its node list conflicts with that of the running clients.
     ///
-    /// By default [`build`](Self::build) fails with [`BuildError::OtherLists`] in that case, because this client and
-    /// the others could hold the same lock at the same time. Override it only if the others lock different names or are
-    /// about to stop.
+    /// By default [`build`](Self::build) fails with [`BuildError::OtherLists`] in that case,
+    /// because this client and the others could hold the same lock at the same time. Override it
+    /// only if the others lock different names or are about to stop.
     pub fn allow_other_lists(mut self) -> Self {
         self.config.allow_other_lists = true;
         self
@@ -441,54 +464,61 @@ impl RedlockBuilder {
 
 /// # Rarely needed settings
 impl RedlockBuilder {
-    /// The name under which the client appears in the servers' `CLIENT LIST`, in printable ASCII without spaces.
-    /// Default: `redquorum-` and a random UUID. The client [appends digests](Redlock::client_name) of its node lists
-    /// and prefix.
+    /// The name under which the client appears in the servers' `CLIENT LIST`, in printable ASCII
+    /// without spaces. Default: `redquorum-` and a random UUID. The client
+    /// [appends digests](Redlock::client_name) of its node lists and prefix.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.client_name = Some(name.into());
         self
     }
 
-    /// How long [`build`](Self::build) keeps trying nodes that are not up yet. Default: 10 s, or the
-    /// [`connect_timeout`](Self::connect_timeout) if that is set. A first attempt that still makes progress may finish.
+    /// How long [`build`](Self::build) keeps trying nodes that are not up yet. Default: 10 s, or
+    /// the [`connect_timeout`](Self::connect_timeout) if that is set. A first attempt that still
+    /// makes progress may finish.
     ///
-    /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start after the service. A rejected
-    /// password fails at once. To start regardless, use [`build_lazy`](Self::build_lazy).
+    /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start
+    /// after the service. A rejected password fails at once. To start regardless, use
+    /// [`build_lazy`](Self::build_lazy).
     ///
-    /// Raise it if many clients start together on a slow link: each uploads about 40 KB of scripts to a restarted server.
+    /// Raise it if many clients start together on a slow link: each uploads about 40 KB of scripts
+    /// to a restarted server.
     pub fn startup_timeout(mut self, startup_timeout: Duration) -> Self {
         self.config.startup_timeout = Some(startup_timeout);
         self
     }
 
-    /// A fixed limit on one connection attempt, including the handshake. By default an attempt may take 10 s as long as
-    /// it makes progress.
+    /// A fixed limit on one connection attempt, including the handshake. By default an attempt may
+    /// take 10 s as long as it makes progress.
     ///
-    /// A shorter timeout gives up a stalled attempt sooner; a longer one allows for slow networks and TLS handshakes. If set,
-    /// it is also the default [`startup_timeout`](Self::startup_timeout).
+    /// A shorter timeout gives up a stalled attempt sooner; a longer one allows for slow networks
+    /// and TLS handshakes. If set, it is also the default
+    /// [`startup_timeout`](Self::startup_timeout).
     ///
-    /// Windows takes about 2 s to refuse a connection to a closed port, so a refusal can look like a timeout there.
+    /// Windows takes about 2 s to refuse a connection to a closed port, so a refusal can look like
+    /// a timeout there.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
         self.config.connect_timeout = Some(connect_timeout);
         self
     }
 
-    /// A fixed limit on how long a round waits for replies. By default the limit adapts to the measured round trips.
+    /// A fixed limit on how long a round waits for replies. By default the limit adapts to the
+    /// measured round trips.
     ///
-    /// A shorter timeout detects an outage sooner; a longer one tolerates slower nodes. It does not delay a successful
-    /// round, which ends as soon as a quorum has granted the lock.
+    /// A shorter timeout detects an outage sooner; a longer one tolerates slower nodes. It does not
+    /// delay a successful round, which ends as soon as a quorum has granted the lock.
     pub fn reply_timeout(mut self, reply_timeout: Duration) -> Self {
         self.config.reply_timeout = Some(reply_timeout);
         self
     }
 
     /// Fixes how many attempts the client has in flight, from 1 to 2048. Further requests
-    /// [wait inside the client](crate::docs::guide#under-overload). A job counts as six. Queries such as `inspect` get as many again. Default:
-    /// a limit that adapts to the nodes.
+    /// [wait inside the client](crate::docs::guide#under-overload). A job counts as six. Queries
+    /// such as `inspect` get as many again. Default: a limit that adapts to the nodes.
     ///
-    /// Choose your peak rate times the slowest round trip that you want to ride out. A higher limit keeps that rate on slower
-    /// nodes. But a fixed limit does not yield under overload: if the nodes need seconds for the attempts of all clients,
-    /// held locks are lost, and callers that cancel sooner get no lock at all.
+    /// Choose your peak rate times the slowest round trip that you want to ride out. A higher limit
+    /// keeps that rate on slower nodes. But a fixed limit does not yield under overload: if the
+    /// nodes need seconds for the attempts of all clients, held locks are lost, and callers that
+    /// cancel sooner get no lock at all.
     pub fn max_in_flight(mut self, attempts: u32) -> Self {
         self.config.max_in_flight = Some(attempts);
         self
@@ -497,25 +527,25 @@ impl RedlockBuilder {
     /// Makes waiters retry with a random [backoff](Self::retry_delay) instead of joining the
     /// [queue](crate::docs::guide#waiting).
     ///
-    /// Use it if the client may not create the queue's keys, or shares locks with a library that polls. Mixing clients
-    /// with and without the queue is safe, but slower and less fair.
+    /// Use it if the client may not create the queue's keys, or shares locks with a library that
+    /// polls. Mixing clients with and without the queue is safe, but slower and less fair.
     pub fn without_wait_queue(mut self) -> Self {
         self.config.in_queue = false;
         self
     }
 
-    /// The backoff between attempts when waiting without a queue. Each pause is random, with an upper bound that starts
-    /// at `least` and doubles up to `most`. Default: 20 ms and 250 ms.
+    /// The backoff between attempts when waiting without a queue. Each pause is random, with an
+    /// upper bound that starts at `least` and doubles up to `most`. Default: 20 ms and 250 ms.
     ///
-    /// Shorter pauses notice a free lock sooner and put more load on the nodes. The client shortens a pause after a
-    /// split vote, and never sleeps past the expiry of the holder's key.
+    /// Shorter pauses notice a free lock sooner and put more load on the nodes. The client shortens
+    /// a pause after a split vote, and never sleeps past the expiry of the holder's key.
     pub fn retry_delay(mut self, least: Duration, most: Duration) -> Self {
         self.config.retry = (least, most);
         self
     }
 
-    /// The validity that a new lock must have left for the acquire to succeed. Default: the smaller of a tenth of the TTL
-    /// and half of [`max_hold`](Self::max_hold).
+    /// The validity that a new lock must have left for the acquire to succeed. Default: the smaller
+    /// of a tenth of the TTL and half of [`max_hold`](Self::max_hold).
     ///
     /// A larger value guarantees the work more time, but turns more slow rounds into
     /// [`AcquireError::TooSlow`](crate::AcquireError::TooSlow).
@@ -532,36 +562,41 @@ impl RedlockBuilder {
         self
     }
 
-    /// The clock drift to allow for, in parts per million. The client subtracts this share of each TTL, plus 2 ms, from
-    /// the validity. Default: 10,000 (1 %), which makes 102 ms for a TTL of 10 s.
+    /// The clock drift to allow for, in parts per million. The client subtracts this share of each
+    /// TTL, plus 2 ms, from the validity. Default: 10,000 (1 %), which makes 102 ms for a TTL of
+    /// 10 s.
     ///
-    /// A larger value tolerates worse clocks and leaves less validity. All clients of a lock should use the same value.
+    /// A larger value tolerates worse clocks and leaves less validity. All clients of a lock should
+    /// use the same value.
     pub fn drift_ppm(mut self, parts_per_million: u32) -> Self {
         self.config.drift = Drift::parts_per_million(parts_per_million);
         self
     }
 
-    /// How long a node keeps the counter of a [fenced](crate::LockRequest::fenced) lock after its last use, from the
-    /// longest TTL to 100 years. Default: 7 days. All clients of a lock should use the same value.
+    /// How long a node keeps the counter of a [fenced](crate::LockRequest::fenced) lock after its
+    /// last use, from the longest TTL to 100 years. Default: 7 days. All clients of a lock should
+    /// use the same value.
     ///
-    /// Each fenced name occupies a key on every node for this time, so shorten it if you fence many distinct names.
-    /// Tokens keep rising after a counter has expired, but then [depend on the clients'
-    /// clocks](crate::docs::fencing#the-guarantee).
+    /// Each fenced name occupies a key on every node for this time, so shorten it if you fence many
+    /// distinct names. Tokens keep rising after a counter has expired, but then
+    /// [depend on the clients' clocks](crate::docs::fencing#the-guarantee).
     pub fn fencing_retention(mut self, retention: Duration) -> Self {
         self.config.fencing_retention = retention;
         self
     }
 
-    /// Runs connections, timers and renewal on the Tokio runtime in which the client is built, instead of on a thread of its
-    /// own. This saves the thread, and two thread switches in each round.
+    /// Runs connections, timers and renewal on the Tokio runtime in which the client is built,
+    /// instead of on a thread of its own. This saves the thread, and two thread switches in each
+    /// round.
     ///
-    /// Use it only if nothing ever blocks that runtime: one task that blocks its worker for two thirds of the TTL can lose the
-    /// client's renewed locks, even while other workers are idle. The client ends with the runtime, so call
-    /// [`close`](Redlock::close) before that. Later acquires fail with `RuntimeEnded`.
+    /// Use it only if nothing ever blocks that runtime: one task that blocks its worker for two
+    /// thirds of the TTL can lose the client's renewed locks, even while other workers are idle.
+    /// The client ends with the runtime, so call [`close`](Redlock::close) before that. Later
+    /// acquires fail with `RuntimeEnded`.
     ///
-    /// Two kinds of client always stay on the runtime: one with in-memory nodes, so that paused time works, and one that is
-    /// built in a current-thread runtime under a thread-local `metrics` recorder, which no other thread can reach. A blocking
-    /// client ignores this setting.
+    /// Two kinds of client always stay on the runtime: one with in-memory nodes, so that paused
+    /// time works, and one that is built in a current-thread runtime under a thread-local `metrics`
+    /// recorder, which no other thread can reach. A blocking client ignores this setting.
     pub fn on_current_runtime(mut self) -> Self {
         self.uses_current_runtime = true;
         self
@@ -572,8 +607,8 @@ impl RedlockBuilder {
 mod tests {
     use super::*;
     use crate::config::{
-        DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST, DEFAULT_STARTUP_TIMEOUT,
-        DEFAULT_TTL, DEFAULT_WAIT, KeepAlive, MAX_KEY_LENGTH,
+        DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST,
+        DEFAULT_STARTUP_TIMEOUT, DEFAULT_TTL, DEFAULT_WAIT, KeepAlive, MAX_KEY_LENGTH,
     };
     use crate::protocol::lock::renewal;
 
@@ -592,7 +627,10 @@ mod tests {
             format!("| `retry_delay` | Up to {least} at first, doubling to {most} |"),
             format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
             format!("| `restart_delay`, `without_restart_delay` | {ttl}. It follows `max_ttl`"),
-            format!("`probe_interval` | Every {}", seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)),
+            format!(
+                "`probe_interval` | Every {}",
+                seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)
+            ),
             format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
             format!(
                 "From {} to {}, by",
@@ -605,7 +643,10 @@ mod tests {
                 millis(crate::runtime::epoch::watched::LOSS_LEAD_TIME)
             ),
             "| `keep_alive` | Off |".to_owned(),
-            format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),
+            format!(
+                "| `fencing_retention` | {} days",
+                DEFAULT_FENCING_RETENTION.as_secs() / 86_400
+            ),
             format!("more than {} ahead", seconds(crate::protocol::lock::fencing::MAX_CLOCK_LEAD)),
             "| `max_hold` | No limit |".to_owned(),
             format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
@@ -623,7 +664,10 @@ mod tests {
         };
         let defaults: String = table.lines().map(without_description).collect();
         for row in rows {
-            assert!(table.contains(&row) || defaults.contains(&row), "{row:?} is not in docs/defaults.md");
+            assert!(
+                table.contains(&row) || defaults.contains(&row),
+                "{row:?} is not in docs/defaults.md"
+            );
         }
     }
 }

@@ -13,23 +13,28 @@ use crate::config::{Credentials, CredentialsProvider};
 
 /// # Credentials, idle traffic and TLS
 impl RedlockBuilder {
-    /// Takes credentials from a function, for passwords and tokens that expire (IAM, Entra ID, Vault).
+    /// Takes credentials from a function, for passwords and tokens that expire (IAM, Entra ID,
+    /// Vault).
     ///
-    /// Write it as a closure that returns an `async` block with a `Result`, as below. The block must not borrow the argument, so
-    /// neither an `async fn` nor an async closure compiles.
+    /// Write it as a closure that returns an `async` block with a `Result`, as below. The block
+    /// must not borrow the argument, so neither an `async fn` nor an async closure compiles.
     ///
-    /// The function gets the node's name as reports show it, such as `10.0.0.1:6379` or `tls://cache.example:6380`. It is called
-    /// for each connection attempt, and once a minute for each open connection, which authenticates again if the result has
-    /// changed. An attempt waits for it for 10 s, or for the `connect_timeout` if that is set. A slower call is continued by the
-    /// next attempts, for up to a minute. Cache a token that is slow to fetch, because each reconnect waits for it. An error fails
-    /// the attempt, and its text is shown as the reason, so it must not contain a secret.
+    /// The function gets the node's name as reports show it, such as `10.0.0.1:6379` or
+    /// `tls://cache.example:6380`. It is called for each connection attempt, and once a minute for
+    /// each open connection, which authenticates again if the result has changed. An attempt waits
+    /// for it for 10 s, or for the `connect_timeout` if that is set. A slower call is continued by
+    /// the next attempts, for up to a minute. Cache a token that is slow to fetch, because each
+    /// reconnect waits for it. An error fails the attempt, and its text is shown as the reason, so
+    /// it must not contain a secret.
     ///
-    /// It may return new credentials before the servers know them. While a server refuses those, the client logs a warning, and
-    /// goes on with the last ones that this server has accepted.
+    /// It may return new credentials before the servers know them. While a server refuses those,
+    /// the client logs a warning, and goes on with the last ones that this server has accepted.
     ///
-    /// It runs on the runtime that built the client. A call that has started there waits for that runtime, so blocking work can
-    /// delay a reconnect. If that runtime does not start the call within a second, the call runs on another thread, with a runtime
-    /// of its own. Each node has at most one of those, which lasts until the client is dropped. So do the tasks that are spawned there.
+    /// It runs on the runtime that built the client. A call that has started there waits for that
+    /// runtime, so blocking work can delay a reconnect. If that runtime does not start the call
+    /// within a second, the call runs on another thread, with a runtime of its own. Each node has
+    /// at most one of those, which lasts until the client is dropped. So do the tasks that are
+    /// spawned there.
     ///
     /// ```
     /// use redquorum::{Credentials, Redlock};
@@ -39,7 +44,10 @@ impl RedlockBuilder {
     ///     Ok::<_, std::io::Error>(Credentials::new("locks", token.trim_end()))
     /// });
     /// ```
-    pub fn credentials_provider<F, E>(mut self, provider: impl Fn(&str) -> F + Send + Sync + 'static) -> Self
+    pub fn credentials_provider<F, E>(
+        mut self,
+        provider: impl Fn(&str) -> F + Send + Sync + 'static,
+    ) -> Self
     where
         F: Future<Output = Result<Credentials, E>> + Send + 'static,
         E: Display + 'static,
@@ -49,21 +57,24 @@ impl RedlockBuilder {
         self
     }
 
-    /// The time between two probes of a node while the client sends it no requests. Default: 5 s; at most a day is used.
+    /// The time between two probes of a node while the client sends it no requests. Default: 5 s;
+    /// at most a day is used.
     ///
-    /// Raise it on services that bill each command. The first request after a pause is preceded by a probe in the same round
-    /// trip, which shows a restart, a flush or a failover as usual.
+    /// Raise it on services that bill each command. The first request after a pause is preceded by
+    /// a probe in the same round trip, which shows a restart, a flush or a failover as usual.
     ///
-    /// **A longer interval weakens safety.** A client detects a rollback only by the loss of its own last probe. If a node goes back
-    /// to a later state, as with a restored backup, this client never notices, and a lock can get a second holder. The manual has
+    /// **A longer interval weakens safety.** A client detects a rollback only by the loss of its
+    /// own last probe. If a node goes back to a later state, as with a restored backup, this client
+    /// never notices, and a lock can get a second holder. The manual has
     /// [the other costs](crate::docs::servers#idle-traffic).
     pub fn probe_interval(mut self, interval: Duration) -> Self {
         self.config.connection.probe_interval = interval.min(Duration::from_secs(86_400));
         self
     }
 
-    /// Turns off the [check for several servers](crate::docs::hazards#several-servers-behind-one-address)
-    /// behind one address. Use it if connections are scarce or billed.
+    /// Turns off the
+    /// [check for several servers](crate::docs::hazards#several-servers-behind-one-address) behind
+    /// one address. Use it if connections are scarce or billed.
     ///
     /// The check opens eight brief connections to each node, one second after the client has
     /// connected. It only warns, so locks work the same without it.
@@ -72,10 +83,12 @@ impl RedlockBuilder {
         self
     }
 
-    /// Trusts the root certificates in this PEM file for `rediss://` nodes, in place of the platform's. Further calls add more.
+    /// Trusts the root certificates in this PEM file for `rediss://` nodes, in place of the
+    /// platform's. Further calls add more.
     ///
-    /// The file is read now, and [`build`](Self::build) reports any error. It is read again for each connection, so you can
-    /// change your CA while the client runs. If it has become unusable, the client warns and keeps its last good contents.
+    /// The file is read now, and [`build`](Self::build) reports any error. It is read again for
+    /// each connection, so you can change your CA while the client runs. If it has become unusable,
+    /// the client warns and keeps its last good contents.
     #[cfg(feature = "tls-isolated-no-provider")]
     #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))))]
     pub fn tls_root_certificates_file(mut self, path: impl AsRef<Path>) -> Self {
@@ -83,14 +96,16 @@ impl RedlockBuilder {
         self.report_at_build(loaded)
     }
 
-    /// Presents the certificate chain and the private key in these PEM files to `rediss://` nodes. A Redis with TLS demands a
-    /// certificate by default (`tls-auth-clients`). If one file holds both, pass it twice.
+    /// Presents the certificate chain and the private key in these PEM files to `rediss://` nodes.
+    /// A Redis with TLS demands a certificate by default (`tls-auth-clients`). If one file holds
+    /// both, pass it twice.
     ///
-    /// A client has one certificate, so all nodes must trust its CA. A further call replaces the certificate.
+    /// A client has one certificate, so all nodes must trust its CA. A further call replaces the
+    /// certificate.
     ///
-    /// The files are read now, and [`build`](Self::build) reports any error. They are read again for each connection, so you can
-    /// renew the certificate while the client runs. If they are then missing, half-written or do not match, the client warns
-    /// and keeps the last good pair.
+    /// The files are read now, and [`build`](Self::build) reports any error. They are read again
+    /// for each connection, so you can renew the certificate while the client runs. If they are
+    /// then missing, half-written or do not match, the client warns and keeps the last good pair.
     ///
     /// ```no_run
     /// let builder = redquorum::Redlock::builder()
@@ -100,12 +115,17 @@ impl RedlockBuilder {
     /// ```
     #[cfg(feature = "tls-isolated-no-provider")]
     #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))))]
-    pub fn tls_client_certificate_files(mut self, chain: impl AsRef<Path>, key: impl AsRef<Path>) -> Self {
+    pub fn tls_client_certificate_files(
+        mut self,
+        chain: impl AsRef<Path>,
+        key: impl AsRef<Path>,
+    ) -> Self {
         let loaded = self.config.connection.tls.set_identity_files(chain.as_ref(), key.as_ref());
         self.report_at_build(loaded)
     }
 
-    /// Like [`tls_root_certificates_file`](Self::tls_root_certificates_file), for PEM data that never changes.
+    /// Like [`tls_root_certificates_file`](Self::tls_root_certificates_file), for PEM data that
+    /// never changes.
     #[cfg(feature = "tls-isolated-no-provider")]
     #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))))]
     pub fn tls_root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
@@ -113,11 +133,15 @@ impl RedlockBuilder {
         self.report_at_build(parsed)
     }
 
-    /// Like [`tls_client_certificate_files`](Self::tls_client_certificate_files), for PEM data that never changes. **Once this
-    /// certificate has expired, the client cannot reconnect.**
+    /// Like [`tls_client_certificate_files`](Self::tls_client_certificate_files), for PEM data that
+    /// never changes. **Once this certificate has expired, the client cannot reconnect.**
     #[cfg(feature = "tls-isolated-no-provider")]
     #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))))]
-    pub fn tls_client_certificate(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+    pub fn tls_client_certificate(
+        mut self,
+        chain: impl Into<Vec<u8>>,
+        key: impl Into<Vec<u8>>,
+    ) -> Self {
         let parsed = self.config.connection.tls.set_identity(&chain.into(), &key.into());
         self.report_at_build(parsed)
     }
@@ -125,7 +149,8 @@ impl RedlockBuilder {
     #[cfg(feature = "tls-isolated-no-provider")]
     pub(super) fn report_at_build(mut self, parsed: Result<(), String>) -> Self {
         if let Err(reason) = parsed {
-            self.error.get_or_insert(crate::client::error::BuildError::MalformedCertificate { reason });
+            self.error
+                .get_or_insert(crate::client::error::BuildError::MalformedCertificate { reason });
         }
         self
     }

@@ -1,4 +1,5 @@
-//! What `redquorum doctor` shares with the client, so that it examines a server as a client meets it. Not a public interface.
+//! What `redquorum doctor` shares with the client, so that it examines a server as a client meets
+//! it. Not a public interface.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use super::builder::RedlockBuilder;
 use crate::client::error::BuildError;
 use crate::client::nodes::address::NodeAddress;
 use crate::node::redis::{
-    Asker, Sampler, ask_all, diagnose_address, diagnostic_connection, permission_probes, resolve_primaries,
+    Asker, Sampler, ask_all, diagnose_address, diagnostic_connection, permission_probes,
+    resolve_primaries,
 };
 pub use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
 
@@ -39,14 +41,15 @@ impl NodeAddress {
 }
 
 impl RedlockBuilder {
-    /// Fails if an input that was read when it was given, such as a certificate, is unusable. It needs no nodes.
+    /// Fails if an input that was read when it was given, such as a certificate, is unusable. It
+    /// needs no nodes.
     #[doc(hidden)]
     pub fn check_inputs(&self) -> Result<(), BuildError> {
         self.error.clone().map_or(Ok(()), Err)
     }
 
-    /// Connects to a server of `node` with this builder's TLS settings. The connection ends once it has received 36 MiB,
-    /// and cuts a string of more than 32 MiB short.
+    /// Connects to a server of `node` with this builder's TLS settings. The connection ends once it
+    /// has received 36 MiB, and cuts a string of more than 32 MiB short.
     #[doc(hidden)]
     pub async fn diagnostic_connection(
         &self,
@@ -54,7 +57,8 @@ impl RedlockBuilder {
         info: ConnectionInfo,
         config: AsyncConnectionConfig,
     ) -> RedisResult<MultiplexedConnection> {
-        diagnostic_connection(&self.config.connection, node.address().as_redis(), info, config).await
+        diagnostic_connection(&self.config.connection, node.address().as_redis(), info, config)
+            .await
     }
 
     /// Whether the address of `info` also leads to another server than that of the `established`
@@ -68,8 +72,12 @@ impl RedlockBuilder {
         timeout: Duration,
     ) -> Option<bool> {
         let login = &node.address().as_redis()?.with_info(info.clone());
-        let sampler =
-            Sampler { options: &self.config.connection, login, prefix: &self.config.prefix, timeout };
+        let sampler = Sampler {
+            options: &self.config.connection,
+            login,
+            prefix: &self.config.prefix,
+            timeout,
+        };
         diagnose_address(sampler, established).await
     }
 
@@ -93,7 +101,8 @@ impl RedlockBuilder {
         };
         let mut seeds = ask_all(asker).await;
         let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
-        let primaries: Vec<_> = seeds.iter().filter_map(|seed| Some(&seed.reply()?.primary)).collect();
+        let primaries: Vec<_> =
+            seeds.iter().filter_map(|seed| Some(&seed.reply()?.primary)).collect();
         let reports = seeds.iter().filter_map(|seed| {
             let primary = match seed.result.as_ref()? {
                 Ok(reply) => {
@@ -106,7 +115,9 @@ impl RedlockBuilder {
                 seed: seed.server.to_string(),
                 primary,
                 fault: seed.result.as_ref()?.as_ref().err().map(|failed| failed.reason.fault()),
-                is_verifiable: seed.reply().is_some_and(|reply| reply.epoch.is_some() || reply.id.is_some()),
+                is_verifiable: seed
+                    .reply()
+                    .is_some_and(|reply| reply.epoch.is_some() || reply.id.is_some()),
                 down_after: seed.reply().and_then(|reply| reply.down_after),
                 quorum: seed.reply().and_then(|reply| reply.quorum),
             })

@@ -1,7 +1,8 @@
 //! Recognises a prefix that an env file or a script has passed on literally.
 //!
-//! Shells, systemd, Docker and dotenv libraries read the same line differently, so two clients can get different prefixes from one
-//! file. The prefix is never corrected, because other clients may already hold locks under it.
+//! Shells, systemd, Docker and dotenv libraries read the same line differently, so two clients can
+//! get different prefixes from one file. The prefix is never corrected, because other clients may
+//! already hold locks under it.
 
 use crate::hazard::{Details, Hazard};
 use crate::node::redis::is_harmful;
@@ -42,13 +43,15 @@ impl StrayText {
             Self::Variable => "an unexpanded variable in it",
         };
         format!(
-            "has {found}, so a client that reads the setting differently can hold the same lock: compare the clients' \
-             prefixes. If all have this one, stop them all before you change it"
+            "has {found}, so a client that reads the setting differently can hold the same lock: \
+             compare the clients' prefixes. If all have this one, stop them all before you change \
+             it"
         )
     }
 }
 
-/// Finds `$APP`, `${APP}`, `$(APP)`, `%APP%` and `{{ app }}`. A hash tag such as `{locks}` is no variable.
+/// Finds `$APP`, `${APP}`, `$(APP)`, `%APP%` and `{{ app }}`. A hash tag such as `{locks}` is no
+/// variable.
 fn has_variable(prefix: &str) -> bool {
     let is_letter = |character: char| character.is_ascii_alphabetic() || character == '_';
     let is_name = |text: &str| {
@@ -96,8 +99,14 @@ mod tests {
                 ],
             ),
             (Some(StrayText::Invisible), &["shop:\r", "\u{feff}shop:", "sh\u{200b}op:"]),
-            (Some(StrayText::Padding), &["\"shop:\"", "'shop:'", "“shop:”", " shop:", "shop:\u{a0}"]),
-            (Some(StrayText::Comment), &["shop: # comment", "shop:  #comment", "\"shop:\" # comment"]),
+            (
+                Some(StrayText::Padding),
+                &["\"shop:\"", "'shop:'", "“shop:”", " shop:", "shop:\u{a0}"],
+            ),
+            (
+                Some(StrayText::Comment),
+                &["shop: # comment", "shop:  #comment", "\"shop:\" # comment"],
+            ),
             (
                 Some(StrayText::Variable),
                 &["${APP}:", "$APP:", "a:$(APP):", "%APP%:", "{{ .Values.app }}:", "{${APP}}:"],

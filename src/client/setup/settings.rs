@@ -12,9 +12,10 @@ use crate::client::nodes::address::NodeAddress;
 
 /// Client settings to embed in a service's configuration (feature `serde`).
 ///
-/// A list of nodes is an array or one comma-separated string. A duration is a number of seconds, or text such as `"500ms"`
-/// and `"1m30s"`. Numbers and switches may be text too, such as `"1024"` and `"true"`, as the environment supplies them.
-/// Missing keys keep their defaults, and unknown keys are errors. `Debug` shows no password.
+/// A list of nodes is an array or one comma-separated string. A duration is a number of seconds, or
+/// text such as `"500ms"` and `"1m30s"`. Numbers and switches may be text too, such as `"1024"` and
+/// `"true"`, as the environment supplies them. Missing keys keep their defaults, and unknown keys
+/// are errors. `Debug` shows no password.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -53,7 +54,8 @@ pub struct Settings {
     /// See [`RedlockBuilder::max_ttl`].
     #[serde(deserialize_with = "duration", alias = "max-ttl")]
     pub max_ttl: Option<Duration>,
-    /// See [`RedlockBuilder::wait`]. `"forever"` is read as [`Duration::MAX`], which means [`RedlockBuilder::wait_forever`].
+    /// See [`RedlockBuilder::wait`]. `"forever"` is read as [`Duration::MAX`], which means
+    /// [`RedlockBuilder::wait_forever`].
     #[serde(deserialize_with = "wait")]
     pub wait: Option<Duration>,
     /// See [`RedlockBuilder::max_hold`].
@@ -74,7 +76,8 @@ pub struct Settings {
     /// See [`RedlockBuilder::reply_timeout`].
     #[serde(deserialize_with = "duration", alias = "reply-timeout")]
     pub reply_timeout: Option<Duration>,
-    /// See [`RedlockBuilder::fencing_retention`]. `1M` means one minute; for a month, write `1month`.
+    /// See [`RedlockBuilder::fencing_retention`]. `1M` means one minute; for a month, write
+    /// `1month`.
     #[serde(deserialize_with = "retention", alias = "fencing-retention")]
     pub fencing_retention: Option<Duration>,
     /// See [`RedlockBuilder::probe_interval`].
@@ -125,8 +128,10 @@ impl Settings {
             (self.reply_timeout, RedlockBuilder::reply_timeout),
             (self.fencing_retention, RedlockBuilder::fencing_retention),
         ];
-        let mut builder =
-            RedlockBuilder::new().nodes(&self.nodes).next_nodes(&self.next_nodes).prefix(&self.prefix);
+        let mut builder = RedlockBuilder::new()
+            .nodes(&self.nodes)
+            .next_nodes(&self.next_nodes)
+            .prefix(&self.prefix);
         for (duration, set) in durations {
             if let Some(duration) = duration {
                 builder = set(builder, *duration);
@@ -166,14 +171,18 @@ impl Settings {
             builder = builder.tls_root_certificates_file(roots);
         }
         match (&self.tls_cert, &self.tls_key) {
-            (Some(chain), key) => builder.tls_client_certificate_files(chain, key.as_ref().unwrap_or(chain)),
-            (None, Some(_)) => builder.report_at_build(Err("tls_key is set without tls_cert".into())),
+            (Some(chain), key) => {
+                builder.tls_client_certificate_files(chain, key.as_ref().unwrap_or(chain))
+            }
+            (None, Some(_)) => {
+                builder.report_at_build(Err("tls_key is set without tls_cert".into()))
+            }
             (None, None) => builder,
         }
     }
 
-    /// Parses a duration as the settings and the CLI write it: `30` (seconds), `500ms`, `1.5m` or `1m30s`. `None` for other
-    /// text, and for more than a hundred years.
+    /// Parses a duration as the settings and the CLI write it: `30` (seconds), `500ms`, `1.5m` or
+    /// `1m30s`. `None` for other text, and for more than a hundred years.
     pub fn parse_duration(text: &str) -> Option<Duration> {
         const MAX_DURATION: Duration = Duration::from_secs(3_155_760_000);
         // To humantime, `10M` is ten months.
@@ -196,7 +205,9 @@ impl Settings {
 
 fn has_split_number(text: &str) -> bool {
     let mut pairs = text.split_whitespace().zip(text.split_whitespace().skip(1));
-    pairs.any(|(left, right)| left.ends_with(char::is_numeric) && right.starts_with(char::is_numeric))
+    pairs.any(|(left, right)| {
+        left.ends_with(char::is_numeric) && right.starts_with(char::is_numeric)
+    })
 }
 
 fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeAddress>, D::Error> {
@@ -269,13 +280,16 @@ fn wait<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, 
     }
 }
 
-/// As any duration. `M` means minutes, which gets a warning here because the writer may have meant months.
+/// As any duration. `M` means minutes, which gets a warning here because the writer may have meant
+/// months.
 fn retention<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let written = Option::deserialize(deserializer)?;
     if let Some(Written(text)) = &written
         && text.split(|sign: char| !sign.is_alphabetic()).any(|unit| unit == "M")
     {
-        tracing::warn!("`M` in fencing_retention is read as minutes: write `m` for minutes, or `month`");
+        tracing::warn!(
+            "`M` in fencing_retention is read as minutes: write `m` for minutes, or `month`"
+        );
     }
     written.map(Written::into_duration).transpose()
 }

@@ -1,4 +1,5 @@
-//! From a builder to a running client: validation, the choice of where its tasks run, and the wait for the nodes.
+//! From a builder to a running client: validation, the choice of where its tasks run, and the wait
+//! for the nodes.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::panic::catch_unwind;
@@ -40,12 +41,14 @@ impl RedlockBuilder {
         if let Some(error) = self.error {
             return Err(error);
         }
-        let lists = Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
+        let lists =
+            Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
         self.config.check(lists.quorum)?;
         lists.check_prefix(&self.config.prefix)?;
         let delay = self.config.delay()?;
         let test_clock = self.clock.or_else(|| lists.addresses.iter().find_map(Address::clock));
-        let client_name = self.client_name.unwrap_or_else(|| format!("redquorum-{}", Uuid::new_v4()));
+        let client_name =
+            self.client_name.unwrap_or_else(|| format!("redquorum-{}", Uuid::new_v4()));
         if !client_name.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(InvalidRequest::MalformedClientName { name: client_name }.into());
         }
@@ -79,7 +82,9 @@ impl Validated {
         executor.follow_caller();
         let clock = match test_clock {
             Some(clock) => clock,
-            None if executor.has_own_thread() => Clock::system_on_own_thread(executor.handle().clone()),
+            None if executor.has_own_thread() => {
+                Clock::system_on_own_thread(executor.handle().clone())
+            }
             None => Clock::system(executor.handle().clone()),
         };
         let settings = ClientSettings {
@@ -116,17 +121,19 @@ pub(crate) fn start_thread() -> Result<ClientThread, BuildError> {
     ClientThread::start().map_err(|error| BuildError::NoThread(error.to_string()))
 }
 
-/// Whether the runtime's tasks report to a recorder that is set for their thread. `metrics` cannot pass it to another.
+/// Whether the runtime's tasks report to a recorder that is set for their thread. `metrics` cannot
+/// pass it to another.
 fn has_own_recorder(runtime: &Handle) -> bool {
     runtime.runtime_flavor() == RuntimeFlavor::CurrentThread && metrics::has_local_recorder()
 }
 
-/// Whether the current runtime has timers and, if needed, I/O. Tokio offers no query for this; using a missing driver
-/// panics. Catching that panic here spares each node task its own.
+/// Whether the current runtime has timers and, if needed, I/O. Tokio offers no query for this;
+/// using a missing driver panics. Catching that panic here spares each node task its own.
 fn has_drivers(needs_io: bool) -> bool {
     let timers = || drop(tokio::time::sleep(Duration::ZERO));
     let sockets = || {
-        // If no socket can be created, assume that I/O works. Connecting will report the real error.
+        // If no socket can be created, assume that I/O works. Connecting will report the real
+        // error.
         let Ok(socket) = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)) else { return };
         if socket.set_nonblocking(true).is_ok() {
             drop(tokio::net::UdpSocket::from_std(socket));

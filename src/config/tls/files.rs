@@ -1,4 +1,5 @@
-//! Files that another program renews while the client runs. This module does not know what they hold.
+//! Files that another program renews while the client runs. This module does not know what they
+//! hold.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -46,7 +47,9 @@ impl PemPath {
         let mut limited = File::open(&self.0)?.take((MAX_FILE_MIB << 20) + 1);
         limited.read_to_end(&mut bytes)?;
         if limited.limit() == 0 {
-            return Err(io::Error::other(format!("it is larger than the limit of {MAX_FILE_MIB} MiB")));
+            return Err(io::Error::other(format!(
+                "it is larger than the limit of {MAX_FILE_MIB} MiB"
+            )));
         }
         Ok(bytes)
     }
@@ -58,7 +61,8 @@ impl fmt::Display for PemPath {
     }
 }
 
-/// A value that is loaded again for each use. All connections of a client share it, and so its last good state.
+/// A value that is loaded again for each use. All connections of a client share it, and so its last
+/// good state.
 pub(super) struct Reloaded<T> {
     load: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
     /// Allows one load at a time, so that a hung disk blocks only one thread.
@@ -95,7 +99,8 @@ impl<T: Clone + Send + 'static> Reloaded<T> {
         self.state.lock().last_good.clone()
     }
 
-    /// Tokio's blocking pool is not used, because the runtime's shutdown would wait for a hung read.
+    /// Tokio's blocking pool is not used, because the runtime's shutdown would wait for a hung
+    /// read.
     async fn load_on_thread(self: Arc<Self>) {
         let permit = self.loading.clone().acquire_owned().await;
         let (finish, finished) = oneshot::channel();
@@ -153,7 +158,8 @@ mod tests {
         let (disk, contents) = mpsc::channel();
         let contents = Mutex::new(contents);
         disk.send("first").unwrap();
-        let file = Reloaded::new(move || contents.lock().recv().map_err(|error| error.to_string())).unwrap();
+        let file = Reloaded::new(move || contents.lock().recv().map_err(|error| error.to_string()))
+            .unwrap();
 
         for _ in 0..3 {
             assert_eq!(file.current().await, "first");

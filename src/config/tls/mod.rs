@@ -59,7 +59,8 @@ impl TlsOptions {
         let chain = PemPath::new(chain)?;
         let key = PemPath::new(key)?;
         let load = move || {
-            parse_identity(&chain.read()?, &key.read()?).map_err(|why| format!("{why} ({chain}, {key})"))
+            parse_identity(&chain.read()?, &key.read()?)
+                .map_err(|why| format!("{why} ({chain}, {key})"))
         };
         self.identity = Some(Source::Files(Reloaded::new(load)?));
         Ok(())
@@ -79,15 +80,20 @@ impl TlsOptions {
         Some(self.identity.as_ref()?.current().await)
     }
 
-    /// The provider that the application has installed, or else the one of this crate's features. Installs none: that choice is
-    /// the application's.
+    /// The provider that the application has installed, or else the one of this crate's features.
+    /// Installs none: that choice is the application's.
     pub(crate) fn crypto() -> Result<Arc<CryptoProvider>, String> {
         let provider = CryptoProvider::get_default().cloned();
         #[cfg(feature = "tls-isolated")]
-        #[allow(deprecated, reason = "newer rustls discourages ring, but `tls` was released with it")]
-        let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
+        #[allow(
+            deprecated,
+            reason = "newer rustls discourages ring, but `tls` was released with it"
+        )]
+        let provider =
+            provider.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
         #[cfg(feature = "tls-aws-lc-rs")]
-        let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::aws_lc_rs::default_provider())));
+        let provider =
+            provider.or_else(|| Some(Arc::new(rustls::crypto::aws_lc_rs::default_provider())));
         provider.ok_or_else(|| {
             "rustls has no cryptography provider: call CryptoProvider::install_default first".into()
         })
@@ -97,17 +103,20 @@ impl TlsOptions {
     pub(crate) fn explain(error: &Error) -> Option<&'static str> {
         match error {
             // rustls passes these on as an opaque error of its verifier.
-            Error::InvalidCertificate(CertificateError::Other(other)) => match format!("{other:?}") {
-                name if name.contains("UnsupportedCertVersion") => {
-                    Some("the certificate is X.509 version 1; issue one with a subjectAltName extension")
-                }
-                name if name.contains("CaUsedAsEndEntity") => {
-                    Some("the server presents a CA certificate; issue one with basicConstraints CA:FALSE")
-                }
+            Error::InvalidCertificate(CertificateError::Other(other)) => match format!("{other:?}")
+            {
+                name if name.contains("UnsupportedCertVersion") => Some(
+                    "the certificate is X.509 version 1; issue one with a subjectAltName extension",
+                ),
+                name if name.contains("CaUsedAsEndEntity") => Some(
+                    "the server presents a CA certificate; issue one with basicConstraints \
+                     CA:FALSE",
+                ),
                 _ => None,
             },
             Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(
-                "the TLS handshake failed: the server demands a client certificate, or has a key type or cipher suites that the client lacks",
+                "the TLS handshake failed: the server demands a client certificate, or has a key \
+                 type or cipher suites that the client lacks",
             ),
             _ => None,
         }
@@ -116,14 +125,17 @@ impl TlsOptions {
 
 fn parse_roots(pem: &[u8]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    for root in certificates(pem).ok_or("the root certificates are not certificates in PEM format")? {
+    for root in
+        certificates(pem).ok_or("the root certificates are not certificates in PEM format")?
+    {
         roots.add(root).map_err(|error| format!("a root certificate cannot be used: {error}"))?;
     }
     Ok(roots)
 }
 
 fn parse_identity(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
-    let chain = certificates(chain).ok_or("the client certificate is not a certificate in PEM format")?;
+    let chain =
+        certificates(chain).ok_or("the client certificate is not a certificate in PEM format")?;
     let key = PrivateKeyDer::from_pem_slice(&without_byte_order_marks(key))
         .map_err(|_| "the client key is not an unencrypted private key in PEM format")?;
     CertifiedKey::from_der(chain, key, &*TlsOptions::crypto()?).map_err(|error| {
@@ -136,11 +148,16 @@ fn parse_identity(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
 
 fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     let pem = without_byte_order_marks(pem);
-    CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>().ok().filter(|found| !found.is_empty())
+    CertificateDer::pem_slice_iter(&pem)
+        .collect::<Result<Vec<_>, _>>()
+        .ok()
+        .filter(|found| !found.is_empty())
 }
 
-/// The parser silently skips a section whose first line has a mark. A bundle has one for each marked file that went into it.
+/// The parser silently skips a section whose first line has a mark. A bundle has one for each
+/// marked file that went into it.
 fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
-    // PEM sections are ASCII, so the conversion can only change a comment. The file before a mark may lack its last line break.
+    // PEM sections are ASCII, so the conversion can only change a comment. The file before a mark
+    // may lack its last line break.
     String::from_utf8_lossy(pem).replace('\u{feff}', "\n").into_bytes()
 }

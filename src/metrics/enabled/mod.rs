@@ -60,7 +60,8 @@ pub(crate) fn describe() {
     backlog(0, 0);
 }
 
-/// Exports the counters that alerts watch at zero. A counter that first appears at 1 shows no increase.
+/// Exports the counters that alerts watch at zero. A counter that first appears at 1 shows no
+/// increase.
 fn register_failures(kind: Kind) {
     for outcome in ["no_quorum", "too_young", "too_late", "overloaded"] {
         Series::of_kind("redquorum_acquires_total", kind).label("outcome", outcome).count(0);
@@ -100,7 +101,11 @@ impl Acquire {
     }
 
     /// Records the result: the lease, or the `outcome` label of the failure.
-    pub(crate) fn end(mut self, ended: Result<&Lease, &'static str>, now: impl FnOnce() -> Instant) {
+    pub(crate) fn end(
+        mut self,
+        ended: Result<&Lease, &'static str>,
+        now: impl FnOnce() -> Instant,
+    ) {
         self.is_open = false;
         let outcome = ended.map_or_else(|why| why, |_| "held");
         Series::of_kind("redquorum_acquires_total", self.kind).label("outcome", outcome).count(1);
@@ -117,7 +122,9 @@ impl Acquire {
 impl Drop for Acquire {
     fn drop(&mut self) {
         if self.is_open {
-            Series::of_kind("redquorum_acquires_total", self.kind).label("outcome", "cancelled").count(1);
+            Series::of_kind("redquorum_acquires_total", self.kind)
+                .label("outcome", "cancelled")
+                .count(1);
         }
     }
 }
@@ -136,9 +143,11 @@ pub(crate) fn answered(node: &Arc<str>, operation: &'static str, reply: &Reply) 
         Reply::CounterExhausted => "tokens_exhausted",
         Reply::Held(_) | Reply::HeldWithWaiters(_) => "held",
         Reply::Absent | Reply::NotOurs => "not_ours",
-        Reply::Queued(_) | Reply::SlotQueuesInUse | Reply::QueueFull | Reply::Found(_) | Reply::Data(_) => {
-            "told"
-        }
+        Reply::Queued(_)
+        | Reply::SlotQueuesInUse
+        | Reply::QueueFull
+        | Reply::Found(_)
+        | Reply::Data(_) => "told",
         Reply::Refused(_) | Reply::Forbidden(_) => "refused",
         Reply::NotSent(_) => "not_sent",
         Reply::Unknown(_) => "unknown",
@@ -215,7 +224,8 @@ impl Drop for Waiting {
     }
 }
 
-/// Derives a lease's metrics by observing its state, since the sans-I/O lease reports nothing itself.
+/// Derives a lease's metrics by observing its state, since the sans-I/O lease reports nothing
+/// itself.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     kind: Kind,
@@ -230,7 +240,8 @@ impl Hold {
         Self { kind, ..Self::default() }
     }
 
-    /// Observes the lease after each change. `early` is how long before the deadline `lost()` resolves.
+    /// Observes the lease after each change. `early` is how long before the deadline `lost()`
+    /// resolves.
     pub(crate) fn see(&mut self, lease: &Lease, early: Duration, now: impl FnOnce() -> Instant) {
         if let Some(validity) = lease.validity() {
             self.told = Some((validity.until().before(early), validity.until() >= lease.limit()));
@@ -261,7 +272,9 @@ impl Hold {
                     },
                     End::NotAcquired | End::Transferred => return,
                 };
-                Series::of_kind("redquorum_locks_lost_total", self.kind).label("reason", lost).count(1);
+                Series::of_kind("redquorum_locks_lost_total", self.kind)
+                    .label("reason", lost)
+                    .count(1);
             }
             _ => {}
         }
@@ -270,7 +283,9 @@ impl Hold {
     /// Counts a finished extension or release.
     pub(crate) fn happened(&self, event: Event, now: impl FnOnce() -> Instant) {
         let extended = |outcome: &'static str| {
-            Series::of_kind("redquorum_extends_total", self.kind).label("outcome", outcome).count(1);
+            Series::of_kind("redquorum_extends_total", self.kind)
+                .label("outcome", outcome)
+                .count(1);
         };
         match event {
             Event::Extended(_) => extended("extended"),
@@ -283,9 +298,12 @@ impl Hold {
                     Released::TakenOver => "taken_over",
                     Released::Unconfirmed => "unconfirmed",
                 };
-                Series::of_kind("redquorum_releases_total", self.kind).label("outcome", outcome).count(1);
+                Series::of_kind("redquorum_releases_total", self.kind)
+                    .label("outcome", outcome)
+                    .count(1);
                 if let Some(ended) = self.ended {
-                    Series::of_kind("redquorum_release_seconds", self.kind).record(now().since(ended));
+                    Series::of_kind("redquorum_release_seconds", self.kind)
+                        .record(now().since(ended));
                 }
             }
             Event::Held(_) | Event::Failed(_) => {}

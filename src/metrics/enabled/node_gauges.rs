@@ -1,7 +1,8 @@
 //! The gauges of a node, which all clients of a process share.
 //!
-//! Counts add up by themselves, but a gauge of 0 or 1 would show whichever client wrote last. So the clients' reports are
-//! tallied, and the gauge is 1 only if they all agree. A client that is still making its first connection has no report yet.
+//! Counts add up by themselves, but a gauge of 0 or 1 would show whichever client wrote last. So
+//! the clients' reports are tallied, and the gauge is 1 only if they all agree. A client that is
+//! still making its first connection has no report yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +58,9 @@ impl NodeGauges {
             let mut reports = self.reports.lock();
             let Some(reports) = reports.as_mut() else { return };
             match reports.get(gauge) {
-                Some(last) if last.value == value && last.tally.recorders == recorders::current() => {
+                Some(last)
+                    if last.value == value && last.tally.recorders == recorders::current() =>
+                {
                     last.tally.clone()
                 }
                 _ => {
@@ -70,7 +73,8 @@ impl NodeGauges {
         self.publish(gauge, &tally);
     }
 
-    /// Holds no mutex, since a recorder is foreign code. Instead it repeats a write that another client has made stale.
+    /// Holds no mutex, since a recorder is foreign code. Instead it repeats a write that another
+    /// client has made stale.
     fn publish(&self, gauge: &'static str, tally: &Tally) {
         // While all nodes are down, nothing else lets the handles expire.
         tick();
@@ -90,7 +94,8 @@ impl Drop for NodeGauges {
     }
 }
 
-/// The reports for one gauge of one node. Threads with recorders of their own have separate gauges, and so separate tallies.
+/// The reports for one gauge of one node. Threads with recorders of their own have separate gauges,
+/// and so separate tallies.
 #[derive(Debug, Default)]
 struct Tally {
     recorders: Recorders,

@@ -1,10 +1,13 @@
-//! Passes each update to the recorder of every enabled version. A version is named by its index in [`VERSIONS`].
+//! Passes each update to the recorder of every enabled version. A version is named by its index in
+//! [`VERSIONS`].
 //!
-//! It keeps the handles of the metrics that every lock touches. Looking one up by name and labels costs more than using it.
+//! It keeps the handles of the metrics that every lock touches. Looking one up by name and labels
+//! costs more than using it.
 //!
-//! Only the handles of the process's recorder are kept. One that is set for a thread may be replaced by another at the same
-//! address, which nothing would reveal. Handles are looked up again each second, because an exporter may remove an idle
-//! series, and would not see later updates through the old handle.
+//! Only the handles of the process's recorder are kept. One that is set for a thread may be
+//! replaced by another at the same address, which nothing would reveal. Handles are looked up again
+//! each second, because an exporter may remove an idle series, and would not see later updates
+//! through the old handle.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,9 +21,12 @@ use super::versions::{Handle, VERSIONS};
 /// Seconds since the first [`tick`].
 static SECOND: AtomicU64 = AtomicU64::new(0);
 
-/// The address of the recorder of threads that have none of their own, and the [`SECOND`] in which it was last checked.
-static DEFAULT_RECORDER: [AtomicUsize; VERSIONS.len()] = [const { AtomicUsize::new(0) }; VERSIONS.len()];
-static CHECKED_IN: [AtomicU64; VERSIONS.len()] = [const { AtomicU64::new(u64::MAX) }; VERSIONS.len()];
+/// The address of the recorder of threads that have none of their own, and the [`SECOND`] in which
+/// it was last checked.
+static DEFAULT_RECORDER: [AtomicUsize; VERSIONS.len()] =
+    [const { AtomicUsize::new(0) }; VERSIONS.len()];
+static CHECKED_IN: [AtomicU64; VERSIONS.len()] =
+    [const { AtomicU64::new(u64::MAX) }; VERSIONS.len()];
 
 thread_local! {
     static CACHES: [RefCell<Cache>; VERSIONS.len()] = Default::default();
@@ -82,7 +88,8 @@ impl Series<'_> {
     }
 }
 
-/// Lets the kept handles expire. Call it regularly while metrics are recorded; not every update needs to read the clock.
+/// Lets the kept handles expire. Call it regularly while metrics are recorded; not every update
+/// needs to read the clock.
 pub(super) fn tick() {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let second = START.elapsed().as_secs();
@@ -106,7 +113,8 @@ pub(crate) fn has_local_recorder() -> bool {
     })
 }
 
-/// Whether this is the process's recorder. One that was installed within the last second may not be recognized yet.
+/// Whether this is the process's recorder. One that was installed within the last second may not be
+/// recognized yet.
 fn is_default(version: usize, recorder: usize) -> bool {
     if recorder == DEFAULT_RECORDER[version].load(Ordering::Relaxed) {
         return true;
@@ -116,10 +124,12 @@ fn is_default(version: usize, recorder: usize) -> bool {
         && find_default_recorder(version) == Some(recorder)
 }
 
-/// Asks a new thread, the only kind that certainly has no recorder of its own. There is no plainer way: `metrics` shows only
-/// the recorder in effect. It does not tell whether that one is local, and cannot suspend a local one.
+/// Asks a new thread, the only kind that certainly has no recorder of its own. There is no plainer
+/// way: `metrics` shows only the recorder in effect. It does not tell whether that one is local,
+/// and cannot suspend a local one.
 fn find_default_recorder(version: usize) -> Option<usize> {
-    let recorder = std::thread::Builder::new().spawn(VERSIONS[version].recorder_address).ok()?.join().ok()?;
+    let recorder =
+        std::thread::Builder::new().spawn(VERSIONS[version].recorder_address).ok()?.join().ok()?;
     DEFAULT_RECORDER[version].store(recorder, Ordering::Relaxed);
     Some(recorder)
 }

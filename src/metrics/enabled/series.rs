@@ -33,7 +33,8 @@ pub(super) struct Series<'a> {
     pub(super) labels: [Option<(&'static str, &'static str)>; 2],
 }
 
-/// The address and length of each string that identifies a series. Equal strings at two addresses only cost a second entry.
+/// The address and length of each string that identifies a series. Equal strings at two addresses
+/// only cost a second entry.
 pub(super) type SeriesId = [(usize, usize); 4];
 
 impl<'a> Series<'a> {
@@ -55,7 +56,8 @@ impl<'a> Series<'a> {
 
     pub(super) fn id(&self) -> SeriesId {
         let place = |text: &str| (text.as_ptr().addr(), text.len());
-        let [first, second] = self.labels.map(|label| label.map_or((0, 0), |(_, value)| place(value)));
+        let [first, second] =
+            self.labels.map(|label| label.map_or((0, 0), |(_, value)| place(value)));
         [place(self.name), self.node.map_or((0, 0), |node| place(node)), first, second]
     }
 }

@@ -1,7 +1,7 @@
 //! The enabled versions of the `metrics` crate, behind one interface.
 //!
-//! Each version has its own recorder. Cargo unites the features of all dependents, so one feature must not turn the other's
-//! version off.
+//! Each version has its own recorder. Cargo unites the features of all dependents, so one feature
+//! must not turn the other's version off.
 
 use super::series::{Instrument, Series, Update};
 
@@ -23,10 +23,16 @@ macro_rules! version {
         fn describe(name: &'static str, instrument: Instrument, description: &'static str) {
             let (name, description) = (name.into(), description.into());
             with_recorder(|recorder| match instrument {
-                Instrument::Counter => recorder.describe_counter(name, Some(Unit::Count), description),
+                Instrument::Counter => {
+                    recorder.describe_counter(name, Some(Unit::Count), description)
+                }
                 Instrument::Gauge => recorder.describe_gauge(name, Some(Unit::Count), description),
-                Instrument::Histogram => recorder.describe_histogram(name, Some(Unit::Count), description),
-                Instrument::Timer => recorder.describe_histogram(name, Some(Unit::Seconds), description),
+                Instrument::Histogram => {
+                    recorder.describe_histogram(name, Some(Unit::Count), description)
+                }
+                Instrument::Timer => {
+                    recorder.describe_histogram(name, Some(Unit::Seconds), description)
+                }
             });
         }
 
@@ -36,14 +42,19 @@ macro_rules! version {
             let node = series.node.map(|node| Label::new("node", node.clone()));
             let others = series.labels.into_iter().flatten();
             let others = others.map(|(name, value)| Label::from_static_parts(name, value));
-            let key = Key::from_parts(series.name, node.into_iter().chain(others).collect::<Vec<_>>());
+            let key =
+                Key::from_parts(series.name, node.into_iter().chain(others).collect::<Vec<_>>());
             with_recorder(|recorder| match update {
                 Update::Count => {
                     bind(recorder.register_counter(&key, &METADATA), |it, n| it.increment(n as u64))
                 }
-                Update::Add => bind(recorder.register_gauge(&key, &METADATA), |it, n| it.increment(n)),
+                Update::Add => {
+                    bind(recorder.register_gauge(&key, &METADATA), |it, n| it.increment(n))
+                }
                 Update::Set => bind(recorder.register_gauge(&key, &METADATA), |it, n| it.set(n)),
-                Update::Sample => bind(recorder.register_histogram(&key, &METADATA), |it, n| it.record(n)),
+                Update::Sample => {
+                    bind(recorder.register_histogram(&key, &METADATA), |it, n| it.record(n))
+                }
             })
         }
 

@@ -14,10 +14,12 @@ use crate::registry::Mailbox;
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) operation: Operation,
-    /// For a lease's call: its [TTL on a node without scripts](crate::protocol::lock::lease::Lease::overwrite_ttl).
+    /// For a lease's call: its
+    /// [TTL on a node without scripts](crate::protocol::lock::lease::Lease::overwrite_ttl).
     pub(crate) overwrite_ttl: Option<Ttl>,
-    /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted. It is boxed because
-    /// it would double the size of every call, and a call is moved about ten times.
+    /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted. It
+    /// is boxed because it would double the size of every call, and a call is moved about ten
+    /// times.
     pub(crate) cleanup: Option<Box<Cleanup>>,
     /// Where the reply goes.
     pub(crate) mailbox: Arc<Mailbox>,
@@ -47,7 +49,8 @@ impl Call {
     /// Whether the call may be resent as a fallback command. A write that creates a key must not be
     /// sent after its owner's release (rule 2).
     pub(crate) fn may_repeat(&self) -> bool {
-        self.request().is_some_and(|request| !(request.operation.creates() && request.mailbox.is_over()))
+        self.request()
+            .is_some_and(|request| !(request.operation.creates() && request.mailbox.is_over()))
     }
 
     /// Whether a later extension, release or transfer of the lease has made this call's TTL

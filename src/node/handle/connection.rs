@@ -1,4 +1,5 @@
-//! The status of a node's connection. The node's task changes it, and it decides whether a call is accepted.
+//! The status of a node's connection. The node's task changes it, and it decides whether a call is
+//! accepted.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -81,12 +82,17 @@ impl ConnectionStatus {
 impl Node {
     /// Assigns the request to the current connection, if there is one and its backlog has room.
     ///
-    /// A suspect node may still execute requests, so it takes the first release of whatever it may have written (rule 3).
+    /// A suspect node may still execute requests, so it takes the first release of whatever it may
+    /// have written (rule 3).
     pub(super) fn accept(&self, request: &Outgoing) -> Result<ConnectionId, NotSent> {
         let status = &self.shared.connection;
         let id = status.id.load(Ordering::Acquire);
         if id == 0 {
-            return Err(if self.has_ended() { NotSent::Closed } else { NotSent::Down(status.error()) });
+            return Err(if self.has_ended() {
+                NotSent::Closed
+            } else {
+                NotSent::Down(status.error())
+            });
         }
         if status.is_suspect() && request.cleanup.is_none() {
             return Err(NotSent::Suspect);
@@ -108,10 +114,12 @@ impl Node {
 
     /// Whether the node has a connection and is not suspect.
     pub(crate) fn is_usable(&self) -> bool {
-        self.shared.connection.id.load(Ordering::Relaxed) != 0 && !self.shared.connection.is_suspect()
+        self.shared.connection.id.load(Ordering::Relaxed) != 0
+            && !self.shared.connection.is_suspect()
     }
 
-    /// Stops reporting this node's state in the metrics, because its epoch was replaced, closed or dropped.
+    /// Stops reporting this node's state in the metrics, because its epoch was replaced, closed or
+    /// dropped.
     pub(crate) fn unlist(&self) {
         self.shared.connection.gauges.unlist();
     }
@@ -142,8 +150,8 @@ impl Inbox {
         ConnectionId(self.connections)
     }
 
-    /// Records in the metrics whether the node votes. Call it regularly while connected, since a restart delay ends without
-    /// an event.
+    /// Records in the metrics whether the node votes. Call it regularly while connected, since a
+    /// restart delay ends without an event.
     pub(crate) fn report_vote(&self, now: Instant) {
         let NodeState { id, connection, node_table, .. } = &*self.shared;
         connection.gauges.report_vote(!connection.is_suspect() && node_table.votes(*id, now));
@@ -159,8 +167,8 @@ impl Inbox {
         self.shared.node_table.set_eligibility(self.shared.id, eligibility);
     }
 
-    /// The connection has ended and the next one is being opened. New calls are accepted to that one, and wait in the
-    /// inbox until [`Inbox::open`] or [`Inbox::close`].
+    /// The connection has ended and the next one is being opened. New calls are accepted to that
+    /// one, and wait in the inbox until [`Inbox::open`] or [`Inbox::close`].
     pub(crate) fn reconnect(&mut self, error: ServerMessage) {
         self.set_down(error, self.connections + 1);
     }

@@ -15,10 +15,12 @@ pub(super) struct CorkState {
     uncorked: AtomicWaker,
 }
 
-/// Keeps calls in the nodes' queues until it is dropped, like `TCP_CORK`, so that they reach the pipeline together. Otherwise
-/// a node's task on another thread would write them as they come, and batch sizes would depend on scheduling.
+/// Keeps calls in the nodes' queues until it is dropped, like `TCP_CORK`, so that they reach the
+/// pipeline together. Otherwise a node's task on another thread would write them as they come, and
+/// batch sizes would depend on scheduling.
 ///
-/// It delays the calls of all callers, so never hold it across an `await`. Only one may exist per node.
+/// It delays the calls of all callers, so never hold it across an `await`. Only one may exist per
+/// node.
 pub(crate) struct Cork<'a>(&'a [Node]);
 
 impl<'a> Cork<'a> {

@@ -36,8 +36,8 @@ impl NodeLoad {
         }
     }
 
-    /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so that overload never blocks the
-    /// release of an accepted set.
+    /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so
+    /// that overload never blocks the release of an accepted set.
     pub(super) fn reserve(&self, operation: &Operation) -> Result<(), NotSent> {
         let limit = if operation.creates() { self.backlog } else { 2 * self.backlog };
         if self.begin_call() >= limit {
@@ -67,7 +67,8 @@ impl NodeLoad {
     }
 }
 
-/// The number of calls that are queued or in flight. Every call changes it twice, so it has a cache line of its own.
+/// The number of calls that are queued or in flight. Every call changes it twice, so it has a cache
+/// line of its own.
 #[derive(Debug)]
 #[repr(align(64))]
 struct OpenCalls(AtomicUsize);
@@ -89,7 +90,11 @@ impl Sample {
 
 impl Node {
     /// See [`InFlight::shed`]. An unusable node has its own reason to refuse a call.
-    pub(crate) fn shed(&self, traffic: Traffic, quorum: impl FnOnce() -> Option<Delay>) -> Option<NotSent> {
+    pub(crate) fn shed(
+        &self,
+        traffic: Traffic,
+        quorum: impl FnOnce() -> Option<Delay>,
+    ) -> Option<NotSent> {
         let NodeLoad { open_calls, open_polls, poll_window, .. } = &self.shared.load;
         let in_flight = InFlight {
             calls: open_calls.0.load(Ordering::Relaxed),
@@ -99,12 +104,14 @@ impl Node {
         in_flight.shed(traffic, self.delay()?, quorum).filter(|_| self.is_usable())
     }
 
-    /// Whether every accepted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
+    /// Whether every accepted call has been answered, and its cleanup, if any, passed to the
+    /// [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
         self.shared.load.open_calls.0.load(Ordering::SeqCst) == 0
     }
 
-    /// Unlike the smoothed round trip, this shows at once that calls are piling up. `None` before the first reply.
+    /// Unlike the smoothed round trip, this shows at once that calls are piling up. `None` before
+    /// the first reply.
     pub(crate) fn delay(&self) -> Option<Delay> {
         let NodeLoad { latest_round_trip, shortest_round_trip, .. } = &self.shared.load;
         Some(Delay { latest: latest_round_trip.get()?, shortest: shortest_round_trip.get()? })
@@ -126,7 +133,8 @@ impl Inbox {
 
     /// Records how long a call took as a sign of load, but not for the timeouts.
     pub(crate) fn note_delay(&mut self, took: Duration, now: Instant) {
-        let NodeLoad { latest_round_trip, shortest_round_trip, poll_window: window, .. } = &self.shared.load;
+        let NodeLoad { latest_round_trip, shortest_round_trip, poll_window: window, .. } =
+            &self.shared.load;
         let delay = Delay { latest: took, shortest: self.shortest.handle_reply(took, now) };
         latest_round_trip.set(delay.latest);
         shortest_round_trip.set(delay.shortest);
@@ -134,12 +142,14 @@ impl Inbox {
         self.stall_watch.handle_reply(now);
     }
 
-    /// Records a stall if the oldest unanswered call, which was `sent` then, shows one. Returns when to check again.
+    /// Records a stall if the oldest unanswered call, which was `sent` then, shows one. Returns
+    /// when to check again.
     pub(crate) fn check_for_stall(&mut self, sent: Instant, now: Instant) -> Option<Instant> {
         let NodeState { id, node_table, load, .. } = &*self.shared;
         let latest = load.latest_round_trip.get()?;
         loop {
-            match self.stall_watch.handle_silence(sent, latest, node_table.quorum_round_trip(), now) {
+            match self.stall_watch.handle_silence(sent, latest, node_table.quorum_round_trip(), now)
+            {
                 StallCheck::RepeatAt(due) => return Some(due),
                 StallCheck::Stall => node_table.note_stall(*id, now),
                 StallCheck::FullyCounted => return None,

@@ -1,10 +1,11 @@
-//! The handle through which callers reach one node, and the inbox from which the node's task reads them.
+//! The handle through which callers reach one node, and the inbox from which the node's task reads
+//! them.
 //!
 //! All callers share one state: the current connection, whether the node is suspect, and
 //! the number of calls in progress. So a caller knows immediately if its call cannot be sent.
 //!
-//! Calls pass through that task so that they outlive a cancelled caller and can be pipelined. Writing to the connection
-//! directly would need a lock, and lowers throughput under load.
+//! Calls pass through that task so that they outlive a cancelled caller and can be pipelined.
+//! Writing to the connection directly would need a lock, and lowers throughput under load.
 
 mod call;
 mod connection;
@@ -99,13 +100,15 @@ pub(crate) fn node(
 }
 
 impl Node {
-    /// Queues a request for the node's task, preserving the order of calls. The reply goes to the request's mailbox.
+    /// Queues a request for the node's task, preserving the order of calls. The reply goes to the
+    /// request's mailbox.
     ///
-    /// If the node cannot take it, nothing is written, and its cleanup goes to the janitor. Never blocks, and works
-    /// from any thread.
+    /// If the node cannot take it, nothing is written, and its cleanup goes to the janitor. Never
+    /// blocks, and works from any thread.
     pub(crate) fn send(&self, request: Outgoing) -> Result<ConnectionId, NotSent> {
         if request.operation.releases() {
-            // Rule 2: from here on, no earlier write of this owner may be resent in a fallback form.
+            // Rule 2: from here on, no earlier write of this owner may be resent in a fallback
+            // form.
             request.mailbox.end();
         } else if request.operation.extends() {
             request.mailbox.note_extension(request.call);
@@ -120,7 +123,8 @@ impl Node {
         };
         let call = Call { request: Some(request), connection, shared: self.shared.clone() };
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
-            // The task has ended. The call must not report to its mailbox, because the caller is told here.
+            // The task has ended. The call must not report to its mailbox, because the caller is
+            // told here.
             let request = refused.0.request.take();
             self.shared.add_cleanup(request.and_then(|request| Some(*request.cleanup?)));
             self.shared.load.end_call();
@@ -174,8 +178,8 @@ impl Inbox {
 }
 
 impl Drop for Inbox {
-    /// A caller may have been accepted without having queued its call yet. That call arrives within a few instructions
-    /// and must be answered too, so drain until the channel is disconnected.
+    /// A caller may have been accepted without having queued its call yet. That call arrives within
+    /// a few instructions and must be answered too, so drain until the channel is disconnected.
     fn drop(&mut self) {
         self.shut();
         loop {
@@ -185,7 +189,8 @@ impl Drop for Inbox {
                 Err(mpsc::error::TryRecvError::Disconnected) => break,
             }
         }
-        // A task that ends with its runtime has not closed its connection. In a panic, the recorder may be the cause.
+        // A task that ends with its runtime has not closed its connection. In a panic, the recorder
+        // may be the cause.
         if !std::thread::panicking() {
             self.shared.connection.gauges.report_up(false);
         }

@@ -1,8 +1,8 @@
 //! A node that talks to an in-memory server, with fault injection.
 //!
-//! All clients of a test share a [`Server`]. Each client's node task has its own simulated connection, which keeps
-//! calls in order and can stall, lose replies and reconnect like a socket. Faults produce the same replies as real
-//! ones.
+//! All clients of a test share a [`Server`]. Each client's node task has its own simulated
+//! connection, which keeps calls in order and can stall, lose replies and reconnect like a socket.
+//! Faults produce the same replies as real ones.
 
 pub(crate) mod route;
 
@@ -21,7 +21,9 @@ use self::route::{Conditions, Link, Route};
 use super::handle::{Call, Inbox};
 use super::store::{Store, WakeUp};
 use crate::clock::Clock;
-use crate::protocol::lock::message::{NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown};
+use crate::protocol::lock::message::{
+    NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown,
+};
 use crate::protocol::lock::{Instant, NodeId, Timeouts};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::{Eligibility, RestartDelay};
@@ -34,7 +36,8 @@ pub(crate) struct Server {
     name: Arc<str>,
     clock: Clock,
     state: Arc<Mutex<ServerState>>,
-    /// Notifies the connections whenever the faults change. A `watch` channel would wake them in a random order.
+    /// Notifies the connections whenever the faults change. A `watch` channel would wake them in a
+    /// random order.
     changed: Arc<Notify>,
     pub(crate) route: Arc<Route>,
 }
@@ -53,7 +56,8 @@ struct ServerState {
     listeners: Vec<Listener>,
     /// Whether new connections get no wake-ups.
     needs_polling: bool,
-    /// How long the server had kept its data at a given time, as the pair of that time and that duration.
+    /// How long the server had kept its data at a given time, as the pair of that time and that
+    /// duration.
     memory: (Instant, Duration),
     /// See [`Server::next_seed`].
     seed: u64,
@@ -91,9 +95,16 @@ impl Faults {
 impl Server {
     pub(crate) fn new(name: String, clock: Clock, seed: u64) -> Arc<Self> {
         let seed = seed ^ NodeName::of(name.as_bytes()).to_bits();
-        let state = ServerState { memory: (clock.now(), Duration::ZERO), seed, ..ServerState::default() };
+        let state =
+            ServerState { memory: (clock.now(), Duration::ZERO), seed, ..ServerState::default() };
         let state = Arc::new(Mutex::new(state));
-        Arc::new(Self { name: name.into(), clock, state, changed: Arc::default(), route: Arc::default() })
+        Arc::new(Self {
+            name: name.into(),
+            clock,
+            state,
+            changed: Arc::default(),
+            route: Arc::default(),
+        })
     }
 
     /// The same server over another route, whose distance is zero at first.
@@ -142,7 +153,8 @@ impl Server {
         state.store.wipe();
         state.memory = (self.clock.now(), Duration::ZERO);
         drop(state);
-        // Notify the connections, so that clients notice the data loss at once, as they would a restart or a flush.
+        // Notify the connections, so that clients notice the data loss at once, as they would a
+        // restart or a flush.
         self.switch(|_| {});
     }
 
@@ -200,7 +212,8 @@ impl Server {
         drop(state);
         tracing::trace!(server = %self.name, ?operation, ?reply, "executed");
         for (listener, wake_up) in woken {
-            let Conditions { distance, link: Link::Open } = *listener.route.conditions.lock() else {
+            let Conditions { distance, link: Link::Open } = *listener.route.conditions.lock()
+            else {
                 continue;
             };
             let deliver = move || listener.wakeups.heard(listener.node, wake_up.owner, wake_up.key);
@@ -224,7 +237,11 @@ impl Server {
     fn subscribe(&self, wakeups: &Arc<Wakeups>, node: NodeId) -> bool {
         let mut state = self.state.lock();
         state.store.subscribe(wakeups.client());
-        state.listeners.push(Listener { wakeups: wakeups.clone(), node, route: self.route.clone() });
+        state.listeners.push(Listener {
+            wakeups: wakeups.clone(),
+            node,
+            route: self.route.clone(),
+        });
         state.needs_polling
     }
 
@@ -251,7 +268,10 @@ impl ServerState {
         let is_delivered = !self.faults.loses_replies;
         let wake_ups = self.store.take_wake_ups().into_iter().filter(|_| is_delivered);
         let listener = |wake_up: &WakeUp| {
-            self.listeners.iter().find(|listener| listener.wakeups.client() == wake_up.client).cloned()
+            self.listeners
+                .iter()
+                .find(|listener| listener.wakeups.client() == wake_up.client)
+                .cloned()
         };
         wake_ups.filter_map(|wake_up| Some((listener(&wake_up)?, wake_up))).collect()
     }
@@ -263,7 +283,8 @@ impl fmt::Debug for Server {
     }
 }
 
-/// Runs one client's connections to the in-memory server, executing the calls in its inbox until the client shuts down.
+/// Runs one client's connections to the in-memory server, executing the calls in its inbox until
+/// the client shuts down.
 pub(crate) async fn serve(
     mut inbox: Inbox,
     server: Arc<Server>,
@@ -360,8 +381,8 @@ impl Session<'_> {
                 self.inbox.report_nobody_listens();
                 return false;
             }
-            // A real connection that has lost replies is out of sync and does not recover. So close this one once the
-            // fault is switched off.
+            // A real connection that has lost replies is out of sync and does not recover. So close
+            // this one once the fault is switched off.
             let has_lost_reply =
                 matches!(self.waiting.front(), Some(Waiting { progress: Progress::ReplyLost, .. }));
             if has_lost_reply && !self.server.faults().loses_replies {
@@ -370,7 +391,9 @@ impl Session<'_> {
             }
             let now = self.clock.now();
             let unanswered_for = self.waiting.front().map(|first| now.since(first.since));
-            if unanswered_for.is_some_and(|unanswered_for| unanswered_for >= self.timeouts().close_after()) {
+            if unanswered_for
+                .is_some_and(|unanswered_for| unanswered_for >= self.timeouts().close_after())
+            {
                 self.end("no answer, connection given up");
                 return false;
             }
@@ -383,7 +406,8 @@ impl Session<'_> {
 
             let stall_check =
                 self.waiting.front().and_then(|first| self.inbox.check_for_stall(first.since, now));
-            let next_deadline = self.next_deadline(now).min(stall_check.unwrap_or(Instant::FAR_FUTURE));
+            let next_deadline =
+                self.next_deadline(now).min(stall_check.unwrap_or(Instant::FAR_FUTURE));
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {
@@ -445,7 +469,8 @@ impl Session<'_> {
                 Progress::Executed { reply, arrives: self.server.arrival(now) }
             };
         }
-        while let Some(Waiting { progress: Progress::Executed { arrives, .. }, .. }) = self.waiting.front()
+        while let Some(Waiting { progress: Progress::Executed { arrives, .. }, .. }) =
+            self.waiting.front()
             && *arrives <= now
             && let Some(Waiting { mut call, since, progress: Progress::Executed { reply, .. } }) =
                 self.waiting.pop_front()
@@ -468,17 +493,22 @@ impl Session<'_> {
             Progress::Sent { not_before } => Some(waiting.since.after(delay).max(not_before)),
             _ => None,
         });
-        let reply =
-            if let Progress::Executed { arrives, .. } = first.progress { Some(arrives) } else { None };
+        let reply = if let Progress::Executed { arrives, .. } = first.progress {
+            Some(arrives)
+        } else {
+            None
+        };
         let limits = [
             first.since.after(self.timeouts().suspect_after()),
             first.since.after(self.timeouts().close_after()),
         ];
-        let moments = execution.into_iter().chain(reply).chain(limits).filter(|moment| *moment > now);
+        let moments =
+            execution.into_iter().chain(reply).chain(limits).filter(|moment| *moment > now);
         moments.min().unwrap_or(Instant::FAR_FUTURE)
     }
 
-    /// Closes the connection. A hung server keeps the calls that it received, and executes them when it resumes.
+    /// Closes the connection. A hung server keeps the calls that it received, and executes them
+    /// when it resumes.
     fn end(&mut self, error: &str) {
         self.server.unsubscribe(self.wakeups);
         self.inbox.close(error.into());
@@ -506,7 +536,8 @@ mod tests {
     fn closed_connections_leave_no_state() {
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let server = Server::new("n1".to_owned(), clock.clone(), 0);
-        let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
+        let wakeups =
+            Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
         server.subscribe(&wakeups, NodeId::new(0));
         assert_eq!(Arc::strong_count(&wakeups), 2);
 

@@ -18,8 +18,8 @@ pub(super) const REDACTED: &str = "***";
 pub(crate) struct Address {
     info: ConnectionInfo,
     name: Arc<str>,
-    /// The node's replication settings. For a Sentinel or cluster address, `info` holds the first seed's host and port,
-    /// but the credentials and database of the data servers.
+    /// The node's replication settings. For a Sentinel or cluster address, `info` holds the first
+    /// seed's host and port, but the credentials and database of the data servers.
     topology: Topology,
     /// The name that TLS sends and verifies, in place of the host of each of the node's servers.
     tls_name: Option<String>,
@@ -39,7 +39,8 @@ impl Address {
         })
     }
 
-    /// Takes connection settings that were built with the `redis` crate. They may include TLS certificates.
+    /// Takes connection settings that were built with the `redis` crate. They may include TLS
+    /// certificates.
     pub(crate) fn new(info: ConnectionInfo) -> Self {
         let name = name(&info);
         // Requests are small and latency-sensitive, so disable Nagle's algorithm.
@@ -61,7 +62,8 @@ impl Address {
     /// The address as a URL, without credentials.
     pub(crate) fn redacted_url(&self) -> String {
         let tls = if self.is_tls() { "s" } else { "" };
-        let database = if self.database() == 0 { String::new() } else { format!("/{}", self.database()) };
+        let database =
+            if self.database() == 0 { String::new() } else { format!("/{}", self.database()) };
         let mut options = Vec::new();
         let mut url = match (&self.topology.discovery, self.info.addr()) {
             (Some(discovery), _) => {
@@ -69,7 +71,9 @@ impl Address {
                 let first = seeds.next().unwrap_or_default();
                 options.extend(seeds.map(|seed| format!("addr={seed}")));
                 match &discovery.sentinel {
-                    Some(sentinel) => format!("redis{tls}+sentinel://{first}/{}{database}", sentinel.group),
+                    Some(sentinel) => {
+                        format!("redis{tls}+sentinel://{first}/{}{database}", sentinel.group)
+                    }
                     None => format!("redis{tls}+cluster://{first}"),
                 }
             }
@@ -95,8 +99,8 @@ impl Address {
         self.tls_name.as_deref()
     }
 
-    /// The address of a group's server that was found through its seeds. It inherits this address's name, credentials
-    /// and TLS settings.
+    /// The address of a group's server that was found through its seeds. It inherits this address's
+    /// name, credentials and TLS settings.
     pub(crate) fn at(&self, Endpoint { host, port }: &Endpoint) -> Self {
         let host = host.clone();
         let port = *port;
@@ -122,7 +126,8 @@ impl Address {
     /// This address with the given credentials and no database, for connecting to a Sentinel.
     pub(crate) fn with_login(&self, user: Option<&str>, password: Option<&str>) -> Self {
         let anonymous = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
-        let address = Self { info: self.info.clone().set_redis_settings(anonymous), ..self.clone() };
+        let address =
+            Self { info: self.info.clone().set_redis_settings(anonymous), ..self.clone() };
         match password {
             Some(password) => address.with_credentials(user, password),
             None => address,
@@ -139,7 +144,9 @@ impl Address {
         }
         match (self.info.addr(), other.info.addr()) {
             (ConnectionAddr::Unix(mine), ConnectionAddr::Unix(theirs)) => mine == theirs,
-            (mine, theirs) => host_and_port(mine).is_some_and(|mine| host_and_port(theirs) == Some(mine)),
+            (mine, theirs) => {
+                host_and_port(mine).is_some_and(|mine| host_and_port(theirs) == Some(mine))
+            }
         }
     }
 
@@ -154,12 +161,13 @@ impl Address {
         name(self) == name(other)
     }
 
-    /// Whether the server, transport, database, topology and credentials are all equal. Returns false if either address
-    /// has TLS certificates, because those cannot be compared.
+    /// Whether the server, transport, database, topology and credentials are all equal. Returns
+    /// false if either address has TLS certificates, because those cannot be compared.
     pub(crate) fn is_same(&self, other: &Address) -> bool {
         let [mine, theirs] = [&self.info, &other.info].map(ConnectionInfo::redis_settings);
-        let has_certificates =
-            |info: &ConnectionInfo| matches!(info.addr(), ConnectionAddr::TcpTls { tls_params: Some(_), .. });
+        let has_certificates = |info: &ConnectionInfo| {
+            matches!(info.addr(), ConnectionAddr::TcpTls { tls_params: Some(_), .. })
+        };
         self.info.addr() == other.info.addr()
             && ![&self.info, &other.info].into_iter().any(has_certificates)
             && mine.db() == theirs.db()
@@ -226,8 +234,12 @@ impl Address {
 
     /// Masks every occurrence of this node's password in `bytes`. Returns `None` if there is none.
     pub(crate) fn redact_bytes(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let password =
-            self.info.redis_settings().password().filter(|password| !password.is_empty())?.as_bytes();
+        let password = self
+            .info
+            .redis_settings()
+            .password()
+            .filter(|password| !password.is_empty())?
+            .as_bytes();
         let mut rest = bytes;
         let mut redacted = Vec::new();
         while let Some(at) = rest.windows(password.len()).position(|part| part == password) {
@@ -255,7 +267,8 @@ fn name(info: &ConnectionInfo) -> String {
     let db = info.redis_settings().db();
     let db = if db == 0 { String::new() } else { format!("/{db}") };
     // Bracket an IPv6 address as in a URL, or the port would read as part of it.
-    let host_of = |host: &str| if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    let host_of =
+        |host: &str| if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     match info.addr() {
         ConnectionAddr::Tcp(host, port) => format!("{}:{port}{db}", host_of(host)),
         ConnectionAddr::TcpTls { host, port, .. } => format!("tls://{}:{port}{db}", host_of(host)),
@@ -327,7 +340,11 @@ mod tests {
             Err(reason) => reason,
             parsed => panic!("{parsed:?}"),
         };
-        assert!(reason("redis://host/notadb").contains("database"), "{}", reason("redis://host/notadb"));
+        assert!(
+            reason("redis://host/notadb").contains("database"),
+            "{}",
+            reason("redis://host/notadb")
+        );
         for url in bad {
             let shown = match Address::parse(url) {
                 Ok(address) => format!("{address:?}"),
@@ -341,9 +358,12 @@ mod tests {
     #[test]
     #[cfg(feature = "tls-isolated-no-provider")]
     fn tls_schemes_give_verified_tls() {
-        for url in
-            ["rediss://host/2", "VALKEYS://[::1]:7000", "rediss+sentinel://a,b/main", "rediss+cluster://a"]
-        {
+        for url in [
+            "rediss://host/2",
+            "VALKEYS://[::1]:7000",
+            "rediss+sentinel://a,b/main",
+            "rediss+cluster://a",
+        ] {
             assert!(address(url).is_tls() && !address(url).is_insecure(), "{url}");
             assert!(address(&format!("{url}#insecure")).is_insecure(), "{url}");
             assert!(Address::parse(&format!("{url}#secure")).is_err(), "{url}");

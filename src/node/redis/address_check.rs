@@ -43,7 +43,11 @@ impl AddressCheck {
     }
 
     /// The check of one connection, to run beside its session and to drop with it.
-    pub(super) fn beside<'a>(&'a mut self, settings: &'a Settings, link: &Link) -> BoxFuture<'a, Infallible> {
+    pub(super) fn beside<'a>(
+        &'a mut self,
+        settings: &'a Settings,
+        link: &Link,
+    ) -> BoxFuture<'a, Infallible> {
         // A group has several servers on purpose, and its confirmation tells them apart.
         if !settings.connection.checks_address || link.address.topology().is_group() {
             return pending().boxed();
@@ -58,7 +62,12 @@ impl AddressCheck {
         })
     }
 
-    async fn run(&mut self, settings: &Settings, established: &MultiplexedConnection, login: &Address) {
+    async fn run(
+        &mut self,
+        settings: &Settings,
+        established: &MultiplexedConnection,
+        login: &Address,
+    ) {
         let known = settings.node_table.server_info(settings.node);
         let Some(marker) = known.marker else { return };
         if !self.policy.begin(Id::of(&marker), self.hazard.is_present()) {
@@ -140,12 +149,14 @@ impl Sampler<'_> {
         let mut left = effort.connections;
 
         while left > 0 && !targets.is_empty() {
-            let round: Vec<_> = targets.iter().copied().cycle().take(left.min(effort.at_once)).collect();
+            let round: Vec<_> =
+                targets.iter().copied().cycle().take(left.min(effort.at_once)).collect();
             let next = round.len() % targets.len();
             targets.rotate_left(next);
             left -= round.len();
 
-            let results = join_all(round.iter().map(|target| self.on_new_connection(*target))).await;
+            let results =
+                join_all(round.iter().map(|target| self.on_new_connection(*target))).await;
             for (target, result) in round.iter().zip(results) {
                 match result {
                     Ok(sample) => samples.extend(sample),
@@ -166,7 +177,10 @@ impl Sampler<'_> {
         }
     }
 
-    async fn on_new_connection(&self, target: Option<SocketAddr>) -> Result<Option<Sample>, Elapsed> {
+    async fn on_new_connection(
+        &self,
+        target: Option<SocketAddr>,
+    ) -> Result<Option<Sample>, Elapsed> {
         let sample = async {
             let mut brief = open_brief(self.options, self.login, target.as_slice()).await.ok()?;
             let query = query_some_unproven(&brief.connection, self.commands());

@@ -31,8 +31,10 @@ impl Failed {
         let hangs_up = is_dropped(error) && !has_connected;
         let fault = match message.fault() {
             NodeFault::Other if error.kind() == ErrorKind::Parse => {
-                let reason =
-                    ServerMessage::new(NodeFault::NotRedis, "the reply is not in the Redis protocol");
+                let reason = ServerMessage::new(
+                    NodeFault::NotRedis,
+                    "the reply is not in the Redis protocol",
+                );
                 return Self::refused(reason);
             }
             NodeFault::Other if hangs_up && address.is_plain_tcp() => NodeFault::HangsUp,
@@ -42,10 +44,12 @@ impl Failed {
         let hint = match fault {
             NodeFault::LoginRefused => " (authentication failed)",
             NodeFault::HangsUp => {
-                " (is a proxy not connected to its server yet? or does the port speak TLS? then the address begins with rediss://)"
+                " (is a proxy not connected to its server yet? or does the port speak TLS? then \
+                 the address begins with rediss://)"
             }
             NodeFault::TlsHangsUp => {
-                " (is a proxy not connected to its server yet? does it demand a tls_name? or does the server demand a client certificate?)"
+                " (is a proxy not connected to its server yet? does it demand a tls_name? or does \
+                 the server demand a client certificate?)"
             }
             NodeFault::UnknownTlsName => {
                 " (use the server's host name, or set tls_name=NAME in the address's query)"
@@ -77,7 +81,8 @@ fn is_dropped(error: &RedisError) -> bool {
     error.is_connection_dropped() && !error.is_connection_refusal()
 }
 
-/// What the error of a dial or a handshake shows. `is_accepted` says whether the socket was connected.
+/// What the error of a dial or a handshake shows. `is_accepted` says whether the socket was
+/// connected.
 pub(super) fn setback(error: &RedisError, address: &Address, is_accepted: bool) -> Setback {
     match hello_support(error, address.has_password()) {
         _ if lacks_select(error) => Setback::Other,
@@ -93,17 +98,18 @@ pub(super) fn lacks_select(error: &RedisError) -> bool {
     is_unknown_command(error) && error.to_string().contains("SELECT")
 }
 
-/// Infers from the error of a `HELLO` whether the server supports that command. Some servers reply `NOAUTH` even to an
-/// unknown command. `HELLO` carries the password, so `NOAUTH` despite a password means that the server did not
-/// recognise it.
+/// Infers from the error of a `HELLO` whether the server supports that command. Some servers reply
+/// `NOAUTH` even to an unknown command. `HELLO` carries the password, so `NOAUTH` despite a
+/// password means that the server did not recognise it.
 fn hello_support(error: &RedisError, gave_password: bool) -> HelloSupport {
     let no = error.kind() == ErrorKind::RESP3NotSupported
         || error.code() == Some("NOPROTO")
         || (gave_password && error.code() == Some("NOAUTH"))
         || is_unknown_command(error);
-    // Proxies reject `HELLO` with a generic `ERR`. A server at its client limit also replies `ERR`, to any command, so
-    // exclude that case.
-    let perhaps = error.code() == Some("ERR") && NodeFault::of_error(error) != NodeFault::TooManyClients;
+    // Proxies reject `HELLO` with a generic `ERR`. A server at its client limit also replies `ERR`,
+    // to any command, so exclude that case.
+    let perhaps =
+        error.code() == Some("ERR") && NodeFault::of_error(error) != NodeFault::TooManyClients;
     match () {
         () if no => HelloSupport::No,
         () if perhaps => HelloSupport::Unknown,

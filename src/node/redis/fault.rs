@@ -1,4 +1,5 @@
-//! Reads a [`NodeFault`] from a server's error reply, before that is redacted or put into a message.
+//! Reads a [`NodeFault`] from a server's error reply, before that is redacted or put into a
+//! message.
 
 use std::error::Error;
 use std::io;
@@ -11,10 +12,13 @@ use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
 /// How proxies that have no error code for it reject a login.
 const LOGIN_PHRASES: [&str; 4] = ["AUTH ", "Authentication", "authentication", "invalid username"];
 
-/// In a reply to `AUTH`, these words show that the error concerns the login, and not a proxy's or server's state.
-const LOGIN_WORDS: [&str; 8] = ["auth", "credential", "denied", "login", "pass", "secret", "token", "user"];
+/// In a reply to `AUTH`, these words show that the error concerns the login, and not a proxy's or
+/// server's state.
+const LOGIN_WORDS: [&str; 8] =
+    ["auth", "credential", "denied", "login", "pass", "secret", "token", "user"];
 
-/// How a server says that it lacks the command that was sent. For a command inside a script, it uses a capital letter.
+/// How a server says that it lacks the command that was sent. For a command inside a script, it
+/// uses a capital letter.
 pub(super) const UNKNOWN_COMMAND: &str = "unknown command";
 
 /// Whether an error's text says that the server lacks a command, even one that a script calls.
@@ -25,7 +29,8 @@ pub(super) fn says_unknown_command(text: &str) -> bool {
 impl NodeFault {
     /// The fault that an error of the `redis` crate shows by itself.
     pub fn of_error(error: &RedisError) -> Self {
-        let source = error.source().and_then(|source| source.downcast_ref::<Arc<dyn Error + Send + Sync>>());
+        let source =
+            error.source().and_then(|source| source.downcast_ref::<Arc<dyn Error + Send + Sync>>());
         if let Some(fault) = source.and_then(|source| Self::of_io(source.downcast_ref()?)) {
             return fault;
         }
@@ -54,8 +59,9 @@ impl NodeFault {
     fn of_login_reply(code: &str, detail: &str) -> Self {
         let reply = format!("{code} {detail}").to_ascii_lowercase();
         // A proxy may quote its server's address, which can contain any word.
-        let mut words =
-            reply.split(' ').filter(|word| !word.trim_end_matches(['.', ':']).contains(['.', ':', '/']));
+        let mut words = reply
+            .split(' ')
+            .filter(|word| !word.trim_end_matches(['.', ':']).contains(['.', ':', '/']));
         let concerns_login = words.any(|word| LOGIN_WORDS.iter().any(|part| word.contains(part)));
         match Self::of_reply(code, detail) {
             Self::UnknownCommand | Self::Denied(_) => Self::LoginRefused,
@@ -69,7 +75,8 @@ impl NodeFault {
         if let Some(fault) = Self::of_code(code) {
             return fault;
         }
-        // The replies that quote arguments, users or hosts come first, so that no name is searched for a cause.
+        // The replies that quote arguments, users or hosts come first, so that no name is searched
+        // for a cause.
         let reply = format!("{code} {detail}");
         let lowercase = reply.to_ascii_lowercase();
         if says_unknown_command(&reply) {
@@ -84,14 +91,18 @@ impl NodeFault {
         if lowercase.contains("max number of clients") {
             return Self::TooManyClients;
         }
-        if lowercase.contains("db index is out of range") || lowercase.contains("select is not allowed") {
+        if lowercase.contains("db index is out of range")
+            || lowercase.contains("select is not allowed")
+        {
             return Self::NoDatabase;
         }
         if matches!(code, "MOVED" | "REDIRECT" | "DENIED") {
             return Self::Other;
         }
         // Scripts, transactions and proxies wrap the server's error in their own.
-        if let Some(fault) = detail.split(' ').find_map(|word| Self::of_code(word.trim_start_matches('-'))) {
+        if let Some(fault) =
+            detail.split(' ').find_map(|word| Self::of_code(word.trim_start_matches('-')))
+        {
             return fault;
         }
         if LOGIN_PHRASES.iter().any(|phrase| reply.contains(phrase)) {
@@ -104,7 +115,8 @@ impl NodeFault {
     fn of_code(code: &str) -> Option<Self> {
         match code {
             "WRONGPASS" | "NOAUTH" => Some(Self::LoginRefused),
-            // Upstash and Dragonfly report a full server with other errors, so they are not recognised as full.
+            // Upstash and Dragonfly report a full server with other errors, so they are not
+            // recognised as full.
             "OOM" => Some(Self::Full),
             "MISCONF" => Some(Self::DiskFailure),
             "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
@@ -154,7 +166,10 @@ mod tests {
             ("ERR authentication required", NodeFault::LoginRefused),
             ("ERR invalid username or password", NodeFault::LoginRefused),
             ("OOM command not allowed", NodeFault::Full),
-            ("ERR Error running script: @user_script: 4: -OOM command not allowed", NodeFault::Full),
+            (
+                "ERR Error running script: @user_script: 4: -OOM command not allowed",
+                NodeFault::Full,
+            ),
             ("MISCONF Errors writing to the AOF file", NodeFault::DiskFailure),
             ("ASK 7 b:1", NodeFault::SlotMigrating),
             ("TRYAGAIN Multiple keys", NodeFault::SlotMigrating),
@@ -164,7 +179,10 @@ mod tests {
             ("LOADING the dataset", NodeFault::Loading),
             ("NOPERM No permissions to access a channel", NodeFault::Denied(Denial::Channel)),
             ("NOPERM not on this plan", NodeFault::Denied(Denial::Other)),
-            ("ERR The user executing the script can't run this command", NodeFault::Denied(Denial::InScript)),
+            (
+                "ERR The user executing the script can't run this command",
+                NodeFault::Denied(Denial::InScript),
+            ),
             ("ERR max number of clients reached", NodeFault::TooManyClients),
             ("DENIED Running in protected mode", NodeFault::ProtectedMode),
             ("MASTERDOWN Link with MASTER is down", NodeFault::ReadOnly),
@@ -193,7 +211,10 @@ mod tests {
         for name in ["authentication", "OOM", "access", "channel", "noperm"] {
             for (reply, expected) in [
                 ("MOVED 7 NAME:6379", NodeFault::Other),
-                ("ERR unknown command 'GET', with args beginning with: 'NAME'", NodeFault::UnknownCommand),
+                (
+                    "ERR unknown command 'GET', with args beginning with: 'NAME'",
+                    NodeFault::UnknownCommand,
+                ),
                 (
                     "NOPERM User NAME has no permissions to run the 'set' command",
                     NodeFault::Denied(Denial::Command),

@@ -1,4 +1,5 @@
-//! The log lines about an idle timeout, which ends connection after connection without costing a lock.
+//! The log lines about an idle timeout, which ends connection after connection without costing a
+//! lock.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use super::settings::Settings;
 use crate::node::silence_log::RateLimit;
 use crate::protocol::lock::Instant;
 
-/// Idle timeouts are set in whole seconds, and a proxy starts to count before the client has read its last reply.
+/// Idle timeouts are set in whole seconds, and a proxy starts to count before the client has read
+/// its last reply.
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -35,8 +37,9 @@ impl IdleLog {
         self.closes = IdleCloses::None;
     }
 
-    /// Records the end of a connection, and returns whether an idle timeout explains it. One close does not show that, since a
-    /// restart looks the same. `idle` is how long it was idle, if the other side has closed it.
+    /// Records the end of a connection, and returns whether an idle timeout explains it. One close
+    /// does not show that, since a restart looks the same. `idle` is how long it was idle, if the
+    /// other side has closed it.
     pub(super) fn explains(&mut self, idle: Option<Duration>, settings: &Settings) -> bool {
         let Some(idle) = idle.filter(|idle| *idle >= SHORTEST_TIMEOUT) else {
             self.closes = IdleCloses::None;

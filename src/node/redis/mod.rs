@@ -1,4 +1,5 @@
-//! A Redis-compatible server as a node. This file is the node's task: connect, serve, back off, repeat.
+//! A Redis-compatible server as a node. This file is the node's task: connect, serve, back off,
+//! repeat.
 //!
 //! | module | job |
 //! | --- | --- |
@@ -12,8 +13,9 @@
 //! | [`group`] | finding and confirming the primary of a replicated group |
 //! | [`session`] | one connection from handshake to end: the request path |
 //!
-//! The large futures of connecting, discovery and probing are `boxed()` where they are called. Otherwise the code that drops
-//! them is compiled again in each codegen unit that polls one of their callers.
+//! The large futures of connecting, discovery and probing are `boxed()` where they are called.
+//! Otherwise the code that drops them is compiled again in each codegen unit that polls one of
+//! their callers.
 
 pub(crate) mod address;
 mod address_check;
@@ -97,7 +99,10 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                     tokio::time::sleep_until(attempt + pause).await;
                 }
                 attempt = TokioInstant::now();
-                connector.connect(&settings, &mut history.findings, history.login.as_ref()).boxed().await
+                connector
+                    .connect(&settings, &mut history.findings, history.login.as_ref())
+                    .boxed()
+                    .await
             });
             tokio::select! {
                 biased;
@@ -129,7 +134,8 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                         pause = Duration::ZERO;
                         continue;
                     }
-                    // In these two cases, the next attempt's failure is logged if the node stays away.
+                    // In these two cases, the next attempt's failure is logged if the node stays
+                    // away.
                     _ if is_idle_timeout => {
                         pause = backoff.pause(0);
                         continue;
@@ -186,8 +192,9 @@ fn hazards_of(settings: &Settings) -> [Lasting; 2] {
     [insecure, undelayed]
 }
 
-/// Resolves when a connection is no longer needed. If `calls_wait`, the last releases of a dropped client get
-/// [`LINGER`] to reach the node. Otherwise this refuses the calls that were accepted before the node went down.
+/// Resolves when a connection is no longer needed. If `calls_wait`, the last releases of a dropped
+/// client get [`LINGER`] to reach the node. Otherwise this refuses the calls that were accepted
+/// before the node went down.
 async fn until_client_is_gone(
     inbox: &mut Inbox,
     calls_wait: bool,

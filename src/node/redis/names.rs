@@ -7,8 +7,8 @@
 use smallvec::SmallVec;
 
 use crate::protocol::lock::message::{
-    ABSENT_KEY, COUNTER_SUFFIX, LISTS_KEY, MARKER_KEY, POLLS_SUFFIX, PROBE_COUNTERS_KEY, QUEUE_SUFFIX,
-    TERM_KEY, write_auxiliary_key,
+    ABSENT_KEY, COUNTER_SUFFIX, LISTS_KEY, MARKER_KEY, POLLS_SUFFIX, PROBE_COUNTERS_KEY,
+    QUEUE_SUFFIX, TERM_KEY, write_auxiliary_key,
 };
 
 /// The name of a key's fencing counter. Every fenced acquire builds it once per node, so short
@@ -19,8 +19,8 @@ pub(super) fn counter(key: &[u8], prefix: &[u8]) -> SmallVec<[u8; 96]> {
     name
 }
 
-/// Calls `with` with two key names: that of the lock's wait queue, and that of the hash that records when each client
-/// last polled it. Both are built in one buffer.
+/// Calls `with` with two key names: that of the lock's wait queue, and that of the hash that
+/// records when each client last polled it. Both are built in one buffer.
 pub(super) fn with_queue(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u8])) {
     let mut names = SmallVec::<[u8; 128]>::new();
     push(&mut names, key, prefix, QUEUE_SUFFIX);
@@ -30,7 +30,12 @@ pub(super) fn with_queue(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u
     with(queue, polls);
 }
 
-fn push<A: smallvec::Array<Item = u8>>(names: &mut SmallVec<A>, key: &[u8], prefix: &[u8], suffix: &[u8]) {
+fn push<A: smallvec::Array<Item = u8>>(
+    names: &mut SmallVec<A>,
+    key: &[u8],
+    prefix: &[u8],
+    suffix: &[u8],
+) {
     write_auxiliary_key(key, prefix, suffix, |part| names.extend_from_slice(part));
 }
 
@@ -85,7 +90,10 @@ mod tests {
     fn helper_keys_share_the_prefix_and_hash_slot() {
         let pair = |queue: &str, polls: &str| (queue.to_owned(), polls.to_owned());
         assert_eq!(queue("k", ""), pair("{k}:redquorum:line", "{k}:redquorum:lives"));
-        assert_eq!(queue("app:k", "app:"), pair("app:{app:k}:redquorum:line", "app:{app:k}:redquorum:lives"));
+        assert_eq!(
+            queue("app:k", "app:"),
+            pair("app:{app:k}:redquorum:line", "app:{app:k}:redquorum:lives")
+        );
         assert_eq!(queue("a{b}c", ""), pair("a{b}c:redquorum:line", "a{b}c:redquorum:lives"));
         assert_eq!(queue("a{bc", "").0, "{a{bc}:redquorum:line");
         assert_eq!(counter(b"app:k", b"app:")[..], b"app:{app:k}:redquorum:fence"[..]);
@@ -99,10 +107,11 @@ mod tests {
     #[test]
     fn different_keys_have_different_helper_keys() {
         let keys = [
-            "k", "{k}", "{k}:", "{k}::", "k}", "k}:", "{{k}", "{{k}}", "a{}c", "{a{}c}", "a{b}", "a{b}c",
-            "a{b}:c",
+            "k", "{k}", "{k}:", "{k}::", "k}", "k}:", "{{k}", "{{k}}", "a{}c", "{a{}c}", "a{b}",
+            "a{b}c", "a{b}:c",
         ];
-        let names: std::collections::BTreeSet<_> = keys.iter().map(|key| queue(key, "").0).collect();
+        let names: std::collections::BTreeSet<_> =
+            keys.iter().map(|key| queue(key, "").0).collect();
         assert_eq!(names.len(), keys.len(), "{names:?}");
         assert_eq!(queue("{k}", "").0, "{k}::redquorum:line");
         let prefixed = ["app:k", "app:{app:k}"].map(|key| counter(key.as_bytes(), b"app:"));

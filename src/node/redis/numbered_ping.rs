@@ -1,7 +1,8 @@
-//! The numbered `PING` that ends each write, and proves that its replies belong to its commands (rule 11).
+//! The numbered `PING` that ends each write, and proves that its replies belong to its commands
+//! (rule 11).
 //!
-//! Replies are matched to commands by their order alone. If one is omitted or repeated, another reply takes the place of
-//! the `PING`'s.
+//! Replies are matched to commands by their order alone. If one is omitted or repeated, another
+//! reply takes the place of the `PING`'s.
 
 use redis::{Cmd, ErrorKind, RedisError, Value};
 
@@ -9,8 +10,8 @@ use crate::protocol::lock::message::{Denial, NodeFault};
 
 const MAX_DIGITS: usize = u64::MAX.ilog10() as usize + 1;
 
-/// The `PING` of one write. Its number is random, or counts up from a random one, so that it equals neither another write's
-/// nor a stored value.
+/// The `PING` of one write. Its number is random, or counts up from a random one, so that it equals
+/// neither another write's nor a stored value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NumberedPing(u64);
 
@@ -19,8 +20,9 @@ pub(super) struct NumberedPing(u64);
 pub(super) enum Unproven {
     /// They have shifted, and so have all later ones.
     OutOfSync,
-    /// An error stands in the place of the `PING`'s reply. A server that has just become busy, or whose disk is full,
-    /// refuses `PING`. The error may also be another command's, so the next write decides about the connection.
+    /// An error stands in the place of the `PING`'s reply. A server that has just become busy, or
+    /// whose disk is full, refuses `PING`. The error may also be another command's, so the next
+    /// write decides about the connection.
     Refused(RedisError),
 }
 
@@ -39,7 +41,8 @@ impl NumberedPing {
         command
     }
 
-    /// Takes the replies to a write that ended with this `PING`, and returns those to its other commands.
+    /// Takes the replies to a write that ended with this `PING`, and returns those to its other
+    /// commands.
     pub(super) fn verify(self, mut replies: Vec<Value>) -> Result<Vec<Value>, Unproven> {
         let last = replies.pop().ok_or(Unproven::OutOfSync)?;
         if self.is_echo(&last) {
@@ -54,7 +57,8 @@ impl NumberedPing {
         }
         let Value::ServerError(error) = last else { return Err(Unproven::OutOfSync) };
         let error = RedisError::from(error);
-        // A service that withholds `PING` without naming it does so in every write, and locking has to work there.
+        // A service that withholds `PING` without naming it does so in every write, and locking has
+        // to work there.
         let is_withheld = NodeFault::of_error(&error) == NodeFault::Denied(Denial::Other);
         // Errors grant nothing, in whatever order.
         let has_only_errors = replies.iter().all(|reply| matches!(reply, Value::ServerError(_)));
@@ -69,19 +73,23 @@ impl NumberedPing {
         match reply {
             Value::BulkString(bytes) => std::str::from_utf8(bytes).is_ok_and(is_number),
             // The Codis proxy takes the number for a server's address, and quotes it.
-            Value::ServerError(error) => error.details().unwrap_or_default().split('\'').any(is_number),
+            Value::ServerError(error) => {
+                error.details().unwrap_or_default().split('\'').any(is_number)
+            }
             _ => false,
         }
     }
 }
 
-/// The error with which a server shows that it is not the primary. That holds whichever command it answers, and says more than
-/// the `MASTERDOWN` or `LOADING` with which a new replica refuses `PING`.
+/// The error with which a server shows that it is not the primary. That holds whichever command it
+/// answers, and says more than the `MASTERDOWN` or `LOADING` with which a new replica refuses
+/// `PING`.
 fn demotion(reply: Value) -> Option<RedisError> {
     reply.extract_error().err().filter(|error| matches!(error.code(), Some("READONLY" | "MOVED")))
 }
 
-/// Whether only a `PING` gets this reply: from a server that ignores its argument, or that refuses the command by name.
+/// Whether only a `PING` gets this reply: from a server that ignores its argument, or that refuses
+/// the command by name.
 fn is_unnumbered_reply(reply: &Value) -> bool {
     match reply {
         Value::SimpleString(word) => word == "PONG",
@@ -113,7 +121,8 @@ mod tests {
     const FORBIDDEN: &str = "-NOPERM User app has no permissions to run the 'ping' command";
 
     fn verdict(replies: &[&str]) -> &'static str {
-        let parse = |text: &&str| redis::parse_redis_value(format!("{text}\r\n").as_bytes()).unwrap();
+        let parse =
+            |text: &&str| redis::parse_redis_value(format!("{text}\r\n").as_bytes()).unwrap();
         match NumberedPing(7).verify(replies.iter().map(parse).collect()) {
             Ok(others) => {
                 assert_eq!(others.len(), replies.len() - 1);

@@ -1,8 +1,8 @@
 //! Tests the user's ACL permissions on each new connection, by running commands on a key that never
 //! exists.
 //!
-//! A server's operator may watch its error count and its ACL log. So a script asks about the commands that have no
-//! harmless form, and about those that the documented ACL leaves out.
+//! A server's operator may watch its error count and its ACL log. So a script asks about the
+//! commands that have no harmless form, and about those that the documented ACL leaves out.
 //!
 //! The results decide whether operations use scripts or native commands.
 
@@ -26,15 +26,16 @@ pub(super) struct Permissions {
     no_time: bool,
     batches: bool,
     conditional_expire: bool,
-    /// Whether `SET IFEQ`, and a native compare-and-delete, worked when tested. `None` means untested, so that the
-    /// server's version decides.
+    /// Whether `SET IFEQ`, and a native compare-and-delete, worked when tested. `None` means
+    /// untested, so that the server's version decides.
     set_ifeq: Option<bool>,
     delete: Option<Option<NativeDelete>>,
     asked: Asked,
 }
 
-/// Replies with 1 (allowed), 0 (forbidden) or -1 (not known) for each field of [`Asked`], and runs none of the commands.
-/// Before Redis 7.0 it must try `HSET`, with an extra argument that makes it fail after the permission check.
+/// Replies with 1 (allowed), 0 (forbidden) or -1 (not known) for each field of [`Asked`], and runs
+/// none of the commands. Before Redis 7.0 it must try `HSET`, with an extra argument that makes it
+/// fail after the permission check.
 const ASK_SCRIPT: &str = "\
 local k = KEYS[1]
 local function may(...)
@@ -46,7 +47,8 @@ if hset < 0 then
  local why = redis.pcall('HSET', k, 'f', 'v', 'f').err
  hset = (why:find('run th') or why:find('nknown')) and 0 or 1
 end
-return { hset, may('DELEX', k), may('DELIFEQ', k, ''), may('MSETEX', '1', k, ''), may('CLIENT', 'NO-TOUCH', 'ON') }";
+return { hset, may('DELEX', k), may('DELIFEQ', k, ''), may('MSETEX', '1', k, ''), may('CLIENT', \
+                          'NO-TOUCH', 'ON') }";
 
 /// Whether the user may run these commands; `None` if the server lacks the command, or cannot tell.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,11 +64,12 @@ impl Asked {
     /// Reads the reply to [`ASK_SCRIPT`].
     fn read(response: &Response) -> Self {
         let Ok(Value::Array(flags)) = response else { return Self::default() };
-        let [hset, delex, delifeq, msetex, no_touch] = std::array::from_fn(|index| match flags.get(index) {
-            Some(Value::Int(1)) => Some(true),
-            Some(Value::Int(0)) => Some(false),
-            _ => None,
-        });
+        let [hset, delex, delifeq, msetex, no_touch] =
+            std::array::from_fn(|index| match flags.get(index) {
+                Some(Value::Int(1)) => Some(true),
+                Some(Value::Int(0)) => Some(false),
+                _ => None,
+            });
         Self { hset, delex, delifeq, msetex, no_touch }
     }
 
@@ -87,9 +90,15 @@ impl Permissions {
         in_queue: bool,
     ) -> RedisResult<Self> {
         let none = names::none(prefix);
-        let called = if in_queue { &SCRIPT_COMMANDS[..] } else { &SCRIPT_COMMANDS[..LOCK_COMMANDS] };
+        let called =
+            if in_queue { &SCRIPT_COMMANDS[..] } else { &SCRIPT_COMMANDS[..LOCK_COMMANDS] };
         let mut commands = Vec::from(script_probes(&none));
-        commands.push(command!("EVAL", "return tonumber(redis.pcall('TIME')[1] or '') and 1 or 0", 1, &none));
+        commands.push(command!(
+            "EVAL",
+            "return tonumber(redis.pcall('TIME')[1] or '') and 1 or 0",
+            1,
+            &none
+        ));
         commands.push(command!("PEXPIRE", &none, 1000, "GT"));
         commands.push(command!("MGET", &none));
         commands.push(command!("EVAL", ASK_SCRIPT, 1, &none));
@@ -99,8 +108,9 @@ impl Permissions {
             return Ok(Self::default());
         };
         let error = |response: &Response| response.as_ref().err().and_then(ServerError::of);
-        let [no_digest, no_text] = [("EVALSHA", digest), ("EVAL", text)]
-            .map(|(name, response)| error(response).filter(|error| error.refuses(name)).map(|_| name));
+        let [no_digest, no_text] = [("EVALSHA", digest), ("EVAL", text)].map(|(name, response)| {
+            error(response).filter(|error| error.refuses(name)).map(|_| name)
+        });
         let mut missing: Vec<_> = no_digest.into_iter().chain(no_text).collect();
         // `EVALSHA` alone is not enough if the server does not have the script yet.
         let is_unknown = error(digest).is_some_and(|error| error.code == "NOSCRIPT");
@@ -119,8 +129,8 @@ impl Permissions {
         let no_scripts = needed.find(|name| missing.contains(name));
         let batches = mget.is_ok() && missing.is_empty();
         missing.extend(error(mget).filter(|error| error.lacks("MGET")).map(|_| "MGET"));
-        let no_time =
-            matches!(time, Ok(Value::Int(0))) || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
+        let no_time = matches!(time, Ok(Value::Int(0)))
+            || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
         let runs_scripts = digest.is_ok() && text.is_ok();
         let conditional_expire = matches!(compare, Ok(Value::Int(0)));
         Ok(Self {
@@ -137,9 +147,9 @@ impl Permissions {
 
     /// Tests which native compare-and-set and compare-and-delete commands work, in one round trip.
     ///
-    /// Without scripts, all of them are tried, whatever the server's version. With scripts, only the delete command
-    /// that the version implies is tried. It must be tested in advance, because the fallback for a refused release
-    /// would be sent after the next acquire.
+    /// Without scripts, all of them are tried, whatever the server's version. With scripts, only
+    /// the delete command that the version implies is tried. It must be tested in advance, because
+    /// the fallback for a refused release would be sent after the next acquire.
     pub(super) async fn check_native(
         &mut self,
         connection: &MultiplexedConnection,
@@ -149,13 +159,18 @@ impl Permissions {
         let none = names::none(prefix);
         let delete = |native| delete_if(&none, b"", Form::Delete(native));
         if self.allow_scripts() {
-            let [response] = query_some(connection, [self.allowed_delete(by_version).map(delete)]).await?;
-            self.delete = matches!(response, Some(Err(error)) if is_forbidden(&error)).then_some(None);
+            let [response] =
+                query_some(connection, [self.allowed_delete(by_version).map(delete)]).await?;
+            self.delete =
+                matches!(response, Some(Err(error)) if is_forbidden(&error)).then_some(None);
             return Ok(());
         }
         let set = command!("SET", &none, "", "IFEQ", "", "GET", "PX", 1);
-        let responses =
-            query_all(connection, [set, delete(NativeDelete::Delifeq), delete(NativeDelete::Delex)]).await?;
+        let responses = query_all(
+            connection,
+            [set, delete(NativeDelete::Delifeq), delete(NativeDelete::Delex)],
+        )
+        .await?;
         let has = |at: usize, expected: &Value| is_known(responses.get(at)?, expected);
         self.set_ifeq = has(0, &Value::Nil);
         self.delete = match (has(1, &Value::Int(0)), has(2, &Value::Int(0))) {
@@ -199,13 +214,15 @@ impl Permissions {
 pub(crate) fn permission_probes(prefix: &[u8], client_name: &str) -> Vec<(&'static str, Cmd)> {
     let none = names::none(prefix);
     let [digest, text] = script_probes(&none);
-    let called = SCRIPT_COMMANDS.iter().map(|(name, arguments)| (*name, command!(name, &none, *arguments)));
+    let called =
+        SCRIPT_COMMANDS.iter().map(|(name, arguments)| (*name, command!(name, &none, *arguments)));
     let others = [
         ("EVAL", text),
         ("EVALSHA", digest),
         ("SCRIPT LOAD", command!("SCRIPT", "LOAD", "return 1")),
         ("MGET", command!("MGET", &none)),
-        // These two are invalid, so they create no key. The server checks the permission before the arguments.
+        // These two are invalid, so they create no key. The server checks the permission before the
+        // arguments.
         ("HINCRBY", command!("HINCRBY", &none, "f", "x")),
         ("HSET", command!("HSET", &none, "f", "v", "f")),
         ("TIME", command!("TIME")),
@@ -234,15 +251,22 @@ pub(super) const READ_COUNTER: &str = "HGET of the probe counter";
 pub(super) const INCREMENT_COUNTER: &str = "HINCRBY of the probe counter";
 
 /// Each of those uses, with its command.
-pub(super) const USES: [(&str, &str); 4] =
-    [(GET_MARKER, "GET"), (SET_MARKER, "SET"), (READ_COUNTER, "HGET"), (INCREMENT_COUNTER, "HINCRBY")];
+pub(super) const USES: [(&str, &str); 4] = [
+    (GET_MARKER, "GET"),
+    (SET_MARKER, "SET"),
+    (READ_COUNTER, "HGET"),
+    (INCREMENT_COUNTER, "HINCRBY"),
+];
 
 /// For each permission, what stops working without it.
 const LOST_FEATURES: [(&str, &str); 37] = [
     ("PING", "nothing but convenience"),
     ("CLIENT SETNAME", "the client's name in CLIENT LIST"),
     ("CLIENT TRACKING", "flush notifications: a flush is noticed only at the next probe"),
-    ("INFO", "run id and uptime: each new connection waits out the restart delay; use of newer commands"),
+    (
+        "INFO",
+        "run id and uptime: each new connection waits out the restart delay; use of newer commands",
+    ),
     ("TIME", "the age of the node's data; the wait queue, fenced locks"),
     ("CONFIG", "a durable node is not recognised, and waits out the restart delay after a restart"),
     (GET_MARKER, "the age of the node's data: a flush is not noticed"),
@@ -275,15 +299,25 @@ const LOST_FEATURES: [(&str, &str); 37] = [
     ("ZSCORE", "fenced locks; the wait queue: waiters retry"),
     (
         "scripts",
-        "order among waiters, and fenced locks: locks are extended by SET IFEQ and released natively",
+        "order among waiters, and fenced locks: locks are extended by SET IFEQ and released \
+         natively",
     ),
-    ("scripts, and SET IFEQ in their place", "all locks: none is set that could not be extended or released"),
-    ("CLIENT TRACKING (RESP2 only)", "flush notifications: a flush is noticed only at the next probe"),
+    (
+        "scripts, and SET IFEQ in their place",
+        "all locks: none is set that could not be extended or released",
+    ),
+    (
+        "CLIENT TRACKING (RESP2 only)",
+        "flush notifications: a flush is noticed only at the next probe",
+    ),
 ];
 
 /// Describes what stops working without `permission`.
 pub(super) fn lost_feature(permission: &str) -> &'static str {
-    LOST_FEATURES.iter().find(|(name, _)| *name == permission).map_or("", |(_, lost_feature)| lost_feature)
+    LOST_FEATURES
+        .iter()
+        .find(|(name, _)| *name == permission)
+        .map_or("", |(_, lost_feature)| lost_feature)
 }
 
 /// The commands that scripts call, with arguments that do nothing to a missing key. Locks need the
@@ -334,7 +368,11 @@ mod tests {
         for (name, _) in &SCRIPT_COMMANDS {
             assert!(!lost_feature(name).is_empty(), "{name}");
         }
-        assert!(LOST_FEATURES.iter().all(|(name, lost_feature)| !name.is_empty() && lost_feature.len() > 5));
+        assert!(
+            LOST_FEATURES
+                .iter()
+                .all(|(name, lost_feature)| !name.is_empty() && lost_feature.len() > 5)
+        );
         assert_eq!(lost_feature("something else"), "");
     }
 
@@ -343,7 +381,8 @@ mod tests {
     #[test]
     fn the_documented_acl_matches_the_probed_commands() {
         use std::collections::BTreeSet;
-        let acl = include_str!("../../../docs/acl.md").lines().find(|line| line.starts_with("user app "));
+        let acl =
+            include_str!("../../../docs/acl.md").lines().find(|line| line.starts_with("user app "));
         let documented: BTreeSet<_> = acl
             .unwrap()
             .split(' ')
@@ -374,17 +413,27 @@ mod tests {
 
     #[test]
     fn probed_capabilities_override_the_version() {
-        let by_version =
-            Capabilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..Capabilities::default() };
+        let by_version = Capabilities {
+            set_ifeq: true,
+            delete: Some(NativeDelete::Delifeq),
+            ..Capabilities::default()
+        };
         assert_eq!(Permissions::default().capabilities(by_version), by_version);
-        let permissions =
-            Permissions { no_scripts: Some(RUN_SCRIPTS), delete: Some(None), ..Permissions::default() };
+        let permissions = Permissions {
+            no_scripts: Some(RUN_SCRIPTS),
+            delete: Some(None),
+            ..Permissions::default()
+        };
         let capabilities = permissions.capabilities(by_version);
         assert_eq!(
             (capabilities.no_scripts, capabilities.set_ifeq, capabilities.delete),
             (Some(RUN_SCRIPTS), true, None)
         );
-        assert_eq!(script_use(capabilities), Scripts::Replaced, "a life of a millisecond is as good");
+        assert_eq!(
+            script_use(capabilities),
+            Scripts::Replaced,
+            "a life of a millisecond is as good"
+        );
         assert_eq!(
             script_use(Capabilities { no_scripts: Some("GET"), ..Capabilities::default() }),
             Scripts::Missing

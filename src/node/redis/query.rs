@@ -1,8 +1,8 @@
 //! Sends commands outside the request pipeline, for the handshake and the probes.
 //!
 //! These futures queue their commands on the first poll, so joined futures keep their order and
-//! share one round trip. They are boxed, because each caller would otherwise compile its own copy of the
-//! `redis` crate's futures.
+//! share one round trip. They are boxed, because each caller would otherwise compile its own copy
+//! of the `redis` crate's futures.
 
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
@@ -25,23 +25,27 @@ macro_rules! command {
 }
 pub(super) use command;
 
-/// Sends one command. The outer error is a connection failure or an unproven reply, and the inner one an error reply.
+/// Sends one command. The outer error is a connection failure or an unproven reply, and the inner
+/// one an error reply.
 pub(super) fn query(
     connection: &MultiplexedConnection,
     command: Cmd,
 ) -> BoxFuture<'_, RedisResult<Response>> {
     Box::pin(
-        query_all(connection, [command]).map_ok(|mut responses| responses.pop().unwrap_or(Ok(Value::Nil))),
+        query_all(connection, [command])
+            .map_ok(|mut responses| responses.pop().unwrap_or(Ok(Value::Nil))),
     )
 }
 
-/// Like [`query`], but without a [`NumberedPing`]. Use it only if no vote depends on the reply, or if the connection has
-/// no other purpose.
+/// Like [`query`], but without a [`NumberedPing`]. Use it only if no vote depends on the reply, or
+/// if the connection has no other purpose.
 pub(super) fn query_unproven(
     connection: &MultiplexedConnection,
     command: Cmd,
 ) -> BoxFuture<'_, RedisResult<Response>> {
-    Box::pin(async move { connection.clone().send_packed_command(&command).await.map(Value::extract_error) })
+    Box::pin(async move {
+        connection.clone().send_packed_command(&command).await.map(Value::extract_error)
+    })
 }
 
 /// Sends these commands together, and returns a response for each.
@@ -52,7 +56,8 @@ pub(super) fn query_all(
     send_all(connection, commands, Some(NumberedPing::new()))
 }
 
-/// Sends the commands that are present together, and returns each response in its command's position.
+/// Sends the commands that are present together, and returns each response in its command's
+/// position.
 pub(super) fn query_some<const N: usize>(
     connection: &MultiplexedConnection,
     commands: [Option<Cmd>; N],
@@ -60,8 +65,8 @@ pub(super) fn query_some<const N: usize>(
     send_some(connection, commands, Some(NumberedPing::new()))
 }
 
-/// Like [`query_some`], for a connection with a single write. A server that refuses `PING`, such as a replica without
-/// its primary, can still describe itself.
+/// Like [`query_some`], for a connection with a single write. A server that refuses `PING`, such as
+/// a replica without its primary, can still describe itself.
 pub(super) fn query_some_unproven<const N: usize>(
     connection: &MultiplexedConnection,
     commands: [Option<Cmd>; N],

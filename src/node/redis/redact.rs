@@ -5,14 +5,16 @@ use redis::Value;
 use super::address::{Address, REDACTED};
 use crate::protocol::lock::message::{Auxiliary, Operation, Owner, ServerMessage};
 
-/// From this many characters on, the start of a password is taken for an echo. A shorter one may be a word of the
-/// server's own, and masking that would give it away.
+/// From this many characters on, the start of a password is taken for an echo. A shorter one may be
+/// a word of the server's own, and masking that would give it away.
 const MIN_ECHO_CHARS: usize = 16;
 
 impl ServerMessage {
     /// Removes `password` from a server's text, even if the server has cut it short.
     pub fn redact(text: &str, password: Option<&str>) -> String {
-        let Some(password) = password.filter(|password| !password.is_empty()) else { return text.to_owned() };
+        let Some(password) = password.filter(|password| !password.is_empty()) else {
+            return text.to_owned();
+        };
         let start: String = password.chars().take(MIN_ECHO_CHARS).collect();
         let masked = text.replace(password, REDACTED);
         let own_words = without_arguments(&masked);
@@ -31,15 +33,24 @@ pub(super) fn without_arguments(text: &str) -> &str {
 
 /// Masks the node's password in the displayable strings of a reply, in case the server echoes it.
 /// Fields that the client parses are left unchanged.
-pub(super) fn without_password(operation: &Operation, mut reply: Value, address: &Address) -> Value {
+pub(super) fn without_password(
+    operation: &Operation,
+    mut reply: Value,
+    address: &Address,
+) -> Value {
     // Skip a scan's cursor and key names, because the client sends them back to the server.
     let is_scan = matches!(operation, Operation::Auxiliary { request: Auxiliary::Scan { .. }, .. });
     if let (true, Value::Array(parts)) = (is_scan, &mut reply) {
         let shown = parts.iter_mut().skip(1).enumerate().filter(|(index, _)| index % 5 != 0);
         shown.for_each(|(_, part)| redact(part, 0, address));
     } else if address.has_password() {
-        // The reply with a queue position starts with four numbers. One is sent as a string, and must not be masked.
-        redact(&mut reply, if matches!(operation, Operation::Queue { .. }) { 4 } else { 0 }, address);
+        // The reply with a queue position starts with four numbers. One is sent as a string, and
+        // must not be masked.
+        redact(
+            &mut reply,
+            if matches!(operation, Operation::Queue { .. }) { 4 } else { 0 },
+            address,
+        );
     }
     reply
 }
@@ -48,7 +59,9 @@ pub(super) fn without_password(operation: &Operation, mut reply: Value, address:
 /// masked only if the password is too long to match by chance.
 fn redact(value: &mut Value, numbers: usize, address: &Address) {
     match value {
-        Value::BulkString(bytes) if Owner::from_hex(bytes).is_none() || address.has_long_password() => {
+        Value::BulkString(bytes)
+            if Owner::from_hex(bytes).is_none() || address.has_long_password() =>
+        {
             if let Some(redacted) = address.redact_bytes(bytes) {
                 *bytes = redacted;
             }
@@ -89,7 +102,10 @@ mod tests {
     #[test]
     fn a_shortened_or_escaped_echo_is_masked() {
         for (text, shown) in [
-            ("unknown command `auth`, with args beginning with: `user`, `pass", "unknown command `auth`"),
+            (
+                "unknown command `auth`, with args beginning with: `user`, `pass",
+                "unknown command `auth`",
+            ),
             ("cannot run [AUTH password-ü-0123456...]", "cannot run [AUTH ***"),
             (r"bad token 'password-ü-0123456\'789'", "bad token '***"),
             ("password-ü-0123456'789 is wrong", "*** is wrong"),
@@ -103,7 +119,8 @@ mod tests {
     /// one is masked even in an owner.
     #[test]
     fn masking_a_short_password_preserves_numbers_and_owners() {
-        let address = |password: &str| Address::parse(&format!("redis://:{password}@127.0.0.1:1")).unwrap();
+        let address =
+            |password: &str| Address::parse(&format!("redis://:{password}@127.0.0.1:1")).unwrap();
         let key = Key::new(*b"k");
         let owner = Owner::from_bytes([0x17; 16]);
         let client = ClientId::default();
@@ -111,16 +128,29 @@ mod tests {
         let polls = false;
         let rename_from = None;
         let score = None;
-        let queue =
-            Operation::Queue { key, owner, client, polls, rename_from, yields: false, score, hand_over };
+        let queue = Operation::Queue {
+            key,
+            owner,
+            client,
+            polls,
+            rename_from,
+            yields: false,
+            score,
+            hand_over,
+        };
         let place = |holder: &str| {
             let [before, entered, time, left] = [0, 1, 17, 17].map(Value::Int);
             Value::Array(vec![before, bulk("1717"), entered, time, bulk(holder), left])
         };
         let hex = "17".repeat(16);
-        for (holder, password, shown) in [(&*hex, "17", &*hex), ("a17", "17", "a***"), (&*hex, &*hex, "***")]
+        for (holder, password, shown) in
+            [(&*hex, "17", &*hex), ("a17", "17", "a***"), (&*hex, &*hex, "***")]
         {
-            assert_eq!(without_password(&queue, place(holder), &address(password)), place(shown), "{holder}");
+            assert_eq!(
+                without_password(&queue, place(holder), &address(password)),
+                place(shown),
+                "{holder}"
+            );
         }
     }
 }

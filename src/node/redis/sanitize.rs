@@ -1,4 +1,5 @@
-//! Makes text from a server safe to display: one line of bounded length, without control characters.
+//! Makes text from a server safe to display: one line of bounded length, without control
+//! characters.
 //!
 //! Raw text could inject terminal escape sequences or forge log lines. It is sanitized here, once,
 //! before the rest of the library sees it.
@@ -37,7 +38,8 @@ fn escape_and_truncate(text: &str, max_len: usize) -> Arc<str> {
     line.into()
 }
 
-/// Whether the character is a line end or terminal control code, is invisible, or changes the text direction.
+/// Whether the character is a line end or terminal control code, is invisible, or changes the text
+/// direction.
 pub(crate) fn is_harmful(character: char) -> bool {
     let hidden = ['\u{200b}'..='\u{200f}', '\u{2028}'..='\u{202e}', '\u{2060}'..='\u{206f}'];
     character.is_control()
@@ -83,7 +85,8 @@ mod tests {
                 text.push(char::from(random.random_range(0_u8..=255)));
             }
             let text = text.repeat(random.random_range(1..8));
-            for (shown, max_len) in [(shown(&text), MAX_MESSAGE_LEN), (word(&text), MAX_FIELD_LEN)] {
+            for (shown, max_len) in [(shown(&text), MAX_MESSAGE_LEN), (word(&text), MAX_FIELD_LEN)]
+            {
                 assert!(!shown.chars().any(is_harmful), "{shown:?}");
                 assert!(!shown.bytes().any(|byte| byte < 0x20), "{shown:?}");
                 assert!(shown.chars().count() <= 10 * max_len + 1);

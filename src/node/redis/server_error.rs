@@ -10,7 +10,8 @@ use super::redact::without_arguments;
 use super::sanitize::shown;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 
-/// Classifies a connection or server error, and formats it for display, sanitized and without the password.
+/// Classifies a connection or server error, and formats it for display, sanitized and without the
+/// password.
 pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {
     let text = ServerError::of(error)
         .map_or_else(|| error.to_string(), |error| error.text(address.topology().is_cluster()));
@@ -59,8 +60,8 @@ impl ServerError {
     /// classification does not depend on the password.
     pub(super) fn without_password(self, address: &Address) -> Self {
         let is_cluster = address.topology().is_cluster();
-        let shown =
-            (is_cluster || address.has_password()).then(|| shown(&address.redact(&self.text(is_cluster))));
+        let shown = (is_cluster || address.has_password())
+            .then(|| shown(&address.redact(&self.text(is_cluster))));
         Self { shown, ..self }
     }
 
@@ -76,7 +77,8 @@ impl ServerError {
         let separator = if self.detail.is_empty() { "" } else { " " };
         let cause = match self.code.as_str() {
             "MOVED" if !is_cluster => {
-                " (Redis Cluster redirect: a sharded cluster needs a redis+cluster:// address, and a prefix with a hash tag)"
+                " (Redis Cluster redirect: a sharded cluster needs a redis+cluster:// address, and \
+                 a prefix with a hash tag)"
             }
             "ASK" => " (the slot is migrating; `redis-cli --cluster fix` ends a stuck migration)",
             _ => "",
@@ -118,7 +120,8 @@ impl ServerError {
     /// Whether a native command found a key of the wrong type. `DELEX` words this error
     /// differently.
     pub(super) fn is_of_wrong_type(&self) -> bool {
-        self.code == "WRONGTYPE" || (self.code == "ERR" && self.detail.contains("should be of string type"))
+        self.code == "WRONGTYPE"
+            || (self.code == "ERR" && self.detail.contains("should be of string type"))
     }
 
     /// Whether the error may concern only some of the command's keys, so that retrying them
@@ -129,8 +132,14 @@ impl ServerError {
 }
 
 fn names_a_script(detail: &str) -> bool {
-    let marks =
-        ["script: ", "@user_script", "user_script:", "running script", "executing the script", "in script"];
+    let marks = [
+        "script: ",
+        "@user_script",
+        "user_script:",
+        "running script",
+        "executing the script",
+        "in script",
+    ];
     marks.iter().any(|mark| detail.contains(mark))
 }
 

@@ -47,7 +47,8 @@ impl Settings {
     /// The marker's prefix, or `None` if the client needs no marker. Wait queues, the restart delay
     /// and groups each need one.
     pub(super) fn marker_prefix(&self) -> Option<&Arc<[u8]>> {
-        (self.in_queue || self.delay.is_some() || self.address.topology().is_group()).then_some(&self.prefix)
+        (self.in_queue || self.delay.is_some() || self.address.topology().is_group())
+            .then_some(&self.prefix)
     }
 
     /// The fields that name this node in the report of a hazard.
@@ -62,17 +63,22 @@ impl Settings {
 
     /// How long a connection attempt may go without progress.
     pub(super) fn stall_timeout(&self) -> Duration {
-        self.connect_timeout.unwrap_or_else(|| self.timeouts().close_after().min(Duration::from_secs(2)))
+        self.connect_timeout
+            .unwrap_or_else(|| self.timeouts().close_after().min(Duration::from_secs(2)))
     }
 
     /// The address with fresh credentials from the credentials provider, if there is one.
-    pub(super) fn current_address(&self) -> impl Future<Output = Result<Address, ServerMessage>> + use<> {
+    pub(super) fn current_address(
+        &self,
+    ) -> impl Future<Output = Result<Address, ServerMessage>> + use<> {
         let address = self.address.clone();
-        let fetch = self.connection.credentials.as_ref().map(|provider| (provider.0)(address.name()));
+        let fetch =
+            self.connection.credentials.as_ref().map(|provider| (provider.0)(address.name()));
         async move {
             let Some(fetch) = fetch else { return Ok(address) };
-            let credentials =
-                fetch.await.map_err(|error| sanitize::shown(&format!("no credentials: {error}")))?;
+            let credentials = fetch
+                .await
+                .map_err(|error| sanitize::shown(&format!("no credentials: {error}")))?;
             Ok(address.with_credentials(credentials.user.as_deref(), &credentials.password))
         }
     }

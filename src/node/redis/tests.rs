@@ -1,4 +1,5 @@
-//! A scripted server for the tests of this layer, and tests of the probe and permission commands against it.
+//! A scripted server for the tests of this layer, and tests of the probe and permission commands
+//! against it.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
@@ -58,7 +59,8 @@ pub(super) fn count(received: &Received, start: &str) -> usize {
     received.lock().unwrap().iter().filter(|command| command.starts_with(start)).count()
 }
 
-/// Lets a scripted server and its connection finish a round trip, while the paused clock stands still.
+/// Lets a scripted server and its connection finish a round trip, while the paused clock stands
+/// still.
 pub(super) async fn round_trip() {
     for _ in 0..10 {
         tokio::task::yield_now().await;
@@ -81,7 +83,8 @@ pub(super) fn echo(command: &str) -> Option<String> {
     command.strip_prefix("PING ").map(|number| format!("{}\r\n", bulk(number)))
 }
 
-/// Answers each command on this connection, until it ends. It echoes the numbered `PING`s, and `reply` gets the rest.
+/// Answers each command on this connection, until it ends. It echoes the numbered `PING`s, and
+/// `reply` gets the rest.
 pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     mut reply: impl FnMut(&str) -> String,
@@ -223,7 +226,10 @@ async fn optional_probe_commands_may_fail_with_any_error() {
     let plan = Plan { prefix, whole: true, ..Plan::default() };
     let (connection, _) = connected(reply).await;
     let probe = reading::read(&connection, &clock, &plan).await.unwrap();
-    assert_eq!((probe.marker, probe.forbidden), (MarkerValue::Absent, vec!["INFO", "TIME", "CONFIG"]));
+    assert_eq!(
+        (probe.marker, probe.forbidden),
+        (MarkerValue::Absent, vec!["INFO", "TIME", "CONFIG"])
+    );
 
     let (starting, _) = connected(|_| "-LOADING the dataset").await;
     assert!(reading::read(&starting, &clock, &plan).await.is_err());
@@ -236,7 +242,8 @@ async fn a_probe_records_its_kind_and_the_corrections_of_the_clock() {
     let clock = Clock::system(tokio::runtime::Handle::current());
     clock.put_forward(Duration::from_secs(1));
 
-    let probe = reading::read(&connection, &clock, &Plan { whole: true, ..Plan::default() }).await.unwrap();
+    let probe =
+        reading::read(&connection, &clock, &Plan { whole: true, ..Plan::default() }).await.unwrap();
 
     assert_eq!((probe.whole, probe.put_forward), (true, 1));
 }
@@ -246,9 +253,15 @@ async fn probe_counters_are_pruned_only_above_32_runs() {
     for (runs, expected) in [(32, 0), (33, 1)] {
         let fields = format!("*{runs}{}", "\r\n$3\r\nold".repeat(runs));
         let (connection, received) =
-            connected(move |command| if command.starts_with("HKEYS") { fields.clone() } else { ":1".into() })
-                .await;
-        counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true).await.unwrap();
+            connected(
+                move |command| {
+                    if command.starts_with("HKEYS") { fields.clone() } else { ":1".into() }
+                },
+            )
+            .await;
+        counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true)
+            .await
+            .unwrap();
         assert_eq!(count(&received, "HDEL"), expected);
     }
 }
@@ -267,7 +280,9 @@ async fn only_the_probe_counters_of_earlier_runs_are_pruned() {
     })
     .await;
 
-    counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true).await.unwrap();
+    counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true)
+        .await
+        .unwrap();
 
     let command = deletions.try_recv().unwrap();
     assert_eq!(command.split(' ').skip(2).collect::<Vec<_>>(), ["old"; 33]);

@@ -1,4 +1,5 @@
-//! The in-memory implementation of the auxiliary operations: records, revocation, existence checks and scans.
+//! The in-memory implementation of the auxiliary operations: records, revocation, existence checks
+//! and scans.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,52 +7,66 @@ use std::time::Duration;
 use super::{Store, StoredValue, millis};
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{
-    Auxiliary, Data, Found, HOLDER_SUFFIX, Holder, HolderValue, Key, Reply, Scanned, TOMBSTONE, auxiliary_key,
+    Auxiliary, Data, Found, HOLDER_SUFFIX, Holder, HolderValue, Key, Reply, Scanned, TOMBSTONE,
+    auxiliary_key,
 };
 
 impl Store {
     pub(super) fn auxiliary(&mut self, key: &Key, request: &Auxiliary, now: Instant) -> Reply {
         match request {
             Auxiliary::WriteRecord { value, ttl } => {
-                self.records.insert(key.clone(), (value.clone(), millis(now.after(ttl.duration()))));
+                self.records
+                    .insert(key.clone(), (value.clone(), millis(now.after(ttl.duration()))));
                 Reply::Granted
             }
             Auxiliary::RestoreRecord { value, ttl } => match self.stored_record(key, now) {
                 Some(_) => Reply::Granted,
-                None => self.auxiliary(key, &Auxiliary::WriteRecord { value: value.clone(), ttl: *ttl }, now),
+                None => self.auxiliary(
+                    key,
+                    &Auxiliary::WriteRecord { value: value.clone(), ttl: *ttl },
+                    now,
+                ),
             },
             Auxiliary::RaiseCount { count, ttl } => {
-                let stored =
-                    self.stored_record(key, now).and_then(|text| str::from_utf8(&text).ok()?.parse().ok());
+                let stored = self
+                    .stored_record(key, now)
+                    .and_then(|text| str::from_utf8(&text).ok()?.parse().ok());
                 let value = stored.unwrap_or(0).max(*count).to_string().into_bytes().into();
                 let ttl = self.record_ttl(key, now).unwrap_or_default().max(ttl.duration());
                 self.records.insert(key.clone(), (value, millis(now.after(ttl))));
                 Reply::Granted
             }
-            Auxiliary::ReadTtl => self.record_ttl(key, now).map(Data::Ttl).map_or(Reply::Absent, Reply::Data),
+            Auxiliary::ReadTtl => {
+                self.record_ttl(key, now).map(Data::Ttl).map_or(Reply::Absent, Reply::Data)
+            }
             Auxiliary::ReadRecord | Auxiliary::ReadLongRecord => {
                 self.stored_record(key, now).map(Data::Record).map_or(Reply::Absent, Reply::Data)
             }
             Auxiliary::AwaitReplicas { value } => {
-                let is_lock =
-                    self.holder(key, now).is_some_and(|holder| holder.value == HolderValue::read(value));
+                let is_lock = self
+                    .holder(key, now)
+                    .is_some_and(|holder| holder.value == HolderValue::read(value));
                 let has_value = is_lock || self.stored_record(key, now).as_ref() == Some(value);
                 if has_value { Reply::Granted } else { Reply::Absent }
             }
-            Auxiliary::CountReaders => Reply::Data(Data::Readers(self.readers(key, now).len() as u32)),
+            Auxiliary::CountReaders => {
+                Reply::Data(Data::Readers(self.readers(key, now).len() as u32))
+            }
             Auxiliary::Revoke(value) => self.revoke(key, value, now),
             Auxiliary::ClearTombstone(owner) => {
                 let revoked = self.holder(key, now).and_then(|holder| holder.value.revoked());
                 let is_ours = revoked == Some(HolderValue::Owner(*owner));
                 if is_ours && self.remove(key) { Reply::Granted } else { Reply::NotOurs }
             }
-            Auxiliary::LeaveQueue { owner, client } => self.leave_queue(key, (*owner, *client), now),
+            Auxiliary::LeaveQueue { owner, client } => {
+                self.leave_queue(key, (*owner, *client), now)
+            }
             Auxiliary::DonateTurn { owner, client, score } => {
                 self.donate_turn(key, (*owner, *client), *score, now)
             }
-            Auxiliary::Probe(keys) => {
-                Reply::Data(Data::Taken(keys.iter().map(|key| self.live(key, now).is_some()).collect()))
-            }
+            Auxiliary::Probe(keys) => Reply::Data(Data::Taken(
+                keys.iter().map(|key| self.live(key, now).is_some()).collect(),
+            )),
             Auxiliary::ProbeQueue => self.probe_queue(key, None, now),
             Auxiliary::ProbeOffer(slot) => self.probe_queue(key, Some(*slot), now),
             Auxiliary::Scan { pattern, .. } => {
@@ -59,7 +74,8 @@ impl Store {
                 keys.retain(|each| {
                     each.strip_prefix(key.as_bytes()).is_some_and(|name| matches(pattern, name))
                 });
-                let locks = keys.into_iter().filter_map(|each| self.scanned(each, key, now)).collect();
+                let locks =
+                    keys.into_iter().filter_map(|each| self.scanned(each, key, now)).collect();
                 Reply::Data(Data::Page { cursor: 0, locks })
             }
         }
@@ -106,8 +122,10 @@ fn matches(pattern: &[u8], name: &[u8]) -> bool {
             let first = matched.iter().position(|matched| *matched).unwrap_or(matched.len());
             matched[first..].fill(true);
         } else {
-            let longer =
-                name.iter().zip(&matched).map(|(byte, matched)| *matched && [*byte, b'?'].contains(symbol));
+            let longer = name
+                .iter()
+                .zip(&matched)
+                .map(|(byte, matched)| *matched && [*byte, b'?'].contains(symbol));
             matched = [false].into_iter().chain(longer).collect();
         }
     }

@@ -26,8 +26,9 @@ impl Store {
         Reply::Fenced(FencingToken::new(claimed.number))
     }
 
-    /// Models the `ZADD` that a scriptless fenced acquire sends after its `SET`, whether or not that was granted.
-    /// Returns the reply for a granted set, or `None` if the claim script must follow.
+    /// Models the `ZADD` that a scriptless fenced acquire sends after its `SET`, whether or not
+    /// that was granted. Returns the reply for a granted set, or `None` if the claim script must
+    /// follow.
     pub fn offer_candidate(
         &mut self,
         key: &Key,
@@ -114,9 +115,16 @@ mod tests {
         let key = Key::new(*b"k");
         assert_eq!(claim(&mut store, 1, 100, at(0)), Reply::Fenced(FencingToken::new(100)));
         assert_eq!(claim(&mut store, 1, 90, at(1)), Reply::Fenced(FencingToken::new(101)));
-        assert!(matches!(claim(&mut store, 2, 900, at(1)), Reply::Held(_)), "a refusal leaves it alone");
+        assert!(
+            matches!(claim(&mut store, 2, 900, at(1)), Reply::Held(_)),
+            "a refusal leaves it alone"
+        );
         store.execute(
-            &Operation::Release { key: key.clone(), owner: Owner::from_bytes([1; 16]), asks: false },
+            &Operation::Release {
+                key: key.clone(),
+                owner: Owner::from_bytes([1; 16]),
+                asks: false,
+            },
             at(2),
         );
 
@@ -151,7 +159,11 @@ mod tests {
         assert_eq!(store.execute(&raise(1, 500), at(1)), Reply::Granted);
         assert_eq!(store.counter(&key, at(1)).map(|counter| counter.number), Some(500));
         assert_eq!(store.execute(&raise(1, 400), at(1)), Reply::Granted);
-        assert_eq!(store.counter(&key, at(1)).map(|counter| counter.number), Some(500), "never lowered");
+        assert_eq!(
+            store.counter(&key, at(1)).map(|counter| counter.number),
+            Some(500),
+            "never lowered"
+        );
         store.remove(&key);
         assert_eq!(store.execute(&raise(1, 600), at(1)), Reply::Absent);
     }

@@ -1,7 +1,7 @@
 //! An in-memory model of one server's data and of the operations on it.
 //!
-//! It behaves exactly as the commands and scripts do on a real server, which `tests/lua` checks. Time is an argument.
-//! The in-memory node and the simulation add connections and faults.
+//! It behaves exactly as the commands and scripts do on a real server, which `tests/lua` checks.
+//! Time is an argument. The in-memory node and the simulation add connections and faults.
 
 mod auxiliary;
 mod counters;
@@ -90,7 +90,9 @@ impl Store {
             Operation::Claim { key, owner, ttl, fence: Some(fence) } => {
                 self.claim_fenced(key, *owner, *ttl, *fence, now)
             }
-            Operation::Extend { key, owner, ttl, carry } => self.extend(key, *owner, *ttl, *carry, now),
+            Operation::Extend { key, owner, ttl, carry } => {
+                self.extend(key, *owner, *ttl, *carry, now)
+            }
             Operation::Raise { key, owner, carry } => self.raise(key, *owner, *carry, now),
             Operation::Release { key, owner, asks } => {
                 let reply = self.release(key, *owner, now);
@@ -100,7 +102,16 @@ impl Store {
             Operation::HandOver { key, owner, client, hand_over } => {
                 self.hand_over(key, (*owner, *client), *hand_over, now)
             }
-            Operation::Queue { key, owner, client, polls, rename_from, yields, score, hand_over } => {
+            Operation::Queue {
+                key,
+                owner,
+                client,
+                polls,
+                rename_from,
+                yields,
+                score,
+                hand_over,
+            } => {
                 let owner = *owner;
                 let client = *client;
                 let hand_over = *hand_over;
@@ -145,7 +156,9 @@ impl Store {
                 entry.extend_ttl(ttl, now);
                 Reply::Granted
             }
-            Some(entry) => Reply::Held(Holder { value: entry.holder(), remaining: entry.remaining(now) }),
+            Some(entry) => {
+                Reply::Held(Holder { value: entry.holder(), remaining: entry.remaining(now) })
+            }
             None => {
                 self.insert(key, StoredValue::Owner(owner), Some(ttl.duration()), now);
                 Reply::Granted
@@ -153,7 +166,14 @@ impl Store {
         }
     }
 
-    fn extend(&mut self, key: &Key, owner: Owner, ttl: Ttl, carry: Option<Carry>, now: Instant) -> Reply {
+    fn extend(
+        &mut self,
+        key: &Key,
+        owner: Owner,
+        ttl: Ttl,
+        carry: Option<Carry>,
+        now: Instant,
+    ) -> Reply {
         match self.live(key, now) {
             Some(entry) if entry.value == StoredValue::Owner(owner) => {
                 entry.extend_ttl(ttl, now);
@@ -181,8 +201,8 @@ impl Store {
     /// Sets a key to another client's value, with or without an expiry.
     pub fn put_foreign(&mut self, key: &Key, value: &[u8], ttl: Option<Duration>, now: Instant) {
         // A foreign value in the format of an owner is indistinguishable from one.
-        let stored =
-            Owner::from_hex(value).map_or_else(|| StoredValue::Foreign(value.into()), StoredValue::Owner);
+        let stored = Owner::from_hex(value)
+            .map_or_else(|| StoredValue::Foreign(value.into()), StoredValue::Owner);
         self.insert(key, stored, ttl, now);
     }
 
@@ -224,7 +244,8 @@ impl Store {
         self.records.clear();
     }
 
-    /// Replaces the data with that of `primary`, as replication does. Subscriptions are not replicated.
+    /// Replaces the data with that of `primary`, as replication does. Subscriptions are not
+    /// replicated.
     pub fn copy_data_from(&mut self, primary: &Self) {
         self.entries.clone_from(&primary.entries);
         self.queues.clone_from(&primary.queues);
@@ -237,8 +258,8 @@ impl Store {
         self.entries.insert(key.clone(), Stored { value, expires });
     }
 
-    /// The entry of a key that has not expired. Servers count in whole milliseconds, and a key still exists during the
-    /// millisecond of its expiry.
+    /// The entry of a key that has not expired. Servers count in whole milliseconds, and a key
+    /// still exists during the millisecond of its expiry.
     fn live(&mut self, key: &Key, now: Instant) -> Option<&mut Stored> {
         let expired = self.entries.get(key)?.expires.is_some_and(|expires| millis(now) > expires);
         if expired {
@@ -291,7 +312,10 @@ mod tests {
         assert!(matches!(store.execute(&set(other), at(110)), Reply::Held(_)));
         assert_eq!(store.execute(&set(other), at(111)), Reply::Granted);
         assert_eq!(
-            store.execute(&Operation::Release { key: key.clone(), owner: mine, asks: false }, at(112)),
+            store.execute(
+                &Operation::Release { key: key.clone(), owner: mine, asks: false },
+                at(112)
+            ),
             held_by(2)
         );
         assert_eq!(store.keys(at(112)).as_slice(), std::slice::from_ref(&key));
@@ -299,10 +323,14 @@ mod tests {
     }
 
     fn held_by(byte: u8) -> Reply {
-        Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([byte; 16])), remaining: None })
+        Reply::Held(Holder {
+            value: HolderValue::Owner(Owner::from_bytes([byte; 16])),
+            remaining: None,
+        })
     }
 
-    /// Rule 7: an extension can lengthen the TTL but never shortens it. The same holds for a claim by the key's owner.
+    /// Rule 7: an extension can lengthen the TTL but never shortens it. The same holds for a claim
+    /// by the key's owner.
     #[test]
     fn extending_never_shortens_the_ttl() {
         let key = Key::new(*b"k");
@@ -310,10 +338,19 @@ mod tests {
         let mut store = Store::default();
         store.execute(&Operation::Set { key: key.clone(), owner, ttl: ttl(1_000) }, at(0));
 
-        store.execute(&Operation::Extend { key: key.clone(), owner, ttl: ttl(100), carry: None }, at(10));
+        store.execute(
+            &Operation::Extend { key: key.clone(), owner, ttl: ttl(100), carry: None },
+            at(10),
+        );
         assert_eq!(store.holder(&key, at(10)).unwrap().remaining, Some(Duration::from_millis(990)));
-        store.execute(&Operation::Claim { key: key.clone(), owner, ttl: ttl(2_000), fence: None }, at(10));
-        assert_eq!(store.holder(&key, at(10)).unwrap().remaining, Some(Duration::from_millis(2_000)));
+        store.execute(
+            &Operation::Claim { key: key.clone(), owner, ttl: ttl(2_000), fence: None },
+            at(10),
+        );
+        assert_eq!(
+            store.holder(&key, at(10)).unwrap().remaining,
+            Some(Duration::from_millis(2_000))
+        );
     }
 
     /// Foreign data of any kind counts as held and is never touched.
@@ -334,7 +371,9 @@ mod tests {
         }
         store.put_other_type(&key, at(5));
         for operation in &operations {
-            let Reply::Held(holder) = store.execute(operation, at(5)) else { panic!("{operation:?}") };
+            let Reply::Held(holder) = store.execute(operation, at(5)) else {
+                panic!("{operation:?}")
+            };
             assert_eq!(holder.value, HolderValue::NotALock);
         }
         assert_eq!(store.holder(&key, at(99)).unwrap().remaining, None);

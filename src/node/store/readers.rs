@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Store, Stored, StoredValue, millis};
-use crate::protocol::lock::message::{Holder, HolderValue, Key, MAX_READERS, Owner, ReaderAction, Reply};
+use crate::protocol::lock::message::{
+    Holder, HolderValue, Key, MAX_READERS, Owner, ReaderAction, Reply,
+};
 use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::primitives::owner::OwnerKind;
 
@@ -12,9 +14,16 @@ use crate::protocol::primitives::owner::OwnerKind;
 pub(super) type Members = BTreeMap<Owner, u64>;
 
 impl Store {
-    pub(super) fn reader(&mut self, key: &Key, owner: Owner, action: &ReaderAction, now: Instant) -> Reply {
+    pub(super) fn reader(
+        &mut self,
+        key: &Key,
+        owner: Owner,
+        action: &ReaderAction,
+        now: Instant,
+    ) -> Reply {
         let holder = self.holder(key, now);
-        let members = self.members(key, now).map(|members| (members.contains_key(&owner), members.len()));
+        let members =
+            self.members(key, now).map(|members| (members.contains_key(&owner), members.len()));
         let (is_member, count) = members.unwrap_or_default();
         match (action, holder) {
             (ReaderAction::Claim { .. }, Some(holder))
@@ -22,7 +31,9 @@ impl Store {
             {
                 Reply::Held(holder)
             }
-            (_, Some(holder)) if members.is_none() => Reply::Held(Holder { remaining: None, ..holder }),
+            (_, Some(holder)) if members.is_none() => {
+                Reply::Held(Holder { remaining: None, ..holder })
+            }
             (ReaderAction::Claim { ttl, gate }, _) => {
                 let is_writer = |holder: &Holder| matches!(holder.value, HolderValue::Owner(owner) if OwnerKind::of(owner) == OwnerKind::Writer);
                 match gate.as_ref().and_then(|gate| self.holder(gate, now)).filter(is_writer) {
@@ -43,8 +54,10 @@ impl Store {
             (ReaderAction::Release { .. }, _) => {
                 if let Some(members) = self.members(key, now) {
                     members.remove(&owner);
-                    let latest =
-                        members.values().max().map_or(0, |deadline| deadline.saturating_sub(millis(now) + 1));
+                    let latest = members
+                        .values()
+                        .max()
+                        .map_or(0, |deadline| deadline.saturating_sub(millis(now) + 1));
                     self.set_ttl(key, Duration::from_millis(latest.max(1)), now);
                 }
                 Reply::Granted

@@ -1,6 +1,7 @@
 //! Parses node addresses, and lists of addresses, from user input.
 //!
-//! An error is the reason alone, and never quotes the input: once an address is malformed, any part of it may be a password.
+//! An error is the reason alone, and never quotes the input: once an address is malformed, any part
+//! of it may be a password.
 
 mod list;
 mod options;

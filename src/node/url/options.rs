@@ -1,4 +1,5 @@
-//! The query options that do not concern a group: `tls_name`, and those that are ignored or refused.
+//! The query options that do not concern a group: `tls_name`, and those that are ignored or
+//! refused.
 
 use redis::{ConnectionAddr, ConnectionInfo};
 
@@ -21,14 +22,15 @@ pub(super) fn take_tls_name(
     }
     #[cfg(feature = "tls-isolated-no-provider")]
     if rustls::pki_types::ServerName::try_from(name.as_str()).is_err() {
-        return Err(
-            "tls_name must be an ASCII host name or an IP address, without a port or a wildcard".into()
-        );
+        return Err("tls_name must be an ASCII host name or an IP address, without a port or a \
+                    wildcard"
+            .into());
     }
     Ok(Some(name))
 }
 
-/// Logs a warning if some options have no effect. `has_password` says whether the address has a password in its query.
+/// Logs a warning if some options have no effect. `has_password` says whether the address has a
+/// password in its query.
 pub(super) fn check(
     options: &[(String, String)],
     info: &ConnectionInfo,
@@ -39,12 +41,17 @@ pub(super) fn check(
         if is_ignored(name, value, info)? {
             // An `&` in a socket's password makes the rest of it look like an option.
             let may_be_secret = value.is_empty() || has_password;
-            ignored.push(if may_be_secret { "***".to_owned() } else { name.escape_debug().to_string() });
+            ignored.push(if may_be_secret {
+                "***".to_owned()
+            } else {
+                name.escape_debug().to_string()
+            });
         }
     }
     if !ignored.is_empty() {
         let has_sni = options.iter().any(|(name, _)| name.eq_ignore_ascii_case("sni"));
-        let hint = if has_sni { ": to set the name of a TLS server, write tls_name=NAME" } else { "" };
+        let hint =
+            if has_sni { ": to set the name of a TLS server, write tls_name=NAME" } else { "" };
         tracing::warn!(
             address = %info.addr(), ignored_options = %ignored.join(","),
             "some query options of this address have no effect{hint}"
@@ -55,9 +62,10 @@ pub(super) fn check(
 
 /// Whether a query option has no effect here.
 ///
-/// Returns an error for options with which other libraries select the server, keys, credentials or encryption. Neither
-/// choice would be safe for them: ignoring one would separate this client's locks from those libraries' locks, and
-/// obeying it would separate them from the locks of earlier releases, which ignore it.
+/// Returns an error for options with which other libraries select the server, keys, credentials or
+/// encryption. Neither choice would be safe for them: ignoring one would separate this client's
+/// locks from those libraries' locks, and obeying it would separate them from the locks of earlier
+/// releases, which ignore it.
 fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, String> {
     let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
     let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
@@ -78,8 +86,8 @@ fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, St
         // Certificates are verified regardless of these options.
         "sslcertreqs" | "sslcheckhostname" if is_tls => return Ok(true),
         _ if has(&["ssl", "tls", "secure", "cert", "scheme"]) => {
-            "the query does not configure TLS, apart from tls_name=NAME: use rediss:// for TLS and redis:// without, and give \
-             certificates in the client's settings"
+            "the query does not configure TLS, apart from tls_name=NAME: use rediss:// for TLS and \
+             redis:// without, and give certificates in the client's settings"
                 .into()
         }
         _ if has(&["pass", "pwd", "user", "auth", "token", "secret"]) => {
@@ -89,7 +97,9 @@ fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, St
             "the query does not select a server: give each server its own address".into()
         }
         _ if has(&["sentinel", "master", "cluster", "servicename"]) => {
-            "the query does not select Sentinel or Cluster: write redis+sentinel://host/NAME or redis+cluster://host".into()
+            "the query does not select Sentinel or Cluster: write redis+sentinel://host/NAME or \
+             redis+cluster://host"
+                .into()
         }
         _ if has(&["prefix", "namespace"]) => {
             "the query does not set a key prefix: use the `prefix` setting".into()

@@ -1,4 +1,5 @@
-//! Turns the text of one address into a URL with one host, and refuses what the URL parser would misread.
+//! Turns the text of one address into a URL with one host, and refuses what the URL parser would
+//! misread.
 
 use std::net::IpAddr;
 
@@ -8,7 +9,8 @@ use crate::node::topology::{Mode, SENTINEL_FORM};
 /// password.
 const MAX_LENGTH: usize = 16 << 10;
 
-pub(super) const EXPECTED: &str = "expected host:port or redis://[user:password@]host[:port][/database]";
+pub(super) const EXPECTED: &str =
+    "expected host:port or redis://[user:password@]host[:port][/database]";
 pub(super) const CREDENTIALS: &str = "write credentials as redis://user:password@host";
 pub(super) const NO_COMMENTS: &str = "a node list cannot have comments: remove the # and its text";
 pub(super) const SEPARATORS: &str = "in a password, write a comma as %2C and a space as %20";
@@ -33,7 +35,11 @@ impl<'a> PlainUrl<'a> {
         let scheme = scheme.to_ascii_lowercase();
         let Some((scheme, mode)) = Mode::of(&scheme) else {
             check_scheme(&scheme, rest)?;
-            return Ok(Self { text: format!("{scheme}:{rest}"), mode: None, more_seeds: Vec::new() });
+            return Ok(Self {
+                text: format!("{scheme}:{rest}"),
+                mode: None,
+                more_seeds: Vec::new(),
+            });
         };
         let (rest, more_seeds) = split_seeds(rest);
         check_authority(&rest)?;
@@ -49,18 +55,18 @@ fn check_scheme(scheme: &str, rest: &str) -> Result<(), String> {
         _ if scheme.contains("sentinel") => {
             Err(format!("{SENTINEL_FORM}; for TLS, begin with rediss+sentinel://"))
         }
-        _ if scheme.contains("cluster") => {
-            Err("write redis+cluster://host1:6379,host2:6379; for TLS, begin with rediss+cluster://".into())
-        }
-        _ => Err(
-            "the scheme must be redis://, rediss:// (TLS), redis+sentinel://, redis+cluster:// or unix://"
-                .into(),
-        ),
+        _ if scheme.contains("cluster") => Err("write redis+cluster://host1:6379,host2:6379; for \
+                                                TLS, begin with rediss+cluster://"
+            .into()),
+        _ => Err("the scheme must be redis://, rediss:// (TLS), redis+sentinel://, \
+                  redis+cluster:// or unix://"
+            .into()),
     }
 }
 
 fn check_socket(after_scheme: &str) -> Result<(), String> {
-    let has_password_in_path = after_scheme.split('?').next().is_some_and(|path| path.contains("pass="));
+    let has_password_in_path =
+        after_scheme.split('?').next().is_some_and(|path| path.contains("pass="));
     let has_host = after_scheme
         .strip_prefix("//")
         .is_some_and(|path| !path.starts_with('/') && !path.starts_with("localhost/"));
@@ -70,7 +76,8 @@ fn check_socket(after_scheme: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether an entry begins a comment, as opposed to being the rest of a password that a separator has cut.
+/// Whether an entry begins a comment, as opposed to being the rest of a password that a separator
+/// has cut.
 pub(super) fn is_comment(entry: &str) -> bool {
     entry.starts_with('#') && (entry.contains("://") || !entry.contains('@'))
 }
@@ -106,8 +113,8 @@ pub(super) fn is_ip(host: &str) -> bool {
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 
-/// Splits an address into its scheme and the rest after the colon. Returns `None` for `redis:6379`, which is a host and
-/// a port.
+/// Splits an address into its scheme and the rest after the colon. Returns `None` for `redis:6379`,
+/// which is a host and a port.
 pub(crate) fn scheme(address: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = address.split_once(':')?;
     let is_scheme = scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c));
@@ -119,7 +126,9 @@ pub(crate) fn scheme(address: &str) -> Option<(&str, &str)> {
 fn with_scheme(address: &str) -> Result<String, String> {
     let server = address.split('?').next().unwrap_or_default();
     if address.contains('@') || server.contains('=') {
-        return Err(format!("host:port takes no options: {CREDENTIALS}, and use rediss:// for TLS"));
+        return Err(format!(
+            "host:port takes no options: {CREDENTIALS}, and use rediss:// for TLS"
+        ));
     }
     if server.starts_with('/') {
         return Err("write a socket as unix:///path".into());
@@ -135,27 +144,31 @@ fn with_scheme(address: &str) -> Result<String, String> {
 fn check_authority(after_scheme: &str) -> Result<(), String> {
     let rest = after_scheme.strip_prefix("//").ok_or(EXPECTED)?;
     if rest.contains("://") {
-        return Err(
-            "this looks like several addresses: give each its own entry, and separate a list with commas"
-                .into(),
-        );
+        return Err("this looks like several addresses: give each its own entry, and separate a \
+                    list with commas"
+            .into());
     }
     let (credentials, server) = rest.rsplit_once('@').unwrap_or(("", rest));
     if credentials.contains(['/', '?', '#']) {
-        return Err(
-            "in a password, write / as %2F, ? as %3F and # as %23; after the host, write @ as %40".into()
-        );
+        return Err("in a password, write / as %2F, ? as %3F and # as %23; after the host, write \
+                    @ as %40"
+            .into());
     }
     let server = server.split(['/', '?', '#']).next().unwrap_or_default();
-    let (host, port) = server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, ""));
+    let (host, port) =
+        server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, ""));
     let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     let is_ipv6 = host.starts_with('[') && is_ip(host);
     if server.contains([',', ';', ' ']) {
-        Err(format!("an address has one host and no options: {CREDENTIALS}, and separate a list with commas"))
+        Err(format!(
+            "an address has one host and no options: {CREDENTIALS}, and separate a list with \
+             commas"
+        ))
     } else if host.is_empty() {
         Err(format!("the host is missing; {SEPARATORS}"))
     } else if !is_name && !is_ipv6 {
-        Err("the host must be an ASCII name, an IPv4 address, or an IPv6 address in brackets".into())
+        Err("the host must be an ASCII name, an IPv4 address, or an IPv6 address in brackets"
+            .into())
     } else if !port.is_empty() && port.parse::<u16>().is_err() {
         Err("the port must be a number up to 65535".into())
     } else {

@@ -1,4 +1,5 @@
-//! The `Answer` type: a node's reply together with its connection, its timing and the node's vote eligibility.
+//! The `Answer` type: a node's reply together with its connection, its timing and the node's vote
+//! eligibility.
 
 use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{CallId, ConnectionId, Reply};
@@ -20,8 +21,8 @@ pub struct Answer {
     pub read: Instant,
 }
 
-/// The number of grants that are too few to decide the current round. The mailbox buffers that many without waking the
-/// driver.
+/// The number of grants that are too few to decide the current round. The mailbox buffers that many
+/// without waking the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeferrableGrants {
     /// The call ID of the current round. Grants with any other ID never need to wake the driver.

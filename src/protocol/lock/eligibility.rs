@@ -8,8 +8,8 @@ use crate::protocol::lock::{Instant, NodeId};
 /// How often a client probes each node.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a probe stays valid, including time in which the client is suspended. It spans two probe intervals, so that
-/// one late probe does not cost the node its vote.
+/// How long a probe stays valid, including time in which the client is suspended. It spans two
+/// probe intervals, so that one late probe does not cost the node its vote.
 pub const PROBE_VALIDITY: Duration = Duration::from_secs(10);
 
 /// Whether a node's grants count towards a quorum.
@@ -23,15 +23,16 @@ pub enum Eligibility {
     SameAs(NodeId),
     /// Grants do not count: several servers alternate behind this address.
     Several,
-    /// The node is a replicated group whose primary is confirmed. See [`group`](crate::protocol::nodes::group).
+    /// The node is a replicated group whose primary is confirmed. See
+    /// [`group`](crate::protocol::nodes::group).
     Confirmed {
         /// Grants count in rounds that began at this time or later.
         from: Instant,
         /// Extensions count in rounds that began at this time or later.
         extends_from: Instant,
     },
-    /// Grants do not count: the node is a replicated group without a valid confirmation, so another server may be its
-    /// primary.
+    /// Grants do not count: the node is a replicated group without a valid confirmation, so another
+    /// server may be its primary.
     Unconfirmed,
 }
 
@@ -57,9 +58,9 @@ impl Eligibility {
             .map(|from| from.since(now))
     }
 
-    /// Downgrades the eligibility to [`Eligibility::UNSEEN`] if the node's last probe is too old. That probe was sent
-    /// at `probed` and is valid for `lasts`. After that, the node may have lost data unnoticed, for example while the
-    /// client was paused.
+    /// Downgrades the eligibility to [`Eligibility::UNSEEN`] if the node's last probe is too old.
+    /// That probe was sent at `probed` and is valid for `lasts`. After that, the node may have lost
+    /// data unnoticed, for example while the client was paused.
     pub fn as_seen(self, probed: Instant, lasts: Duration, now: Instant) -> Self {
         match self {
             Self::CountsFrom(_) if now.since(probed) > lasts => Self::UNSEEN,
@@ -67,8 +68,8 @@ impl Eligibility {
         }
     }
 
-    /// Why a grant does not count in a round that began at `started`, or `None` if it counts. The round's start is used
-    /// because the node may have executed the request that early.
+    /// Why a grant does not count in a round that began at `started`, or `None` if it counts. The
+    /// round's start is used because the node may have executed the request that early.
     pub fn objection(self, started: Instant) -> Option<Uncounted> {
         match self {
             Self::CountsFrom(from) | Self::Confirmed { from, .. } => {
@@ -81,14 +82,15 @@ impl Eligibility {
         }
     }
 
-    /// The [objection](Self::objection) to a group's primary. Until it may vote, a key there proves no holder, because a
-    /// failover may have lost its release.
+    /// The [objection](Self::objection) to a group's primary. Until it may vote, a key there proves
+    /// no holder, because a failover may have lost its release.
     pub fn objection_to_group(self, started: Instant) -> Option<Uncounted> {
-        self.objection(started).filter(|_| matches!(self, Self::Confirmed { .. } | Self::Unconfirmed))
+        self.objection(started)
+            .filter(|_| matches!(self, Self::Confirmed { .. } | Self::Unconfirmed))
     }
 
-    /// Returns the reply as it counts in an acquire round that began at `started`: a grant from an ineligible node
-    /// becomes [`Reply::Uncounted`].
+    /// Returns the reply as it counts in an acquire round that began at `started`: a grant from an
+    /// ineligible node becomes [`Reply::Uncounted`].
     pub fn weigh(self, reply: Reply, started: Instant) -> Reply {
         match (reply, self.objection(started)) {
             (Reply::Granted | Reply::Fenced(_), Some(why)) => Reply::Uncounted(why),
@@ -96,8 +98,8 @@ impl Eligibility {
         }
     }
 
-    /// Returns the reply to a request outside any lease, such as the read of a job's record, as it counts towards a
-    /// quorum. The restart delay does not apply, since it protects only locks.
+    /// Returns the reply to a request outside any lease, such as the read of a job's record, as it
+    /// counts towards a quorum. The restart delay does not apply, since it protects only locks.
     pub fn weigh_auxiliary(self, reply: Reply) -> Reply {
         match self.objection(Instant::default()) {
             None | Some(Uncounted::TooYoung { .. }) => reply,
@@ -105,8 +107,9 @@ impl Eligibility {
         }
     }
 
-    /// The refusal that replaces an unconfirmed server's denial of a valid lock, since the true primary may have the key
-    /// (rule G2). `None` for any other reply, and for the tombstone of `owner`, which proves a revocation on any server.
+    /// The refusal that replaces an unconfirmed server's denial of a valid lock, since the true
+    /// primary may have the key (rule G2). `None` for any other reply, and for the tombstone of
+    /// `owner`, which proves a revocation on any server.
     pub fn discount_denial(self, reply: &Reply, owner: Owner) -> Option<Reply> {
         if self != Self::Unconfirmed || !reply.denies_ownership() || reply.revokes(owner) {
             return None;
@@ -115,13 +118,18 @@ impl Eligibility {
         Some(Reply::Refused(ServerMessage::new(NodeFault::Unconfirmed, why)))
     }
 
-    /// Like [`Eligibility::weigh`], for an extension. The restart delay does not apply: a node that lost other keys can
-    /// still attest that it has this one. Replicas and duplicates remain excluded, since each server has one vote.
+    /// Like [`Eligibility::weigh`], for an extension. The restart delay does not apply: a node that
+    /// lost other keys can still attest that it has this one. Replicas and duplicates remain
+    /// excluded, since each server has one vote.
     pub fn weigh_extension(self, reply: Reply, started: Instant) -> Reply {
         match self {
             Self::CountsFrom(_) => reply,
-            Self::Confirmed { extends_from, .. } => Self::CountsFrom(extends_from).weigh(reply, started),
-            Self::Replica | Self::SameAs(_) | Self::Several | Self::Unconfirmed => self.weigh(reply, started),
+            Self::Confirmed { extends_from, .. } => {
+                Self::CountsFrom(extends_from).weigh(reply, started)
+            }
+            Self::Replica | Self::SameAs(_) | Self::Several | Self::Unconfirmed => {
+                self.weigh(reply, started)
+            }
         }
     }
 }

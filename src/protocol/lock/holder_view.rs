@@ -1,7 +1,8 @@
 //! The validity or loss of a lock as reported to its holder (rule 8).
 //!
-//! The holder is told of an expiry slightly before the lease's deadline, and stops its work. An extension may still
-//! succeed after that, but the reported loss is final, whatever the lease does later.
+//! The holder is told of an expiry slightly before the lease's deadline, and stops its work. An
+//! extension may still succeed after that, but the reported loss is final, whatever the lease does
+//! later.
 
 use std::fmt;
 
@@ -28,9 +29,11 @@ use crate::protocol::lock::{Instant, Validity};
 pub enum Lost {
     /// The validity ended without an extension.
     Expired,
-    /// Too few nodes still have this lock's key, for example after a flush, a restart or an eviction.
+    /// Too few nodes still have this lock's key, for example after a flush, a restart or an
+    /// eviction.
     Forgotten,
-    /// The lock was revoked, or the nodes lost it and another client has taken it or is asking for it.
+    /// The lock was revoked, or the nodes lost it and another client has taken it or is asking for
+    /// it.
     TakenOver,
     /// The lock reached its `max_hold` limit.
     MaxHoldReached,
@@ -73,20 +76,25 @@ pub enum HolderView {
     /// The lease is still being acquired.
     #[default]
     NotHeld,
-    /// The lock is valid until this deadline. Unless extended, it is then lost for the given reason.
+    /// The lock is valid until this deadline. Unless extended, it is then lost for the given
+    /// reason.
     Until(Validity, Lost),
     /// The lock is lost for this reason. This state is final.
     Over(Lost),
 }
 
 impl HolderView {
-    /// Updates the view from the lease's state. Call it after each change of the lease, before its commands are sent.
+    /// Updates the view from the lease's state. Call it after each change of the lease, before its
+    /// commands are sent.
     pub fn follow(&mut self, lease: &Lease) {
         match (lease.validity(), lease.end()) {
             _ if matches!(self, Self::Over(_)) => {}
             (Some(validity), _) => {
                 let is_last = validity.until() >= lease.limit();
-                *self = Self::Until(validity, if is_last { Lost::MaxHoldReached } else { Lost::Expired });
+                *self = Self::Until(
+                    validity,
+                    if is_last { Lost::MaxHoldReached } else { Lost::Expired },
+                );
             }
             (None, Some(end)) => self.end(Lost::of(end)),
             (None, None) => {}
@@ -100,8 +108,8 @@ impl HolderView {
         }
     }
 
-    /// Records a loss if the validity ends by `deadline`, which may be slightly in the future. Returns the loss to
-    /// report, if any.
+    /// Records a loss if the validity ends by `deadline`, which may be slightly in the future.
+    /// Returns the loss to report, if any.
     pub fn expire_by(&mut self, deadline: Instant) -> Option<Lost> {
         if let Self::Until(validity, lost) = *self
             && validity.until() <= deadline
@@ -125,15 +133,15 @@ impl HolderView {
         }
     }
 
-    /// Whether the lease is still valid, for example through a late extension, although its holder was told that the
-    /// lock had expired or reached `max_hold`. The lease must then be [forfeited](Lease::forfeit), or the lock
-    /// would be renewed while nobody works under it.
+    /// Whether the lease is still valid, for example through a late extension, although its holder
+    /// was told that the lock had expired or reached `max_hold`. The lease must then be
+    /// [forfeited](Lease::forfeit), or the lock would be renewed while nobody works under it.
     pub fn is_outlived_by(self, lease: &Lease, now: Instant) -> bool {
         self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
     }
 
-    /// Converts the lease's `event` into the result of the holder's `extend` call. `event` is `None` if the extension
-    /// ended without one.
+    /// Converts the lease's `event` into the result of the holder's `extend` call. `event` is
+    /// `None` if the extension ended without one.
     pub fn extension_result(self, event: Option<Event>, now: Instant) -> Result<(), NotExtended> {
         match event {
             Some(Event::NotExtended(NotExtended::Lost)) => Err(NotExtended::Lost),

@@ -1,7 +1,9 @@
-//! The lock alone. A [`lease`] sends one request to all nodes, a [`round`] counts the votes against the [`Quorum`], and the
-//! [`Validity`] says how long they hold. Whatever may have been written is [`in_doubt`] until its cleanup has deleted it.
+//! The lock alone. A [`lease`] sends one request to all nodes, a [`round`] counts the votes against
+//! the [`Quorum`], and the [`Validity`] says how long they hold. Whatever may have been written is
+//! [`in_doubt`] until its cleanup has deleted it.
 //!
-//! Throughout the crate, "rule N" is one of the [numbered safety rules](crate::docs::design#2-rules) in `docs/design.md`.
+//! Throughout the crate, "rule N" is one of the
+//! [numbered safety rules](crate::docs::design#2-rules) in `docs/design.md`.
 
 pub mod answer;
 pub mod eligibility;

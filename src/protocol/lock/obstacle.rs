@@ -1,6 +1,8 @@
 //! The likely cause of a failed round, for error messages and logs. No decision depends on it.
 
-use crate::protocol::lock::message::{NodeFault, NotSent, Reply, ServerMessage, Uncounted, Unknown};
+use crate::protocol::lock::message::{
+    NodeFault, NotSent, Reply, ServerMessage, Uncounted, Unknown,
+};
 use crate::protocol::lock::round::{Round, Verdict};
 use crate::protocol::lock::{NodeId, NodeSet};
 
@@ -9,7 +11,8 @@ use crate::protocol::lock::{NodeId, NodeSet};
 pub struct Obstacle {
     pub node: NodeId,
     pub kind: Kind,
-    /// The nodes that do not reply, if there are several and the others are no quorum. Otherwise empty.
+    /// The nodes that do not reply, if there are several and the others are no quorum. Otherwise
+    /// empty.
     pub outage: NodeSet,
 }
 
@@ -68,7 +71,9 @@ impl Obstacle {
 
 fn outage(round: &Round) -> NodeSet {
     let is_unreachable = |node: &NodeId| match round.vote(*node).and_then(|vote| vote.reply) {
-        Some(reply) => matches!(Kind::of_reply(reply), Some(Kind::Unconnected(_) | Kind::Unreachable)),
+        Some(reply) => {
+            matches!(Kind::of_reply(reply), Some(Kind::Unconnected(_) | Kind::Unreachable))
+        }
         // A round that has been decided did not wait for this node.
         None => round.verdict() == Verdict::Pending,
     };
@@ -92,10 +97,13 @@ impl Kind {
             }
             Reply::Unknown(Unknown::Garbled(_)) => Some(Self::Failing),
             Reply::NotSent(NotSent::Backlog) => Some(Self::Backlog),
-            Reply::NotSent(NotSent::Down(message)) | Reply::Unknown(Unknown::ConnectionLost(message)) => {
+            Reply::NotSent(NotSent::Down(message))
+            | Reply::Unknown(Unknown::ConnectionLost(message)) => {
                 Self::of_message(message).or(Some(Self::Unreachable))
             }
-            Reply::NotSent(NotSent::Suspect) | Reply::Unknown(Unknown::Timeout(_)) => Some(Self::Unreachable),
+            Reply::NotSent(NotSent::Suspect) | Reply::Unknown(Unknown::Timeout(_)) => {
+                Some(Self::Unreachable)
+            }
             _ => None,
         }
     }
@@ -104,15 +112,14 @@ impl Kind {
     pub fn of_message(message: &ServerMessage) -> Option<Self> {
         use NodeFault::*;
         match message.fault() {
-            fault @ (Full | DiskFailure | SlotMigrating | CrossSlot | ClusterDown | WritesNeedReplicas) => {
-                Some(Self::CannotWrite(fault))
-            }
+            fault @ (Full | DiskFailure | SlotMigrating | CrossSlot | ClusterDown
+            | WritesNeedReplicas) => Some(Self::CannotWrite(fault)),
             Unconfirmed => Some(Self::Unconfirmed),
             ReadOnly => Some(Self::Demoted),
             fault @ (TooManyClients | Loading | Busy) => Some(Self::Unusable(fault)),
             fault if fault.is_lasting() => Some(Self::Unusable(fault)),
-            fault @ (Unresolved | LookupTimeout | UnknownTlsName | HangsUp | TlsHangsUp | TlsTimeout
-            | HandshakeTimeout) => Some(Self::Unconnected(fault)),
+            fault @ (Unresolved | LookupTimeout | UnknownTlsName | HangsUp | TlsHangsUp
+            | TlsTimeout | HandshakeTimeout) => Some(Self::Unconnected(fault)),
             _ => None,
         }
     }
@@ -141,7 +148,10 @@ mod tests {
             (vec![down("refused"), taken(), Reply::Granted], Some((0, Kind::Unreachable))),
             (vec![Reply::Granted, Reply::Granted, Reply::Granted], None),
             (vec![Reply::Granted], Some((1, Kind::Unreachable))),
-            (vec![down("refused"), Reply::Absent, full], Some((2, Kind::CannotWrite(NodeFault::Full)))),
+            (
+                vec![down("refused"), Reply::Absent, full],
+                Some((2, Kind::CannotWrite(NodeFault::Full))),
+            ),
             (vec![down("refused"), Reply::Absent, Reply::Absent], Some((1, Kind::KeyMissing))),
             (vec![down("no group named OOM here")], Some((0, Kind::Unreachable))),
             (
@@ -153,7 +163,11 @@ mod tests {
             for (node, reply) in replies.iter().enumerate() {
                 round.record(NodeId::new(node), reply.clone(), at(1));
             }
-            assert_eq!(Obstacle::of(&round).map(|it| (it.node.index(), it.kind)), expected, "{replies:?}");
+            assert_eq!(
+                Obstacle::of(&round).map(|it| (it.node.index(), it.kind)),
+                expected,
+                "{replies:?}"
+            );
         }
     }
 
@@ -200,7 +214,10 @@ mod tests {
         let refused = |fault| Reply::Refused(ServerMessage::new(fault, "refused"));
         for (reply, kind) in [
             (refused(NodeFault::ClusterDown), Kind::CannotWrite(NodeFault::ClusterDown)),
-            (refused(NodeFault::WritesNeedReplicas), Kind::CannotWrite(NodeFault::WritesNeedReplicas)),
+            (
+                refused(NodeFault::WritesNeedReplicas),
+                Kind::CannotWrite(NodeFault::WritesNeedReplicas),
+            ),
             (refused(NodeFault::DiskFailure), Kind::CannotWrite(NodeFault::DiskFailure)),
             (refused(NodeFault::ReadOnly), Kind::Demoted),
             (Reply::Uncounted(Uncounted::Replica), Kind::Demoted),

@@ -1,5 +1,5 @@
-//! A fixed-size array with one element per node. Up to five elements are stored inline, which saves a lease an
-//! allocation.
+//! A fixed-size array with one element per node. Up to five elements are stored inline, which saves
+//! a lease an allocation.
 
 use std::ops::{Deref, DerefMut};
 

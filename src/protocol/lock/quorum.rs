@@ -1,12 +1,14 @@
 //! Sets of nodes, and which of them form a quorum.
 //!
-//! A quorum is a majority of the *configured* nodes, never of the reachable ones, or two partitioned clients could both
-//! win. During a reconfiguration it is a majority of each of two lists, so [`Quorum`] tests sets instead of counts.
+//! A quorum is a majority of the *configured* nodes, never of the reachable ones, or two
+//! partitioned clients could both win. During a reconfiguration it is a majority of each of two
+//! lists, so [`Quorum`] tests sets instead of counts.
 
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
-/// The most nodes of a client, so that a [`NodeSet`] fits a machine word. This is far above any sensible use.
+/// The most nodes of a client, so that a [`NodeSet`] fits a machine word. This is far above any
+/// sensible use.
 pub const MAX_NODES: usize = 64;
 
 /// A node's index in the configured list, from 0.
@@ -132,10 +134,12 @@ impl fmt::Debug for NodeSet {
 
 /// The configured nodes and their quorum rule: a majority of one list, or of each of two.
 ///
-/// Any two majorities of one list share a node, and on that node the key has one value. Mutual exclusion rests on this.
+/// Any two majorities of one list share a node, and on that node the key has one value. Mutual
+/// exclusion rests on this.
 ///
-/// A client with two lists therefore excludes every client that uses either list. Clients with different single lists
-/// do not exclude each other, so a reconfiguration must pass through a phase in which all clients have both lists.
+/// A client with two lists therefore excludes every client that uses either list. Clients with
+/// different single lists do not exclude each other, so a reconfiguration must pass through a phase
+/// in which all clients have both lists.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Quorum {
     present: NodeSet,
@@ -150,7 +154,8 @@ impl Quorum {
         Self::joint(self.next, self.present).unwrap_or(self)
     }
 
-    /// The quorum of one list, the first `nodes` nodes. `None` for no node, or for more than [`MAX_NODES`].
+    /// The quorum of one list, the first `nodes` nodes. `None` for no node, or for more than
+    /// [`MAX_NODES`].
     pub fn of(nodes: usize) -> Option<Self> {
         let list = (1..=MAX_NODES).contains(&nodes).then(|| NodeSet::first(nodes))?;
         Some(Self { present: list, next: NodeSet::EMPTY })
@@ -161,8 +166,8 @@ impl Quorum {
         (!list.is_empty()).then_some(Self { present: list, next: NodeSet::EMPTY })
     }
 
-    /// The quorum of two lists, which may have nodes in common. `None` if one of them is empty. Two equal lists count
-    /// as a single list.
+    /// The quorum of two lists, which may have nodes in common. `None` if one of them is empty. Two
+    /// equal lists count as a single list.
     pub fn joint(present: NodeSet, next: NodeSet) -> Option<Self> {
         if present.is_empty() || next.is_empty() {
             return None;
@@ -172,7 +177,8 @@ impl Quorum {
 
     /// Whether these nodes are a majority of each list.
     pub fn is_reached_by(self, nodes: NodeSet) -> bool {
-        nodes.has_majority_of(self.present) && (self.next.is_empty() || nodes.has_majority_of(self.next))
+        nodes.has_majority_of(self.present)
+            && (self.next.is_empty() || nodes.has_majority_of(self.next))
     }
 
     /// Whether the configured nodes other than `nodes` form a quorum.
@@ -180,8 +186,8 @@ impl Quorum {
         self.is_reached_by(self.all() - nodes)
     }
 
-    /// Returns the earliest time at which there is a quorum. The set starts as `nodes`, and each entry of `moments`
-    /// adds one node at the given time.
+    /// Returns the earliest time at which there is a quorum. The set starts as `nodes`, and each
+    /// entry of `moments` adds one node at the given time.
     pub fn reached_at<T: Ord + Copy>(
         self,
         nodes: NodeSet,
@@ -204,7 +210,8 @@ impl Quorum {
         moment.map(|(moment, _)| moment)
     }
 
-    /// Whether these nodes are a majority of either list, which suffices for a client that knows only that list.
+    /// Whether these nodes are a majority of either list, which suffices for a client that knows
+    /// only that list.
     pub fn may_hold(self, nodes: NodeSet) -> bool {
         self.lists().any(|list| nodes.has_majority_of(list))
     }
@@ -229,8 +236,8 @@ impl Quorum {
         !self.next.is_empty()
     }
 
-    /// The size of the smallest quorum: N/2 + 1 for one list. Use it only in messages: with two lists, not every set of
-    /// this size is a quorum.
+    /// The size of the smallest quorum: N/2 + 1 for one list. Use it only in messages: with two
+    /// lists, not every set of this size is a quorum.
     pub fn fewest(self) -> usize {
         let present = majority(self.present);
         let next = majority(self.next);
@@ -241,7 +248,8 @@ impl Quorum {
         present + next - (self.present & self.next).len().min(present).min(next)
     }
 
-    /// The highest node index plus one, which is the length that an array with an element per node needs.
+    /// The highest node index plus one, which is the length that an array with an element per node
+    /// needs.
     pub fn node_count(self) -> usize {
         MAX_NODES - self.all().0.leading_zeros() as usize
     }
@@ -256,7 +264,12 @@ impl fmt::Display for Quorum {
             return fmt::Display::fmt(&majority(present), f);
         }
         let [of_present, of_next] = [present, next].map(majority);
-        write!(f, "{of_present} of the {} present and {of_next} of the {} next", present.len(), next.len())
+        write!(
+            f,
+            "{of_present} of the {} present and {of_next} of the {} next",
+            present.len(),
+            next.len()
+        )
     }
 }
 
@@ -285,7 +298,10 @@ mod tests {
             assert!(quorum.is_reached_by(NodeSet::first(needed)));
             assert!(!quorum.is_reached_by(NodeSet::first(needed - 1)));
         }
-        assert_eq!([1, 2, 3, 4, 5, 6, 7].map(|n| Quorum::of(n).unwrap().fewest()), [1, 2, 2, 3, 3, 4, 4]);
+        assert_eq!(
+            [1, 2, 3, 4, 5, 6, 7].map(|n| Quorum::of(n).unwrap().fewest()),
+            [1, 2, 2, 3, 3, 4, 4]
+        );
     }
 
     #[test]
@@ -303,7 +319,8 @@ mod tests {
         assert_eq!(Quorum::joint(NodeSet::EMPTY, set(&[0])), None);
     }
 
-    /// With two lists, a quorum needs a majority of each. A node that is in both lists counts in both.
+    /// With two lists, a quorum needs a majority of each. A node that is in both lists counts in
+    /// both.
     #[test]
     fn a_joint_quorum_needs_a_majority_of_each_list() {
         let joint = Quorum::joint(set(&[0, 1, 2]), set(&[2, 3, 4, 5, 6])).unwrap();
@@ -354,9 +371,9 @@ mod tests {
         );
     }
 
-    /// Tests all pairs of lists over four nodes. Two clients' quorums always overlap if the clients have a list in
-    /// common. Without the step in which clients have both lists, one with the old list and one with the new list can
-    /// both get a quorum.
+    /// Tests all pairs of lists over four nodes. Two clients' quorums always overlap if the clients
+    /// have a list in common. Without the step in which clients have both lists, one with the old
+    /// list and one with the new list can both get a quorum.
     #[test]
     fn quorums_of_consecutive_reconfiguration_steps_overlap() {
         let sets = || (0..16_u64).map(NodeSet);
@@ -367,7 +384,8 @@ mod tests {
         let mut skipped = 0;
         for (old, new) in lists().flat_map(|old| lists().map(move |new| (old, new))) {
             let [before, joint, after] =
-                [Quorum::of_list(old), Quorum::joint(old, new), Quorum::of_list(new)].map(Option::unwrap);
+                [Quorum::of_list(old), Quorum::joint(old, new), Quorum::of_list(new)]
+                    .map(Option::unwrap);
             for (one, other) in [(before, joint), (joint, joint), (joint, after)] {
                 assert!(!disjoint(one, other) && !disjoint(other, one), "{one:?} {other:?}");
             }

@@ -1,6 +1,6 @@
-//! Automatic renewal of one lease: when it is extended, and by how much. After data loss on a node, this module also
-//! schedules a *check* of the lease, even if the lease is not renewed. A check is an extension that restores missing
-//! keys or detects the lock's loss.
+//! Automatic renewal of one lease: when it is extended, and by how much. After data loss on a node,
+//! this module also schedules a *check* of the lease, even if the lease is not renewed. A check is
+//! an extension that restores missing keys or detects the lock's loss.
 //!
 //! The lease itself decides whether an extension succeeded and how long the holder may act.
 
@@ -13,76 +13,82 @@ use crate::protocol::lock::{Instant, Ttl};
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
 
-/// If the only node is a replicated group, the renewal interval is the TTL divided by this number. Extensions fail during
-/// a failover, so a lease should have nearly all of its validity left when one begins.
+/// If the only node is a replicated group, the renewal interval is the TTL divided by this number.
+/// Extensions fail during a failover, so a lease should have nearly all of its validity left when
+/// one begins.
 const GROUP_INTERVAL_DIVISOR: u32 = 40;
 
 /// The lower limit of that interval, for short TTLs.
 const MIN_GROUP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// That interval is at least this long for each lease that the client renews. This caps the extra load at about a thousand
-/// extensions a second.
+/// That interval is at least this long for each lease that the client renews. This caps the extra
+/// load at about a thousand extensions a second.
 const GROUP_INTERVAL_PER_LEASE: Duration = Duration::from_millis(1);
 
-/// An extension is brought forward at random, by up to the renewal interval divided by this number. That spreads out
-/// leases that were acquired together.
+/// An extension is brought forward at random, by up to the renewal interval divided by this number.
+/// That spreads out leases that were acquired together.
 pub const JITTER_DIVISOR: u32 = 3;
 
 /// To join a batch, an extension may start early by up to the TTL divided by this number.
 const BATCH_WINDOW_DIVISOR: u32 = 100;
 
-/// A failed extension is retried after the TTL divided by this number, with ±50 % jitter. That allows about twenty
-/// retries.
+/// A failed extension is retried after the TTL divided by this number, with ±50 % jitter. That
+/// allows about twenty retries.
 pub const RETRY_DIVISOR: u32 = 30;
 
-/// While a lease [is displaced](Lease::displaced_at) on a node, it is extended this many times as often, because the lock
-/// survives one failure fewer until it has healed that node.
+/// While a lease [is displaced](Lease::displaced_at) on a node, it is extended this many times as
+/// often, because the lock survives one failure fewer until it has healed that node.
 const DISPLACED_SPEEDUP: u32 = 10;
 
-/// The longest interval of those extensions. The node may hand the key over as a reservation, which an extension must find
-/// before it expires.
-const MAX_DISPLACED_INTERVAL: Duration = Duration::from_millis(MIN_RESERVATION.as_millis() as u64 * 2 / 5);
+/// The longest interval of those extensions. The node may hand the key over as a reservation, which
+/// an extension must find before it expires.
+const MAX_DISPLACED_INTERVAL: Duration =
+    Duration::from_millis(MIN_RESERVATION.as_millis() as u64 * 2 / 5);
 
-/// That interval for a lease that needs the node for its quorum, and [cannot queue](Lease::can_queue_as_holder) there. It
-/// must hit a gap between its rivals' attempts, which can take hundreds of tries.
+/// That interval for a lease that needs the node for its quorum, and
+/// [cannot queue](Lease::can_queue_as_holder) there. It must hit a gap between its rivals'
+/// attempts, which can take hundreds of tries.
 const URGENT_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long a new lease may stay unknown to the renewal task. It is shorter than [`MIN_GROUP_INTERVAL`], even with jitter,
-/// because only that task can hasten a renewal.
+/// How long a new lease may stay unknown to the renewal task. It is shorter than
+/// [`MIN_GROUP_INTERVAL`], even with jitter, because only that task can hasten a renewal.
 const ADOPTION_DELAY: Duration = Duration::from_millis(100);
 
 /// The resolution of timers.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// A failed manual extension takes at least this long if enough validity is left, so that a caller's retry loop does
-/// not spin.
+/// A failed manual extension takes at least this long if enough validity is left, so that a
+/// caller's retry loop does not spin.
 const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 
-/// The renewal state of one lease. It is driven by the renewal task, by a request that holds some keys while it waits
-/// for others, and by the simulation.
+/// The renewal state of one lease. It is driven by the renewal task, by a request that holds some
+/// keys while it waits for others, and by the simulation.
 ///
 /// # Contract
 ///
-/// Wait as [`Renewal::due`] says, and pass each event of the lease to [`Renewal::handle_event`]. [Forfeit](Lease::forfeit) a lease that
-/// [outlives a reported loss](crate::protocol::lock::holder_view::HolderView::is_outlived_by) instead of extending it.
+/// Wait as [`Renewal::due`] says, and pass each event of the lease to [`Renewal::handle_event`].
+/// [Forfeit](Lease::forfeit) a lease that
+/// [outlives a reported loss](crate::protocol::lock::holder_view::HolderView::is_outlived_by)
+/// instead of extending it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Renewal {
     schedule: Schedule,
     explicit: Option<Explicit>,
-    /// Whether the lease is renewed automatically. If not, it is only checked after a node has lost data.
+    /// Whether the lease is renewed automatically. If not, it is only checked after a node has lost
+    /// data.
     renews: bool,
     /// Whether the first extension comes early if a node has refused the acquire.
     heals_early: bool,
-    /// Set after a node may have lost the key. The lease is then checked until a round that started at this time or
-    /// later is confirmed.
+    /// Set after a node may have lost the key. The lease is then checked until a round that started
+    /// at this time or later is confirmed.
     check_from: Option<Instant>,
 }
 
 /// An extension that the holder asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Explicit {
-    /// The holder's extension has not started yet. A result that arrives in this state belongs to an earlier, automatic
-    /// extension.
+    /// The holder's extension has not started yet. A result that arrives in this state belongs to
+    /// an earlier, automatic extension.
     Wanted(Ttl),
     Started,
 }
@@ -92,15 +98,16 @@ enum Explicit {
 pub enum Due {
     /// Call [`Renewal::extend`] at this time.
     Extension(Instant),
-    /// An extension is in flight. Call [`Renewal::handle_timeout`] if it is still undecided at this time.
+    /// An extension is in flight. Call [`Renewal::handle_timeout`] if it is still undecided at this
+    /// time.
     Verdict(Instant),
     /// The lease is over, or needs neither renewal nor a check.
     Nothing,
 }
 
 impl Renewal {
-    /// Starts renewing a lease that was just acquired. Each renewal extends it to `ttl`, even if it was acquired with a
-    /// shorter TTL. `random` is a uniform number for the jitter.
+    /// Starts renewing a lease that was just acquired. Each renewal extends it to `ttl`, even if it
+    /// was acquired with a shorter TTL. `random` is a uniform number for the jitter.
     pub fn new(lease: &Lease, ttl: Ttl, random: u32) -> Self {
         let first = Schedule::new(lease.longest_ttl().min(ttl), lease.round().started(), random);
         Self {
@@ -112,22 +119,22 @@ impl Renewal {
         }
     }
 
-    /// Starts renewing a key whose request still needs other keys. It is not healed early: the request would have to await
-    /// that extension, and no work relies on the key yet.
+    /// Starts renewing a key whose request still needs other keys. It is not healed early: the
+    /// request would have to await that extension, and no work relies on the key yet.
     pub fn within_request(lease: &Lease, random: u32) -> Self {
         Self { heals_early: false, ..Self::new(lease, lease.longest_ttl(), random) }
     }
 
-    /// The state for a lease without automatic renewal. It needs no action until [`Renewal::handle_data_loss`]
-    /// schedules a check.
+    /// The state for a lease without automatic renewal. It needs no action until
+    /// [`Renewal::handle_data_loss`] schedules a check.
     pub fn checks_only(lease_ttl: Ttl) -> Self {
         let schedule = Schedule { ttl: lease_ttl, due: Instant::default(), random: 0 };
         Self { schedule, explicit: None, renews: false, heals_early: false, check_from: None }
     }
 
-    /// Records that a node may have lost the key before `seen`. The lease is then checked until a quorum confirms a
-    /// round that started at `seen` or later. An extension in flight is not interrupted for this, because a new one
-    /// might come too late.
+    /// Records that a node may have lost the key before `seen`. The lease is then checked until a
+    /// quorum confirms a round that started at `seen` or later. An extension in flight is not
+    /// interrupted for this, because a new one might come too late.
     pub fn handle_data_loss(&mut self, seen: Instant) {
         self.check_from = self.check_from.max(Some(seen));
     }
@@ -146,10 +153,11 @@ impl Renewal {
         due.max(lease.awaits_replies_until().unwrap_or_default())
     }
 
-    /// When to heal the nodes that have refused the acquire; [`Instant::FAR_FUTURE`] if there are none.
+    /// When to heal the nodes that have refused the acquire; [`Instant::FAR_FUTURE`] if there are
+    /// none.
     ///
-    /// The pause lets the rivals undo their attempts. It counts from the grant, so that a short hold sends nothing more,
-    /// however distant the nodes are.
+    /// The pause lets the rivals undo their attempts. It counts from the grant, so that a short
+    /// hold sends nothing more, however distant the nodes are.
     fn first_heal_due(&self, lease: &Lease) -> Instant {
         match lease.granted_in_part_at() {
             Some(granted) if self.heals_early => {
@@ -164,12 +172,13 @@ impl Renewal {
     fn paced_due(&self, lease: &Lease) -> Instant {
         let Some(displaced_at) = lease.displaced_at() else { return self.schedule.due };
         // A new round would discard the pending replies, which may allow a heal or show a loss.
-        let has_failed = lease.round().verdict() != Verdict::Reached && lease.round().pending().is_empty();
+        let has_failed =
+            lease.round().verdict() != Verdict::Reached && lease.round().pending().is_empty();
         let is_urgent = has_failed && !lease.can_queue_as_holder();
         let longest = if is_urgent { URGENT_INTERVAL } else { MAX_DISPLACED_INTERVAL };
         let pause = (interval(self.schedule.ttl) / DISPLACED_SPEEDUP).clamp(MIN_PAUSE, longest);
-        // Without jitter, every retry could meet the next attempt of a rival on a timer. Distant nodes reply only after
-        // the pause, so the jitter then counts from the refusal.
+        // Without jitter, every retry could meet the next attempt of a rival on a timer. Distant
+        // nodes reply only after the pause, so the jitter then counts from the refusal.
         let spread = pause / 2;
         let latest = lease.round().started().after(pause).max(displaced_at.after(spread));
         self.schedule.due.min(latest.before(share(spread, self.schedule.random)))
@@ -180,21 +189,24 @@ impl Renewal {
         self.renews && lease.validity().is_some_and(|validity| validity.until() < lease.limit())
     }
 
-    /// Brings the next extension forward, for a client whose only node is a replicated group. `leases` is the number of
-    /// leases that the client renews. Call this after the lease was acquired, and after each extension, even a failed one.
+    /// Brings the next extension forward, for a client whose only node is a replicated group.
+    /// `leases` is the number of leases that the client renews. Call this after the lease was
+    /// acquired, and after each extension, even a failed one.
     pub fn hasten(&mut self, lease: &Lease, leases: usize, random: u32) {
         self.schedule.hasten(lease.round().started(), leases, random);
     }
 
-    /// Records that the holder asks for an extension to `ttl` now. [`Renewal::handle_event`] reports which event is the
-    /// result of that extension.
+    /// Records that the holder asks for an extension to `ttl` now. [`Renewal::handle_event`]
+    /// reports which event is the result of that extension.
     pub fn request(&mut self, ttl: Ttl) {
         self.explicit = Some(Explicit::Wanted(ttl));
     }
 
     pub fn due(&self, lease: &Lease) -> Due {
         match (lease.validity(), lease.poll_timeout()) {
-            _ if matches!(self.explicit, Some(Explicit::Wanted(_))) => Due::Extension(Instant::default()),
+            _ if matches!(self.explicit, Some(Explicit::Wanted(_))) => {
+                Due::Extension(Instant::default())
+            }
             (None, _) => Due::Nothing,
             (Some(validity), Some(deadline)) => Due::Verdict(deadline.min(validity.until())),
             (Some(validity), None) => match self.check_due(lease) {
@@ -202,16 +214,19 @@ impl Renewal {
                 None if self.can_renew(lease) => {
                     Due::Extension(self.renewal_due(lease).min(validity.until()))
                 }
-                // The lease cannot be renewed beyond `max_hold`. Schedule one more extension at its deadline, which
-                // finds the lease expired and releases it. Before that, a check may have to heal it.
-                None if self.renews => Due::Extension(self.first_heal_due(lease).min(validity.until())),
+                // The lease cannot be renewed beyond `max_hold`. Schedule one more extension at its
+                // deadline, which finds the lease expired and releases it. Before that, a check may
+                // have to heal it.
+                None if self.renews => {
+                    Due::Extension(self.first_heal_due(lease).min(validity.until()))
+                }
                 None => Due::Nothing,
             },
         }
     }
 
-    /// When the renewal task must begin to drive a new lease. The late replies to an attempt can wait, but those to an
-    /// extension may call for a heal.
+    /// When the renewal task must begin to drive a new lease. The late replies to an attempt can
+    /// wait, but those to an extension may call for a heal.
     pub fn adoption_due(&self, lease: &Lease) -> Instant {
         let started = lease.round().started();
         match self.due(lease) {
@@ -220,7 +235,8 @@ impl Renewal {
         }
     }
 
-    /// Whether an extension that is `due` at that time may already start `now`, in a batch with others.
+    /// Whether an extension that is `due` at that time may already start `now`, in a batch with
+    /// others.
     pub fn may_join(&self, due: Instant, now: Instant) -> bool {
         due.before(self.schedule.ttl.duration() / BATCH_WINDOW_DIVISOR) <= now
     }
@@ -254,7 +270,8 @@ impl Renewal {
         }
     }
 
-    /// Schedules the next extension. Returns whether the event is the result of the holder's [`Renewal::request`].
+    /// Schedules the next extension. Returns whether the event is the result of the holder's
+    /// [`Renewal::request`].
     pub fn handle_event(&mut self, event: Event, lease: &Lease, random: u32, now: Instant) -> bool {
         match event {
             Event::Extended(validity) => {
@@ -287,8 +304,9 @@ impl Schedule {
         Self { ttl, due: started.after((interval - earlier).max(MIN_PAUSE)), random }
     }
 
-    /// Schedules the next extension after a confirmed one that started at `started` and is valid until `until`. After a
-    /// short manual extension it comes earlier than usual, so that two thirds of the TTL remain for retries.
+    /// Schedules the next extension after a confirmed one that started at `started` and is valid
+    /// until `until`. After a short manual extension it comes earlier than usual, so that two
+    /// thirds of the TTL remain for retries.
     fn extended(&mut self, started: Instant, until: Instant, random: u32) {
         *self = Self::new(self.ttl, started.min(until.before(self.ttl.duration())), random);
     }
@@ -310,8 +328,8 @@ pub fn interval(ttl: Ttl) -> Duration {
     (ttl.duration() / INTERVAL_DIVISOR).max(MIN_PAUSE)
 }
 
-/// The renewal interval of a client that renews this many `leases` on a single replicated group. It applies only if
-/// it is shorter than [`interval`].
+/// The renewal interval of a client that renews this many `leases` on a single replicated group. It
+/// applies only if it is shorter than [`interval`].
 pub fn group_interval(ttl: Ttl, leases: usize) -> Duration {
     let for_load = GROUP_INTERVAL_PER_LEASE.saturating_mul(leases.try_into().unwrap_or(u32::MAX));
     (ttl.duration() / GROUP_INTERVAL_DIVISOR).max(MIN_GROUP_INTERVAL).max(for_load)
@@ -323,8 +341,9 @@ fn share(whole: Duration, random: u32) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// How long an explicit extension that failed at `now` waits before it returns. Nodes that are down refuse at once, so a caller
-/// that extends in a loop would otherwise spin. The pause is at most half of `remaining`.
+/// How long an explicit extension that failed at `now` waits before it returns. Nodes that are down
+/// refuse at once, so a caller that extends in a loop would otherwise spin. The pause is at most
+/// half of `remaining`.
 pub fn pause_after_failure(began: Instant, now: Instant, remaining: Duration) -> Duration {
     MIN_FAILURE_DURATION.saturating_sub(now.since(began)).min(remaining / 2)
 }
@@ -384,7 +403,8 @@ mod tests {
         }
     }
 
-    /// A check does not move the deadline. A round that began before the loss was seen proves nothing.
+    /// A check does not move the deadline. A round that began before the loss was seen proves
+    /// nothing.
     #[test]
     fn after_data_loss_a_lease_is_checked_until_a_later_round_is_confirmed() {
         let mut lease = held(None);
@@ -422,11 +442,13 @@ mod tests {
         let lease = held(None);
         let mut renewal = Renewal::new(&lease, ttl(9_000), 0);
         renewal.hasten(&lease, 1_000, u32::MAX);
-        assert!(matches!(renewal.due(&lease), Due::Extension(due) if (at(666)..at(667)).contains(&due)));
+        assert!(
+            matches!(renewal.due(&lease), Due::Extension(due) if (at(666)..at(667)).contains(&due))
+        );
     }
 
-    /// An extension is due a third of the TTL after the start of the confirmed round. Jitter shortens that interval by
-    /// up to a third.
+    /// An extension is due a third of the TTL after the start of the confirmed round. Jitter
+    /// shortens that interval by up to a third.
     #[test]
     fn renewal_is_due_after_a_third_of_the_ttl() {
         assert_eq!(Schedule::new(ttl(9_000), at(500), 0).due, at(3_500));
@@ -447,7 +469,8 @@ mod tests {
 
     #[test]
     fn the_renewal_interval_on_a_single_group_grows_with_the_number_of_leases() {
-        for (leases, due) in [(1, 250), (17, 250), (251, 251), (1_000, 1_000), (usize::MAX, 3_333)] {
+        for (leases, due) in [(1, 250), (17, 250), (251, 251), (1_000, 1_000), (usize::MAX, 3_333)]
+        {
             let mut schedule = Schedule::new(ttl(10_000), at(0), 0);
             schedule.hasten(at(0), leases, 0);
             assert_eq!(schedule.due.since(at(0)).as_millis(), due, "{leases}");
@@ -467,8 +490,8 @@ mod tests {
         assert_eq!(keep.due, at(2_900 + 3_000));
     }
 
-    /// The renewals of leases that were acquired together drift apart. After ten renewals they are spread over most of
-    /// an interval.
+    /// The renewals of leases that were acquired together drift apart. After ten renewals they are
+    /// spread over most of an interval.
     #[test]
     fn jitter_spreads_the_renewals_of_leases_acquired_together() {
         let mut random = 12_345_u32;
@@ -487,8 +510,8 @@ mod tests {
 
         let middle = moments[949].since(moments[50]);
         assert!(middle > ms(2_000), "nine in ten within {middle:?}");
-        let busiest =
-            (0..1_000).map(|i| moments[i..].iter().take_while(|m| m.since(moments[i]) < ms(90)).count());
+        let busiest = (0..1_000)
+            .map(|i| moments[i..].iter().take_while(|m| m.since(moments[i]) < ms(90)).count());
         assert!(busiest.max().unwrap() < 100, "a hundredth of the TTL has its share only");
     }
 
@@ -505,16 +528,19 @@ mod tests {
     /// An extension may join a batch up to a hundredth of the TTL early.
     #[test]
     fn a_renewal_may_start_slightly_early_to_join_a_batch() {
-        let keep =
-            Renewal { schedule: Schedule::new(ttl(9_000), at(0), 0), ..Renewal::checks_only(ttl(9_000)) };
+        let keep = Renewal {
+            schedule: Schedule::new(ttl(9_000), at(0), 0),
+            ..Renewal::checks_only(ttl(9_000))
+        };
         assert!(!keep.may_join(at(3_000), at(2_909)));
         assert!(keep.may_join(at(3_000), at(2_910)) && keep.may_join(at(3_000), at(9_999)));
-        // A lease that has reached `max_hold` is next due at its deadline. It must not join a batch at the time at
-        // which it would otherwise have been renewed.
+        // A lease that has reached `max_hold` is next due at its deadline. It must not join a batch
+        // at the time at which it would otherwise have been renewed.
         assert!(!keep.may_join(at(8_000), at(3_000)));
     }
 
-    /// Even the shortest TTL leaves a pause between extensions, and the longest TTL causes no overflow.
+    /// Even the shortest TTL leaves a pause between extensions, and the longest TTL causes no
+    /// overflow.
     #[test]
     fn extreme_ttls_cause_neither_a_busy_loop_nor_an_overflow() {
         let mut keep = Schedule::new(ttl(4), at(0), u32::MAX);

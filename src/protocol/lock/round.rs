@@ -1,9 +1,12 @@
-//! Counting the votes on one request to all nodes. Acquires, extensions and releases are counted alike.
+//! Counting the votes on one request to all nodes. Acquires, extensions and releases are counted
+//! alike.
 
 use std::time::Duration;
 
 use crate::protocol::lock::eligibility::Eligibility;
-use crate::protocol::lock::message::{Holder, HolderValue, NotSent, Owner, Reply, Uncounted, Unknown};
+use crate::protocol::lock::message::{
+    Holder, HolderValue, NotSent, Owner, Reply, Uncounted, Unknown,
+};
 use crate::protocol::lock::per_node::PerNode;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, majority};
 
@@ -26,7 +29,8 @@ pub struct Vote<'a> {
     pub elapsed: Duration,
 }
 
-/// A vote in compact form, because a client may hold 100,000 leases. Nearly all replies are one of a few simple kinds.
+/// A vote in compact form, because a client may hold 100,000 leases. Nearly all replies are one of
+/// a few simple kinds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct PackedVote {
     kind: VoteKind,
@@ -44,8 +48,8 @@ enum VoteKind {
     Other,
 }
 
-/// The votes on one request to all nodes. Upholds rule 6: the round is decided as early as possible, and the verdict
-/// never changes. Later votes only affect the report.
+/// The votes on one request to all nodes. Upholds rule 6: the round is decided as early as
+/// possible, and the verdict never changes. Later votes only affect the report.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Round {
     quorum: Quorum,
@@ -100,7 +104,9 @@ impl Round {
             VoteKind::Granted => Some(&Reply::Granted),
             VoteKind::Absent => Some(&Reply::Absent),
             VoteKind::NotOurs => Some(&Reply::NotOurs),
-            VoteKind::Other => self.others.iter().find(|(other, _)| *other == node).map(|(_, reply)| reply),
+            VoteKind::Other => {
+                self.others.iter().find(|(other, _)| *other == node).map(|(_, reply)| reply)
+            }
         };
         Some(Vote { reply, elapsed: Duration::from_micros(u64::from(cast.micros)) })
     }
@@ -128,8 +134,8 @@ impl Round {
         }
     }
 
-    /// Records a node's vote. Only the node's first reply counts, except that a later reply replaces
-    /// [`Reply::Unknown`]. A vote after the verdict does not change the verdict.
+    /// Records a node's vote. Only the node's first reply counts, except that a later reply
+    /// replaces [`Reply::Unknown`]. A vote after the verdict does not change the verdict.
     ///
     /// Returns whether this vote decided the round.
     pub fn record(&mut self, node: NodeId, reply: Reply, at: Instant) -> bool {
@@ -137,12 +143,14 @@ impl Round {
         if !matches!(vote.reply, None | Some(Reply::Unknown(_))) {
             return false;
         }
-        let reply = if let Reply::HeldWithWaiters(holder) = reply { Reply::Held(holder) } else { reply };
+        let reply =
+            if let Reply::HeldWithWaiters(holder) = reply { Reply::Held(holder) } else { reply };
         self.cast(node, reply, at.since(self.started));
         self.decide()
     }
 
-    /// Times out all pending nodes, which leaves the round decided. Returns whether it was undecided before.
+    /// Times out all pending nodes, which leaves the round decided. Returns whether it was
+    /// undecided before.
     pub fn expire(&mut self, now: Instant) -> bool {
         let elapsed = now.since(self.started);
         for index in 0..self.votes.len() {
@@ -153,12 +161,18 @@ impl Round {
         self.decide()
     }
 
-    /// Counts the reports of a holder as grants that do not count, if all come from groups whose primary may not vote. The
-    /// round would have failed without the key too. Returns whether any vote changed.
-    pub fn discount_holders(&mut self, eligibility: impl Fn(NodeId) -> Option<Eligibility>) -> bool {
+    /// Counts the reports of a holder as grants that do not count, if all come from groups whose
+    /// primary may not vote. The round would have failed without the key too. Returns whether any
+    /// vote changed.
+    pub fn discount_holders(
+        &mut self,
+        eligibility: impl Fn(NodeId) -> Option<Eligibility>,
+    ) -> bool {
         let objection = |node| eligibility(node)?.objection_to_group(self.started);
-        let discounted: Option<Vec<_>> =
-            self.held().map(|node| Some((node, objection(node)?, self.vote(node)?.elapsed))).collect();
+        let discounted: Option<Vec<_>> = self
+            .held()
+            .map(|node| Some((node, objection(node)?, self.vote(node)?.elapsed)))
+            .collect();
         for (node, why, elapsed) in discounted.iter().flatten() {
             self.cast(*node, Reply::Uncounted(*why), *elapsed);
         }
@@ -209,8 +223,8 @@ impl Round {
         self.votes.iter().all(|cast| matches!(cast.kind, VoteKind::Pending | VoteKind::Granted))
     }
 
-    /// How many more votes of any kind can arrive before the round may be decided. Returns `None` once a node has
-    /// replied with anything but a grant.
+    /// How many more votes of any kind can arrive before the round may be decided. Returns `None`
+    /// once a node has replied with anything but a grant.
     pub fn deferrable_votes(&self) -> Option<u8> {
         let granted = self.granted();
         let spare = |list: NodeSet| {
@@ -220,12 +234,13 @@ impl Round {
         self.quorum.lists().map(spare).min().filter(|_| self.is_unanimous())?.try_into().ok()
     }
 
-    /// If a quorum has replied but not all of those replies are grants: the time from the round's start to the latest
-    /// reply. The timeout for the remaining nodes is derived from it. A node that may not vote is no more help than one that
-    /// is down.
+    /// If a quorum has replied but not all of those replies are grants: the time from the round's
+    /// start to the latest reply. The timeout for the remaining nodes is derived from it. A node
+    /// that may not vote is no more help than one that is down.
     pub fn quorum_replied(&self) -> Option<Duration> {
         let is_vote = |reply: &Reply| reply.is_an_answer() && !matches!(reply, Reply::Uncounted(_));
-        let has_replied = !self.is_unanimous() && self.quorum.is_reached_by(self.nodes_where(is_vote));
+        let has_replied =
+            !self.is_unanimous() && self.quorum.is_reached_by(self.nodes_where(is_vote));
         has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
     }
 
@@ -235,8 +250,9 @@ impl Round {
         granted.map(|vote| vote.elapsed).max().unwrap_or_default()
     }
 
-    /// The nodes that were disconnected, had stopped replying or awaited a probe, if the round could have succeeded with their
-    /// grants. A retry may succeed once they are back. A flush of any database makes a node await a probe.
+    /// The nodes that were disconnected, had stopped replying or awaited a probe, if the round
+    /// could have succeeded with their grants. A retry may succeed once they are back. A flush of
+    /// any database makes a node await a probe.
     pub fn cut_off(&self) -> Option<NodeSet> {
         let cut = self.nodes_where(|reply| {
             matches!(
@@ -246,7 +262,8 @@ impl Round {
                     | Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE })
             )
         });
-        (!cut.is_empty() && self.quorum.is_reached_by(self.granted() | self.pending() | cut)).then_some(cut)
+        (!cut.is_empty() && self.quorum.is_reached_by(self.granted() | self.pending() | cut))
+            .then_some(cut)
     }
 
     /// The nodes whose reply to an acquire shows that they may have set the key.
@@ -281,22 +298,26 @@ impl Round {
         self.nodes_where(|reply| matches!(reply, Reply::Uncounted(Uncounted::TooYoung { .. })))
     }
 
-    /// Whether only the restart delay prevents a quorum: the round would succeed if the grants of delayed nodes
-    /// counted, and the other nodes are too few even without a rival's keys.
+    /// Whether only the restart delay prevents a quorum: the round would succeed if the grants of
+    /// delayed nodes counted, and the other nodes are too few even without a rival's keys.
     pub fn is_young_only(&self) -> bool {
         let (young, held) = (self.young(), self.held());
         let is_lost_to_a_rival =
             !held.is_empty() && self.quorum.is_reached_by(self.granted() | held | self.pending());
-        !young.is_empty() && self.quorum.is_reached_by(self.granted() | young) && !is_lost_to_a_rival
+        !young.is_empty()
+            && self.quorum.is_reached_by(self.granted() | young)
+            && !is_lost_to_a_rival
     }
 
-    /// When enough nodes will have left their restart delay to complete a quorum, assuming that the nodes which have yet
-    /// to reply grant. If the delayed nodes are too few for that, the time at which the last delay ends. `None` if no node
-    /// is delayed.
+    /// When enough nodes will have left their restart delay to complete a quorum, assuming that the
+    /// nodes which have yet to reply grant. If the delayed nodes are too few for that, the time at
+    /// which the last delay ends. `None` if no node is delayed.
     pub fn delayed_until(&self) -> Option<Instant> {
         let young = || {
             self.votes().enumerate().filter_map(|(index, vote)| match vote.reply {
-                Some(Reply::Uncounted(Uncounted::TooYoung { until })) => Some((*until, NodeId::new(index))),
+                Some(Reply::Uncounted(Uncounted::TooYoung { until })) => {
+                    Some((*until, NodeId::new(index)))
+                }
                 _ => None,
             })
         };
@@ -316,7 +337,9 @@ impl Round {
 
     /// The nodes that have a tombstone under the key.
     pub fn revoked(&self) -> NodeSet {
-        self.nodes_where(|reply| matches!(reply, Reply::Held(holder) if holder.value.revoked().is_some()))
+        self.nodes_where(
+            |reply| matches!(reply, Reply::Held(holder) if holder.value.revoked().is_some()),
+        )
     }
 
     /// Whether a node has the tombstone of this owner.
@@ -324,8 +347,9 @@ impl Round {
         !self.nodes_where(|reply| reply.revokes(owner)).is_empty()
     }
 
-    /// Whether this release round may have hit a revoked key. That is so if a reply shows a tombstone. It is also
-    /// possible after a failed native compare-and-delete, which does not report the key's value.
+    /// Whether this release round may have hit a revoked key. That is so if a reply shows a
+    /// tombstone. It is also possible after a failed native compare-and-delete, which does not
+    /// report the key's value.
     pub fn may_have_met_tombstone(&self) -> bool {
         let may_be = |reply: &Reply| match reply {
             Reply::Held(holder) => holder.value.revoked().is_some(),
@@ -334,15 +358,17 @@ impl Round {
         !self.nodes_where(may_be).is_empty()
     }
 
-    /// Whether a release that had to be repeated is confirmed by a quorum. This round has the votes of the first
-    /// attempt, and `replies` has each node's reply to the second.
+    /// Whether a release that had to be repeated is confirmed by a quorum. This round has the votes
+    /// of the first attempt, and `replies` has each node's reply to the second.
     ///
-    /// `kept` are the nodes that can have lost the key only through this release. If one of them no longer has the key,
-    /// the first attempt must have deleted it.
+    /// `kept` are the nodes that can have lost the key only through this release. If one of them no
+    /// longer has the key, the first attempt must have deleted it.
     pub fn is_released_after(&self, replies: &[Reply], kept: NodeSet) -> bool {
         let confirms = |node: &NodeId| {
             let reply = replies.get(node.index());
-            reply.is_some_and(|reply| reply.is_granted() || reply.denies_ownership() && kept.contains(*node))
+            reply.is_some_and(|reply| {
+                reply.is_granted() || reply.denies_ownership() && kept.contains(*node)
+            })
         };
         self.quorum.is_reached_by(self.granted() | self.quorum.all().filter(confirms).collect())
     }
@@ -355,30 +381,40 @@ impl Round {
 
     /// Whether so many nodes were not asked because of the client's backlog that no quorum is left.
     pub fn is_overload(&self) -> bool {
-        !self.quorum.is_reached_without(self.nodes_where(|reply| *reply == Reply::NotSent(NotSent::Backlog)))
+        !self.quorum.is_reached_without(
+            self.nodes_where(|reply| *reply == Reply::NotSent(NotSent::Backlog)),
+        )
     }
 
     /// Whether so many nodes permanently forbid the command that a retry cannot reach a quorum.
     pub fn is_forbidden(&self) -> bool {
-        !self.quorum.is_reached_without(self.nodes_where(|reply| matches!(reply, Reply::Forbidden(_))))
+        !self
+            .quorum
+            .is_reached_without(self.nodes_where(|reply| matches!(reply, Reply::Forbidden(_))))
     }
 
-    /// Whether a quorum would be possible if the nodes with another holder had granted. This distinguishes contention
-    /// from an outage.
+    /// Whether a quorum would be possible if the nodes with another holder had granted. This
+    /// distinguishes contention from an outage.
     pub fn is_contention(&self) -> bool {
         let held = self.held();
-        !held.is_empty() && self.quorum.is_reached_by(self.granted() | self.young() | held | self.pending())
+        !held.is_empty()
+            && self.quorum.is_reached_by(self.granted() | self.young() | held | self.pending())
     }
 
-    /// Returns a holder that may have the key on a majority, assuming that it also has the nodes that gave no definite
-    /// reply. Returns `None` if there is none, as after a split vote.
+    /// Returns a holder that may have the key on a majority, assuming that it also has the nodes
+    /// that gave no definite reply. Returns `None` if there is none, as after a split vote.
     ///
-    /// With two node lists, a majority of either is enough, because the holder may know only one of them.
+    /// With two node lists, a majority of either is enough, because the holder may know only one of
+    /// them.
     pub fn majority_holder(&self) -> Option<&HolderValue> {
         let telling = self.nodes_where(|reply| {
             matches!(
                 reply,
-                Reply::Granted | Reply::Uncounted(_) | Reply::Held(_) | Reply::Absent | Reply::NotOurs
+                Reply::Granted
+                    | Reply::Uncounted(_)
+                    | Reply::Held(_)
+                    | Reply::Absent
+                    | Reply::NotOurs
             )
         });
         let silent = self.quorum.all() - telling;
@@ -388,36 +424,42 @@ impl Round {
         });
         values.find(|value| {
             let same = self.nodes_where(|reply| match reply {
-                Reply::Held(holder) => holder.value == **value || holder.value == HolderValue::Unnamed,
+                Reply::Held(holder) => {
+                    holder.value == **value || holder.value == HolderValue::Unnamed
+                }
                 _ => false,
             });
             self.quorum.may_hold(same | silent)
         })
     }
 
-    /// Whether a waiter's failed claim suggests that another client holds the lock, as opposed to a split vote.
+    /// Whether a waiter's failed claim suggests that another client holds the lock, as opposed to a
+    /// split vote.
     ///
-    /// This is stricter than [`Round::majority_holder`]. Pending nodes are assumed to have that client's key, but
-    /// unreachable nodes are not. Nor is `ours`, the node that reserved the key for the waiter.
+    /// This is stricter than [`Round::majority_holder`]. Pending nodes are assumed to have that
+    /// client's key, but unreachable nodes are not. Nor is `ours`, the node that reserved the key
+    /// for the waiter.
     pub fn shows_a_holder(&self, ours: NodeId) -> bool {
-        // With two node lists, do not count pending nodes. One refusal can then decide the round while most nodes are
-        // pending, and it may come from another waiter's reservation. The two waiters would each take the other for the
-        // holder forever.
+        // With two node lists, do not count pending nodes. One refusal can then decide the round
+        // while most nodes are pending, and it may come from another waiter's reservation. The two
+        // waiters would each take the other for the holder forever.
         let mut open = if self.quorum.is_joint() { NodeSet::EMPTY } else { self.pending() };
         open.remove(ours);
         self.votes().any(|vote| match vote.reply {
             Some(Reply::Held(Holder { value, .. })) => {
-                let same = |reply: &Reply| matches!(reply, Reply::Held(other) if other.value == *value);
+                let same =
+                    |reply: &Reply| matches!(reply, Reply::Held(other) if other.value == *value);
                 let nodes = self.nodes_where(same) | open;
-                // A reservation is on one node, which is a majority if one of the two lists has no other.
+                // A reservation is on one node, which is a majority if one of the two lists has no
+                // other.
                 self.quorum.may_hold(nodes) && (nodes.len() > 1 || !self.quorum.is_joint())
             }
             _ => false,
         })
     }
 
-    /// Whether the lock is blocked by keys that will never expire: every refusing node has a redquorum owner's key
-    /// without a TTL.
+    /// Whether the lock is blocked by keys that will never expire: every refusing node has a
+    /// redquorum owner's key without a TTL.
     pub fn is_endless(&self) -> bool {
         let holders = || {
             self.votes().filter_map(|vote| match vote.reply {
@@ -425,12 +467,14 @@ impl Round {
                 _ => None,
             })
         };
-        let endless =
-            |holder: &Holder| holder.remaining.is_none() && matches!(holder.value, HolderValue::Owner(_));
+        let endless = |holder: &Holder| {
+            holder.remaining.is_none() && matches!(holder.value, HolderValue::Owner(_))
+        };
         holders().next().is_some() && holders().all(endless)
     }
 
-    /// The shortest remaining TTL that a node reported for another holder's key. A retry may succeed after that time.
+    /// The shortest remaining TTL that a node reported for another holder's key. A retry may
+    /// succeed after that time.
     pub fn shortest_remaining(&self) -> Option<Duration> {
         let remaining = self.votes().filter_map(|vote| match vote.reply {
             Some(Reply::Held(holder)) => holder.remaining,
@@ -451,7 +495,10 @@ mod tests {
     }
 
     fn held_by(byte: u8) -> Reply {
-        Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([byte; 16])), remaining: None })
+        Reply::Held(Holder {
+            value: HolderValue::Owner(Owner::from_bytes([byte; 16])),
+            remaining: None,
+        })
     }
 
     fn record(round: &mut Round, node: usize, reply: Reply) -> bool {
@@ -563,15 +610,15 @@ mod tests {
             [(2, 1, true), (1, 2, true), (0, 3, true), (1, 1, false), (0, 2, false), (3, 0, false)]
         {
             let mut round = round(5);
-            let votes =
-                std::iter::repeat_n(Reply::Granted, grants).chain(std::iter::repeat_with(young).take(guards));
+            let votes = std::iter::repeat_n(Reply::Granted, grants)
+                .chain(std::iter::repeat_with(young).take(guards));
             cast(&mut round, votes);
             assert_eq!(round.is_young_only(), alone, "{grants} grants, {guards} young");
         }
     }
 
-    /// A failure is contention only if a node reports another holder. The nodes that granted, have another holder or
-    /// are still pending must also form a quorum.
+    /// A failure is contention only if a node reports another holder. The nodes that granted, have
+    /// another holder or are still pending must also form a quorum.
     #[test]
     fn contention_requires_another_holder() {
         let young = || Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE });
@@ -586,7 +633,8 @@ mod tests {
         }
     }
 
-    /// Exhausted fencing counters are the cause of a failure if their nodes' grants would have made a quorum possible.
+    /// Exhausted fencing counters are the cause of a failure if their nodes' grants would have made
+    /// a quorum possible.
     #[test]
     fn exhausted_fencing_counters_are_reported_as_the_cause() {
         let spent = || Reply::CounterExhausted;
@@ -602,8 +650,8 @@ mod tests {
         }
     }
 
-    /// Another client is assumed to hold the lock if the nodes that name it, plus the pending nodes, form a quorum. The
-    /// node that reserved the key for this waiter is not counted.
+    /// Another client is assumed to hold the lock if the nodes that name it, plus the pending
+    /// nodes, form a quorum. The node that reserved the key for this waiter is not counted.
     #[test]
     fn a_holder_is_assumed_if_its_nodes_and_the_pending_nodes_form_a_quorum() {
         let ours = 4;
@@ -623,8 +671,8 @@ mod tests {
         assert!(whole.majority_holder().is_some(), "all have answered, and three name one");
     }
 
-    /// With two node lists, pending nodes are not assumed to have the holder's key. Otherwise two waiters at the front
-    /// of different queues would each take the other for the holder forever.
+    /// With two node lists, pending nodes are not assumed to have the holder's key. Otherwise two
+    /// waiters at the front of different queues would each take the other for the holder forever.
     #[test]
     fn with_two_node_lists_pending_nodes_do_not_count_towards_a_holder() {
         let list = |nodes: &[usize]| nodes.iter().copied().map(NodeId::new).collect();
@@ -642,13 +690,15 @@ mod tests {
 
     #[test]
     fn a_reservation_on_a_list_of_one_node_is_not_taken_for_a_holder() {
-        let quorum = Quorum::joint(NodeSet::first(1), NodeSet::first(4) - NodeSet::first(1)).unwrap();
+        let quorum =
+            Quorum::joint(NodeSet::first(1), NodeSet::first(4) - NodeSet::first(1)).unwrap();
         let mut round = Round::new(quorum, Instant::default());
         record(&mut round, 0, held_by(1));
         assert!(!round.shows_a_holder(NodeId::new(1)));
     }
 
-    /// The lock is reported as never expiring if every refusing node names a redquorum owner and no TTL.
+    /// The lock is reported as never expiring if every refusing node names a redquorum owner and no
+    /// TTL.
     #[test]
     fn keys_without_a_ttl_are_recognised() {
         let held = |value: HolderValue, millis: Option<u64>| {
@@ -671,7 +721,10 @@ mod tests {
     #[test]
     fn the_shortest_remaining_ttl_is_reported() {
         let held = |millis: Option<u64>| {
-            Reply::Held(Holder { value: HolderValue::Unnamed, remaining: millis.map(Duration::from_millis) })
+            Reply::Held(Holder {
+                value: HolderValue::Unnamed,
+                remaining: millis.map(Duration::from_millis),
+            })
         };
         let mut round = round(5);
         assert_eq!(round.shortest_remaining(), None);
@@ -679,7 +732,8 @@ mod tests {
         assert_eq!(round.shortest_remaining(), Some(Duration::from_millis(30)));
     }
 
-    /// Two delayed nodes of three decide the round before the third replies. Its vote may make the longer delay irrelevant.
+    /// Two delayed nodes of three decide the round before the third replies. Its vote may make the
+    /// longer delay irrelevant.
     #[test]
     fn the_reported_end_of_the_restart_delay_assumes_that_pending_nodes_grant() {
         let young = |until| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
@@ -696,7 +750,8 @@ mod tests {
         indices.iter().copied().map(NodeId::new).collect()
     }
 
-    /// The caller sleeps through the deferrable votes, so no combination of them may decide the round.
+    /// The caller sleeps through the deferrable votes, so no combination of them may decide the
+    /// round.
     #[test]
     fn deferrable_votes_cannot_decide_a_round() {
         for (size, grants, expected) in
@@ -718,7 +773,10 @@ mod tests {
             }
             round.quorum_replied()
         };
-        assert_eq!(replied([Reply::Granted, held_by(1), Reply::Granted]), Some(Duration::from_millis(20)));
+        assert_eq!(
+            replied([Reply::Granted, held_by(1), Reply::Granted]),
+            Some(Duration::from_millis(20))
+        );
         assert_eq!(replied([Reply::Granted, down(), Reply::Granted]), None);
         let young = Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) });
         assert_eq!(replied([Reply::Granted, young, Reply::Granted]), None);
@@ -727,7 +785,10 @@ mod tests {
 
     #[test]
     fn cut_off_nodes_are_reported_only_if_they_could_complete_a_quorum() {
-        assert_eq!(after(&[down(), held_by(1), held_by(1), Reply::Granted]).cut_off(), Some(nodes(&[0])));
+        assert_eq!(
+            after(&[down(), held_by(1), held_by(1), Reply::Granted]).cut_off(),
+            Some(nodes(&[0]))
+        );
         assert_eq!(after(&[down(), held_by(1), held_by(1), held_by(1)]).cut_off(), None);
         assert_eq!(after(&[Reply::Granted]).cut_off(), None);
     }
@@ -736,7 +797,8 @@ mod tests {
     fn a_script_error_may_have_set_the_key_but_a_refusal_has_not() {
         let failed = Reply::Unknown(Unknown::Error("in a script".into()));
         let replica = Reply::Uncounted(Uncounted::Replica);
-        let round = after(&[Reply::Granted, Reply::Refused("OOM".into()), failed, held_by(1), replica]);
+        let round =
+            after(&[Reply::Granted, Reply::Refused("OOM".into()), failed, held_by(1), replica]);
         assert_eq!(round.may_have_set(), nodes(&[0, 2, 4]));
     }
 

@@ -1,15 +1,15 @@
 //! The protocol's time type.
 //!
-//! The protocol never reads a clock. The current time is always an argument, so tests and the simulation control it.
-//! The runtime chooses the real clock (the boot clock on Linux).
+//! The protocol never reads a clock. The current time is always an argument, so tests and the
+//! simulation control it. The runtime chooses the real clock (the boot clock on Linux).
 
 use std::fmt;
 use std::time::Duration;
 
 /// A point on one client's monotonic clock, in nanoseconds since an arbitrary origin.
 ///
-/// All arithmetic saturates (rule 9: no duration arithmetic panics or wraps). [`Instant::FAR_FUTURE`] is later than
-/// every moment that a clock returns.
+/// All arithmetic saturates (rule 9: no duration arithmetic panics or wraps).
+/// [`Instant::FAR_FUTURE`] is later than every moment that a clock returns.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Instant(u64);
 

@@ -1,6 +1,8 @@
-//! Timeouts that follow the network: the round-trip estimate of a node, and the limits derived from it.
+//! Timeouts that follow the network: the round-trip estimate of a node, and the limits derived from
+//! it.
 //!
-//! No timeout affects safety. The validity counts from before a request was sent, however late its replies are.
+//! No timeout affects safety. The validity counts from before a request was sent, however late its
+//! replies are.
 
 use std::time::Duration;
 
@@ -26,9 +28,10 @@ impl RoundTrip {
         if self.smoothed == 0 {
             return Self { smoothed: sample, variation: sample / 2 };
         }
-        // Cap outliers, so that one stall does not inflate the timeout and hide the next stall. The estimate still
-        // adapts within a few samples to a link that stays slow.
-        let outlier = u32::try_from((2 * self.timeout()).max(MIN_OUTLIER).as_micros()).unwrap_or(u32::MAX);
+        // Cap outliers, so that one stall does not inflate the timeout and hide the next stall. The
+        // estimate still adapts within a few samples to a link that stays slow.
+        let outlier =
+            u32::try_from((2 * self.timeout()).max(MIN_OUTLIER).as_micros()).unwrap_or(u32::MAX);
         let sample = sample.min(outlier);
         Self {
             smoothed: self.smoothed - self.smoothed / 8 + sample / 8,
@@ -41,8 +44,8 @@ impl RoundTrip {
         (self.smoothed > 0).then(|| Duration::from_micros(self.smoothed.into()))
     }
 
-    /// How long a reply may take before it is overdue. This is at least two round trips, because the variation of a
-    /// steady link decays to zero and a request may need a second command.
+    /// How long a reply may take before it is overdue. This is at least two round trips, because
+    /// the variation of a steady link decays to zero and a request may need a second command.
     pub fn timeout(self) -> Duration {
         let smoothed = u64::from(self.smoothed);
         let variation = u64::from(self.variation);
@@ -63,11 +66,11 @@ impl RoundTrip {
 /// How long requests wait for replies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Timeouts {
-    /// The minimum time, from the start of a round, for which it waits for the remaining nodes once a quorum has
-    /// replied without deciding it. A hung minority delays such a round by this much.
+    /// The minimum time, from the start of a round, for which it waits for the remaining nodes once
+    /// a quorum has replied without deciding it. A hung minority delays such a round by this much.
     pub reply: Duration,
-    /// How long a round waits for a quorum to reply at all. `None` if the user has set a fixed `reply` timeout, which
-    /// then applies to this wait too.
+    /// How long a round waits for a quorum to reply at all. `None` if the user has set a fixed
+    /// `reply` timeout, which then applies to this wait too.
     pub limit: Option<Duration>,
 }
 
@@ -79,8 +82,9 @@ impl Timeouts {
 
     /// The defaults before any round trip has been measured.
     ///
-    /// `reply` lets a hung minority delay a round by 2 % of the TTL. `limit` is generous, because giving up early gains
-    /// nothing while no majority has replied. It is still short enough to replace a dead connection within seconds.
+    /// `reply` lets a hung minority delay a round by 2 % of the TTL. `limit` is generous, because
+    /// giving up early gains nothing while no majority has replied. It is still short enough to
+    /// replace a dead connection within seconds.
     pub fn for_ttl(ttl: Duration) -> Self {
         Self {
             reply: (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500)),
@@ -101,11 +105,13 @@ impl Timeouts {
         self.limit.unwrap_or(self.reply)
     }
 
-    /// The timeout of a round, counted from its start. Until a quorum has replied, it is [`Timeouts::longest`]. After
-    /// that, `quorum_replied` is the time that the replies took, and the timeout is at least twice that, in case the
-    /// whole network has slowed down. It never exceeds [`Timeouts::longest`].
+    /// The timeout of a round, counted from its start. Until a quorum has replied, it is
+    /// [`Timeouts::longest`]. After that, `quorum_replied` is the time that the replies took, and
+    /// the timeout is at least twice that, in case the whole network has slowed down. It never
+    /// exceeds [`Timeouts::longest`].
     pub fn of_round(self, quorum_replied: Option<Duration>) -> Duration {
-        let wanted = quorum_replied.map_or(Duration::MAX, |took| self.reply.max(took.saturating_mul(2)));
+        let wanted =
+            quorum_replied.map_or(Duration::MAX, |took| self.reply.max(took.saturating_mul(2)));
         wanted.min(self.longest())
     }
 
@@ -142,7 +148,8 @@ mod tests {
     fn explicit_timeouts_do_not_adapt_to_the_rtt() {
         let far = RoundTrip::default().with_sample(ms(500));
         let default = Timeouts::for_ttl(ms(10_000));
-        let rounds = |timeouts: Timeouts| [Some(ms(1)), Some(ms(150)), None].map(|at| timeouts.of_round(at));
+        let rounds =
+            |timeouts: Timeouts| [Some(ms(1)), Some(ms(150)), None].map(|at| timeouts.of_round(at));
         assert_eq!(rounds(default), [200, 300, 2_000].map(ms));
         assert_eq!(rounds(default.adapted(far)), [1_500, 1_500, 3_000].map(ms));
         assert_eq!(rounds(Timeouts::fixed(ms(200)).adapted(far)), [ms(200); 3]);
@@ -157,7 +164,10 @@ mod tests {
             (Timeouts::for_ttl(ms(10_000)), 600, 2_000),
             (Timeouts { reply: ms(500), limit: Some(ms(1_000)) }, 750, 1_000),
         ] {
-            assert_eq!((timeouts.suspect_after(), timeouts.close_after()), (ms(suspect), ms(close)));
+            assert_eq!(
+                (timeouts.suspect_after(), timeouts.close_after()),
+                (ms(suspect), ms(close))
+            );
         }
         assert_eq!(Timeouts::fixed(Duration::MAX).close_after(), Duration::MAX);
     }

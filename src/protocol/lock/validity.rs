@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use crate::protocol::lock::Instant;
 
-/// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key may expire up to 1 ms
-/// early. The other millisecond is a margin. Redlock's specification has the same 2 ms.
+/// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key
+/// may expire up to 1 ms early. The other millisecond is a margin. Redlock's specification has the
+/// same 2 ms.
 const ROUNDING_ALLOWANCE: Duration = Duration::from_millis(2);
 
 const MILLION: u128 = 1_000_000;
 
-/// A validated TTL (rule 9): whole milliseconds, above the drift allowance and within the client's maximum.
+/// A validated TTL (rule 9): whole milliseconds, above the drift allowance and within the client's
+/// maximum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ttl(u64);
 
@@ -31,7 +33,8 @@ pub enum TtlError {
 }
 
 impl Ttl {
-    /// Rounds `ttl` down to milliseconds, and checks it against the drift allowance and the maximum.
+    /// Rounds `ttl` down to milliseconds, and checks it against the drift allowance and the
+    /// maximum.
     pub fn new(ttl: Duration, drift: Drift, maximum: Duration) -> Result<Self, TtlError> {
         if ttl.is_zero() {
             return Err(TtlError::Zero);
@@ -39,11 +42,13 @@ impl Ttl {
         if ttl > maximum {
             return Err(TtlError::AboveMaximum { maximum });
         }
-        // Servers read the TTL as a signed 64-bit count, and add the wall clock to it. Half of that range is far beyond
-        // any useful maximum, and leaves room for the addition.
+        // Servers read the TTL as a signed 64-bit count, and add the wall clock to it. Half of that
+        // range is far beyond any useful maximum, and leaves room for the addition.
         let millis = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         if millis > (i64::MAX / 2) as u64 {
-            return Err(TtlError::AboveMaximum { maximum: Duration::from_millis((i64::MAX / 2) as u64) });
+            return Err(TtlError::AboveMaximum {
+                maximum: Duration::from_millis((i64::MAX / 2) as u64),
+            });
         }
         if millis == 0 {
             return Err(TtlError::NotWholeMillis);
@@ -56,10 +61,12 @@ impl Ttl {
         Ok(checked)
     }
 
-    /// A TTL that is not checked against the drift allowance or a maximum. The duration is only rounded down to whole
-    /// milliseconds, with a minimum of 1 ms.
+    /// A TTL that is not checked against the drift allowance or a maximum. The duration is only
+    /// rounded down to whole milliseconds, with a minimum of 1 ms.
     pub fn unchecked(duration: Duration) -> Self {
-        Self(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, (i64::MAX / 2) as u64))
+        Self(
+            u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, (i64::MAX / 2) as u64),
+        )
     }
 
     /// The TTL in milliseconds, as sent to servers.
@@ -91,12 +98,14 @@ impl Drift {
 
     /// How far two clocks may drift apart within a duration: duration × drift.
     pub fn share(self, duration: Duration) -> Duration {
-        let nanos = duration.as_nanos().saturating_mul(u128::from(self.parts_per_million)) / MILLION;
+        let nanos =
+            duration.as_nanos().saturating_mul(u128::from(self.parts_per_million)) / MILLION;
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
 
-/// 1 %. A quartz clock drifts by about 0.01 %, and a badly adjusted clock of a virtual machine by ten times that.
+/// 1 %. A quartz clock drifts by about 0.01 %, and a badly adjusted clock of a virtual machine by
+/// ten times that.
 impl Default for Drift {
     fn default() -> Self {
         Self::parts_per_million(10_000)
@@ -110,8 +119,9 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// The validity of keys set with `ttl` in a round that started at `started`: started + ttl − (ttl × drift + 2 ms).
-    /// It counts from before sending, because a server's TTL may have started that early (rule 1).
+    /// The validity of keys set with `ttl` in a round that started at `started`: started + ttl −
+    /// (ttl × drift + 2 ms). It counts from before sending, because a server's TTL may have started
+    /// that early (rule 1).
     pub fn new(started: Instant, ttl: Ttl, drift: Drift) -> Self {
         Self { until: started.after(ttl.duration().saturating_sub(drift.allowance(ttl))) }
     }
@@ -121,8 +131,8 @@ impl Validity {
         self.until
     }
 
-    /// The smallest TTL with which a key that is written at `now` outlasts this validity. The result never exceeds the
-    /// TTL that the validity came from.
+    /// The smallest TTL with which a key that is written at `now` outlasts this validity. The
+    /// result never exceeds the TTL that the validity came from.
     ///
     /// Solves ttl − (ttl × drift + 2 ms) = remaining, rounding up to milliseconds.
     pub fn ttl_from(self, now: Instant, drift: Drift) -> Ttl {
@@ -176,7 +186,8 @@ mod tests {
         assert_eq!(validity.remaining(started.after(ms(20_000))), Duration::ZERO);
     }
 
-    /// `ttl_from` returns the smallest sufficient TTL, never more than the original, and almost zero at the deadline.
+    /// `ttl_from` returns the smallest sufficient TTL, never more than the original, and almost
+    /// zero at the deadline.
     #[test]
     fn ttl_from_returns_the_smallest_ttl_that_covers_the_validity() {
         let started = Instant::from_nanos(7_654_321);
@@ -195,14 +206,20 @@ mod tests {
                     );
                     let less = Ttl::unchecked(least.duration() - ms(1));
                     let shorter = Validity::new(now, less, drift).until() < validity.until();
-                    assert!(shorter || validity.remaining(now).is_zero(), "{less:?} of {ttl:?} would do");
+                    assert!(
+                        shorter || validity.remaining(now).is_zero(),
+                        "{less:?} of {ttl:?} would do"
+                    );
                 }
                 assert!(validity.ttl_from(validity.until(), drift) < ttl);
             }
         }
         let all = Drift::parts_per_million(u32::MAX);
         let endless = Validity { until: Instant::FAR_FUTURE };
-        assert!(endless.ttl_from(started, all) >= Ttl::unchecked(ms(u64::from(u32::MAX))), "nothing wraps");
+        assert!(
+            endless.ttl_from(started, all) >= Ttl::unchecked(ms(u64::from(u32::MAX))),
+            "nothing wraps"
+        );
     }
 
     /// Rule 9: what cannot be a TTL is refused before anything is sent.

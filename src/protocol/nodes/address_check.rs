@@ -39,8 +39,8 @@ pub struct Sample {
 pub enum Servers {
     /// Nothing shows a second server.
     One,
-    /// Several, which may have the same data, as a primary and its replica do. A failover looks like
-    /// this for a while, so only `doctor` reports it.
+    /// Several, which may have the same data, as a primary and its replica do. A failover looks
+    /// like this for a while, so only `doctor` reports it.
     Several,
     /// Several with different markers, each of which grants locks.
     Independent,
@@ -89,9 +89,9 @@ pub struct CheckPolicy {
 }
 
 impl CheckPolicy {
-    /// Whether to check now, on a connection that has found this marker. Each marker gets one check,
-    /// so that reconnections cost nothing. While a hazard is reported, each connection gets one, so
-    /// that the client notices the cure.
+    /// Whether to check now, on a connection that has found this marker. Each marker gets one
+    /// check, so that reconnections cost nothing. While a hazard is reported, each connection gets
+    /// one, so that the client notices the cure.
     pub fn begin(&mut self, marker: Id, is_reported: bool) -> bool {
         self.last_marker.replace(marker) != Some(marker) || is_reported
     }

@@ -1,14 +1,14 @@
 //! Whether a server may be reached at its last address while its host name does not resolve.
 //!
-//! An address alone proves nothing, since it may have been given to another server. The server's run ID does: a new connection
-//! to the same process is no riskier than one that never broke.
+//! An address alone proves nothing, since it may have been given to another server. The server's
+//! run ID does: a new connection to the same process is no riskier than one that never broke.
 
 use std::time::Duration;
 
 use super::restart::Id;
 
-/// How long the resolver has before the last address is tried as well. A healthy one takes a few milliseconds, whereas the C
-/// library repeats a lost query only after 5 s.
+/// How long the resolver has before the last address is tried as well. A healthy one takes a few
+/// milliseconds, whereas the C library repeats a lost query only after 5 s.
 const MAX_LOOKUP_WAIT: Duration = Duration::from_millis(250);
 
 /// How long to wait for the resolver alone, if the connection attempt fails after `timeout`.
@@ -26,7 +26,8 @@ pub enum Sighting {
     Identified(Id),
 }
 
-/// The servers behind one host name that may be reached without the resolver. `A` is a network address.
+/// The servers behind one host name that may be reached without the resolver. `A` is a network
+/// address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LastAddresses<A> {
     runs: Vec<(A, Id)>,
@@ -54,7 +55,8 @@ impl<A: Copy + PartialEq> LastAddresses<A> {
         self.runs.iter().find(|(known, _)| *known == address).map(|(_, run)| *run)
     }
 
-    /// Records the server that the name has led to. One that hides its run ID could not be recognised, so it is not kept.
+    /// Records the server that the name has led to. One that hides its run ID could not be
+    /// recognised, so it is not kept.
     pub fn handle_connected(&mut self, address: A, run: Option<Id>) {
         self.forget(address);
         self.runs.extend(run.map(|run| (address, run)));
@@ -65,17 +67,20 @@ impl<A: Copy + PartialEq> LastAddresses<A> {
         self.runs.retain(|(address, _)| addresses.contains(address));
     }
 
-    /// Records that the client has left the server on purpose. Only the name can lead to its successor.
+    /// Records that the client has left the server on purpose. Only the name can lead to its
+    /// successor.
     pub fn handle_left(&mut self) {
         self.left.extend(self.runs.drain(..).map(|(_, run)| run));
     }
 
-    /// Whether the client has left this process on purpose. It may still serve as a seed at its last address, but not as the node.
+    /// Whether the client has left this process on purpose. It may still serve as a seed at its
+    /// last address, but not as the node.
     pub fn has_left(&self, run: Id) -> bool {
         self.left.contains(&run)
     }
 
-    /// Forgets `address` if another process is there, so that a stranger is not sent the login again and again.
+    /// Forgets `address` if another process is there, so that a stranger is not sent the login
+    /// again and again.
     pub fn handle_sighting(&mut self, address: A, sighting: Sighting) {
         if matches!(sighting, Sighting::Identified(run) if self.run_at(address) != Some(run)) {
             self.forget(address);
@@ -97,7 +102,8 @@ mod tests {
     }
 
     impl LastAddresses<char> {
-        /// Records the sighting, and returns whether it shows the run ID that is required there afterwards.
+        /// Records the sighting, and returns whether it shows the run ID that is required there
+        /// afterwards.
         fn recognises(&mut self, address: char, sighting: Sighting) -> bool {
             self.handle_sighting(address, sighting);
             self.run_at(address).map(Sighting::Identified) == Some(sighting)

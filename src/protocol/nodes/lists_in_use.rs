@@ -1,9 +1,11 @@
 //! Detects a client whose node lists conflict with those of the running clients.
 //!
-//! Clients that take locks record their lists on each node, with a timestamp. A starting client reads that record,
-//! because clients with incompatible lists can hold the same lock. The record is advisory: no vote depends on it.
+//! Clients that take locks record their lists on each node, with a timestamp. A starting client
+//! reads that record, because clients with incompatible lists can hold the same lock. The record is
+//! advisory: no vote depends on it.
 //!
-//! Nodes are identified by the name in their marker, or else by address, so the spelling of addresses does not matter.
+//! Nodes are identified by the name in their marker, or else by address, so the spelling of
+//! addresses does not matter.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,19 +20,19 @@ pub const MAX_ENTRIES_READ: usize = 16;
 /// The longest entry, in bytes. Lists with longer addresses are not recorded.
 const MAX_ENTRY_BYTES: usize = 4_096;
 
-/// A client does not rewrite its entry if it is younger than this many microseconds. Clients with the same node lists
-/// share one entry, so another of them has just renewed it.
+/// A client does not rewrite its entry if it is younger than this many microseconds. Clients with
+/// the same node lists share one entry, so another of them has just renewed it.
 const RENEWAL_SHARING_MICROS: u64 = 1_000_000;
 
-/// A client that takes locks renews its entry after its probes. An entry older than this is assumed to belong to no
-/// running client.
+/// A client that takes locks renews its entry after its probes. An entry older than this is assumed
+/// to belong to no running client.
 pub const ENTRY_LIFETIME: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(3));
 
 /// Entries older than this many microseconds are removed.
 const ENTRY_RETENTION_MICROS: u64 = 60_000_000;
 
-/// Lists that share more than this many nodes are assumed compatible, because each shared node doubles the work of
-/// comparing them.
+/// Lists that share more than this many nodes are assumed compatible, because each shared node
+/// doubles the work of comparing them.
 const MAX_SHARED_NODES: usize = 12;
 
 /// A node in a list.
@@ -43,7 +45,8 @@ struct Member {
 
 impl Member {
     fn is_same(&self, other: &Self) -> bool {
-        (self.name.is_some() && self.name == other.name) || self.address.eq_ignore_ascii_case(&other.address)
+        (self.name.is_some() && self.name == other.name)
+            || self.address.eq_ignore_ascii_case(&other.address)
     }
 }
 
@@ -62,12 +65,13 @@ impl NodeLists {
         Self(quorum.lists().map(|list| list.map(member).collect()).collect())
     }
 
-    /// Whether a client with these node lists and a client with `others` can never hold the same lock at once. Each
-    /// client is assumed to get grants only from the nodes to which it was connected. If there are too many nodes to
-    /// compare, the result is true.
+    /// Whether a client with these node lists and a client with `others` can never hold the same
+    /// lock at once. Each client is assumed to get grants only from the nodes to which it was
+    /// connected. If there are too many nodes to compare, the result is true.
     pub fn exclude(&self, others: &Self) -> bool {
         let mut nodes: Vec<&Member> = Vec::new();
-        let (Some(mine), Some(theirs)) = (self.quorum(&mut nodes), others.quorum(&mut nodes)) else {
+        let (Some(mine), Some(theirs)) = (self.quorum(&mut nodes), others.quorum(&mut nodes))
+        else {
             return true;
         };
         let (mine, my_nodes) = mine;
@@ -81,18 +85,21 @@ impl NodeLists {
         !(0..1_u32 << shared.len()).any(|chosen| {
             let to_me = shared.iter().enumerate().filter(|(bit, _)| chosen & (1 << bit) != 0);
             let to_me: NodeSet = to_me.map(|(_, node)| *node).collect();
-            mine.is_reached_by((my_nodes - all_shared) | to_me) && theirs.is_reached_by(their_nodes - to_me)
+            mine.is_reached_by((my_nodes - all_shared) | to_me)
+                && theirs.is_reached_by(their_nodes - to_me)
         })
     }
 
-    /// Converts these lists to a [`Quorum`], and also returns the set of their connected nodes. Node IDs are indices
-    /// into `nodes`, to which unknown members are appended. Returns `None` if there are no nodes or too many.
+    /// Converts these lists to a [`Quorum`], and also returns the set of their connected nodes.
+    /// Node IDs are indices into `nodes`, to which unknown members are appended. Returns `None` if
+    /// there are no nodes or too many.
     fn quorum<'a>(&'a self, nodes: &mut Vec<&'a Member>) -> Option<(Quorum, NodeSet)> {
         let mut connected = NodeSet::EMPTY;
         let mut lists = [NodeSet::EMPTY; 2];
         for (list, members) in lists.iter_mut().zip(&self.0) {
             for member in members {
-                let place = nodes.iter().position(|known| known.is_same(member)).unwrap_or(nodes.len());
+                let place =
+                    nodes.iter().position(|known| known.is_same(member)).unwrap_or(nodes.len());
                 if place == nodes.len() {
                     nodes.push(member);
                 }
@@ -106,7 +113,8 @@ impl NodeLists {
             }
         }
         let [present, next] = lists;
-        let quorum = if next.is_empty() { Quorum::of_list(present) } else { Quorum::joint(present, next) };
+        let quorum =
+            if next.is_empty() { Quorum::of_list(present) } else { Quorum::joint(present, next) };
         Some((quorum?, connected))
     }
 
@@ -129,8 +137,10 @@ impl NodeLists {
             let is_address = !address.is_empty() && address.chars().all(is_plain);
             is_address.then(|| Member { name, address: address.into() })
         };
-        let lists: Vec<Vec<_>> =
-            text.split('|').map(|list| list.split(',').map(member).collect()).collect::<Option<_>>()?;
+        let lists: Vec<Vec<_>> = text
+            .split('|')
+            .map(|list| list.split(',').map(member).collect())
+            .collect::<Option<_>>()?;
         (lists.len() <= 2).then_some(Self(lists))
     }
 }
@@ -206,7 +216,8 @@ pub struct Change {
 enum Liveness {
     /// The entry was renewed between two readings, so its client is running.
     Alive,
-    /// The entry is recent but has not been renewed between two readings, so its client may have exited.
+    /// The entry is recent but has not been renewed between two readings, so its client may have
+    /// exited.
     Open,
     Over,
 }
@@ -216,9 +227,11 @@ enum Liveness {
 pub enum Compatibility {
     /// No conflict: the client may start.
     Clear,
-    /// Clients with conflicting node lists may still be running. The caller must read the record again later.
+    /// Clients with conflicting node lists may still be running. The caller must read the record
+    /// again later.
     Undecided,
-    /// All running clients conflict with the starting client. The value is the node lists of one running client.
+    /// All running clients conflict with the starting client. The value is the node lists of one
+    /// running client.
     Conflict(NodeLists),
 }
 
@@ -226,17 +239,21 @@ impl Record {
     /// Parses the entries, each with its time in microseconds, and skips malformed ones.
     pub fn read<'a>(time: u64, entries: impl IntoIterator<Item = (&'a [u8], u64)>) -> Self {
         let entry = |(text, at): (&[u8], u64)| {
-            let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= MAX_ENTRY_BYTES)?;
+            let text =
+                std::str::from_utf8(text).ok().filter(|text| text.len() <= MAX_ENTRY_BYTES)?;
             let (word, lists) = text.split_once(' ')?;
             let kind = [Kind::Use, Kind::Start].into_iter().find(|kind| kind.word() == word)?;
             Some(Entry { kind, lists: NodeLists::read(lists)?, at })
         };
-        Self { time, entries: entries.into_iter().take(MAX_ENTRIES_READ).filter_map(entry).collect() }
+        Self {
+            time,
+            entries: entries.into_iter().take(MAX_ENTRIES_READ).filter_map(entry).collect(),
+        }
     }
 
-    /// Returns the update with which a client records its node lists, `mine`, on this node. `starts` is true for the
-    /// client's first write to the node. Returns `None` if the entry has just been renewed by another client, or is too
-    /// long to store.
+    /// Returns the update with which a client records its node lists, `mine`, on this node.
+    /// `starts` is true for the client's first write to the node. Returns `None` if the entry has
+    /// just been renewed by another client, or is too long to store.
     pub fn change(&self, mine: &NodeLists, starts: bool) -> Option<Change> {
         let text = |kind: Kind, lists: &NodeLists| format!("{} {}", kind.word(), lists.write());
         let is_recent = |entry: &Entry| {
@@ -253,19 +270,21 @@ impl Record {
             Kind::Use => self.time.abs_diff(entry.at) < ENTRY_RETENTION_MICROS,
             Kind::Start => !starts && last.is_some_and(|last| last.is(entry)),
         };
-        let write = [Some(entry), starts.then(|| text(Kind::Start, mine))].into_iter().flatten().collect();
+        let write =
+            [Some(entry), starts.then(|| text(Kind::Start, mine))].into_iter().flatten().collect();
         // The client's own entries are overwritten, not removed.
         let remove = self.entries.iter().filter(|entry| entry.lists != *mine && !serves(entry));
         let remove = remove.map(|entry| text(entry.kind, &entry.lists)).collect();
         Some(Change { write, time: self.time, remove })
     }
 
-    /// Whether a client with the lists `mine` may start. `first` is the client's first reading of this record.
+    /// Whether a client with the lists `mine` may start. `first` is the client's first reading of
+    /// this record.
     ///
     /// The result is [`Compatibility::Conflict`] only if all of these hold:
     ///
-    /// - The last client to start on this node conflicts with `mine`. Without this condition, one stale client that
-    ///   starts first after a power failure could lock out all the others.
+    /// - The last client to start on this node conflicts with `mine`. Without this condition, one
+    ///   stale client that starts first after a power failure could lock out all the others.
     /// - A conflicting client is running.
     /// - No compatible client is running.
     pub fn compatibility(&self, mine: &NodeLists, first: &Self) -> Compatibility {
@@ -292,40 +311,47 @@ impl Record {
     /// The lists of a running client that conflicts with `mine`. `before` is an earlier reading.
     pub fn running_conflict(&self, mine: &NodeLists, before: &Self) -> Option<&NodeLists> {
         let mut used = self.entries.iter().filter(|entry| entry.kind == Kind::Use);
-        let is_stranger =
-            |entry: &&Entry| self.liveness(entry, before) == Liveness::Alive && !mine.exclude(&entry.lists);
+        let is_stranger = |entry: &&Entry| {
+            self.liveness(entry, before) == Liveness::Alive && !mine.exclude(&entry.lists)
+        };
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// Returns the node lists of a recently active client that conflict with `mine`. Unlike [`Record::running_conflict`], this
-    /// uses a single reading, so that client may have exited within the last [`ENTRY_LIFETIME`].
+    /// Returns the node lists of a recently active client that conflict with `mine`. Unlike
+    /// [`Record::running_conflict`], this uses a single reading, so that client may have exited
+    /// within the last [`ENTRY_LIFETIME`].
     ///
-    /// The conflict is ignored if a compatible client with two lists was active later. That indicates a
-    /// reconfiguration, during which the conflicting client has probably been replaced.
+    /// The conflict is ignored if a compatible client with two lists was active later. That
+    /// indicates a reconfiguration, during which the conflicting client has probably been replaced.
     pub fn recent_conflict(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let used = || self.entries.iter().filter(|entry| entry.kind == Kind::Use);
         let joint = used().filter(|entry| entry.lists.0.len() == 2 && mine.exclude(&entry.lists));
         let changed = joint.map(|entry| entry.at).max().unwrap_or_default();
         let since = changed.max(self.time.saturating_sub(ENTRY_LIFETIME.as_micros() as u64));
-        used().find(|entry| entry.at >= since && !mine.exclude(&entry.lists)).map(|entry| &entry.lists)
+        used()
+            .find(|entry| entry.at >= since && !mine.exclude(&entry.lists))
+            .map(|entry| &entry.lists)
     }
 
-    /// Detects that all other clients may have migrated away from this node. That is assumed if no client uses the node
-    /// any more, and the last one to start here had a next node list that conflicts with `mine`. Returns that client's
-    /// lists.
+    /// Detects that all other clients may have migrated away from this node. That is assumed if no
+    /// client uses the node any more, and the last one to start here had a next node list that
+    /// conflicts with `mine`. Returns that client's lists.
     pub fn missed_migration(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
-            entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64
+            entry.kind == Kind::Use
+                && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64
         };
         let last = &self.last_start()?.lists;
         let next = NodeLists(vec![last.0.get(1)?.clone()]);
         (!mine.exclude(&next) && !self.entries.iter().any(is_recent)).then_some(last)
     }
 
-    /// Whether clients have begun to move to the next list of `mine`: the most recently active client with a single
-    /// list uses exactly that list. Waiters then move to a queue node of that list, to be in one queue with those clients.
+    /// Whether clients have begun to move to the next list of `mine`: the most recently active
+    /// client with a single list uses exactly that list. Waiters then move to a queue node of that
+    /// list, to be in one queue with those clients.
     pub fn is_next_in_use(&self, mine: &NodeLists) -> bool {
-        let single = self.entries.iter().filter(|entry| entry.kind == Kind::Use && entry.lists.0.len() == 1);
+        let single =
+            self.entries.iter().filter(|entry| entry.kind == Kind::Use && entry.lists.0.len() == 1);
         let theirs = single.max_by_key(|entry| entry.at).and_then(|entry| entry.lists.0.first());
         theirs.zip(mine.0.get(1)).is_some_and(|(theirs, next)| {
             theirs.len() == next.len()
@@ -370,7 +396,8 @@ mod tests {
         NodeLists(lists.map(|list| list.chars().map(member).collect()).collect())
     }
 
-    /// A record at second `time`. Each entry is a kind, the lists, and the second in which it was written.
+    /// A record at second `time`. Each entry is a kind, the lists, and the second in which it was
+    /// written.
     fn record(time: u64, entries: &[(&str, NodeLists, u64)]) -> Record {
         let written: Vec<_> = entries
             .iter()
@@ -405,8 +432,8 @@ mod tests {
         }
     }
 
-    /// Nodes match by name or by address, so neither a different spelling nor a node that reports inconsistent names
-    /// creates a conflict.
+    /// Nodes match by name or by address, so neither a different spelling nor a node that reports
+    /// inconsistent names creates a conflict.
     #[test]
     fn nodes_match_by_name_or_by_address() {
         let mine = lists("abc", "");
@@ -465,8 +492,8 @@ mod tests {
         assert!(NodeLists::default().exclude(&many(0, 3)));
     }
 
-    /// A client is rejected only if three conditions hold: it conflicts with the last client to start, a conflicting
-    /// client is running, and no compatible client is running.
+    /// A client is rejected only if three conditions hold: it conflicts with the last client to
+    /// start, a conflicting client is running, and no compatible client is running.
     #[test]
     fn a_new_client_is_rejected_only_if_it_conflicts_with_every_running_client() {
         let old = lists("abc", "");
@@ -481,7 +508,11 @@ mod tests {
         // All other clients have moved to the new list.
         let then = [started(&new), used(&new, 99), used(&both, 60)];
         let renewed = [started(&new), used(&new, 104), used(&both, 60)];
-        assert_eq!(compatibility(&old, &then, &then), Compatibility::Undecided, "they may have ended");
+        assert_eq!(
+            compatibility(&old, &then, &then),
+            Compatibility::Undecided,
+            "they may have ended"
+        );
         assert_eq!(compatibility(&old, &then, &renewed), Compatibility::Conflict(new.clone()));
         for mine in [&both, &new] {
             assert_eq!(compatibility(mine, &then, &renewed), Compatibility::Clear);
@@ -498,10 +529,13 @@ mod tests {
             Compatibility::Undecided
         );
 
-        // After a power failure, a single client with the old list starts first. It must not keep out the clients with
-        // the new list.
+        // After a power failure, a single client with the old list starts first. It must not keep
+        // out the clients with the new list.
         let forgotten = [started(&new), used(&old, 99), used(&new, 60)];
-        assert_eq!(compatibility(&new, &forgotten, &[started(&new), used(&old, 104)]), Compatibility::Clear);
+        assert_eq!(
+            compatibility(&new, &forgotten, &[started(&new), used(&old, 104)]),
+            Compatibility::Clear
+        );
 
         // A record that was lost, is old or was restored from a backup rejects no client.
         assert_eq!(compatibility(&old, &[], &[]), Compatibility::Clear);
@@ -520,8 +554,8 @@ mod tests {
         assert_eq!(at(10).running_conflict(&mine, &at(10)), None);
     }
 
-    /// After all clients have migrated to other nodes, the record on an old node still shows the migration: its last
-    /// client had two node lists.
+    /// After all clients have migrated to other nodes, the record on an old node still shows the
+    /// migration: its last client had two node lists.
     #[test]
     fn a_client_that_missed_a_migration_detects_it_on_the_old_nodes() {
         let old = lists("abc", "");
@@ -530,7 +564,10 @@ mod tests {
         let left = |at| record(100, &[("start", both.clone(), 20), ("use", both.clone(), at)]);
         assert_eq!(left(50).missed_migration(&old), Some(&both));
         assert_eq!(left(98).missed_migration(&old), None, "they still run");
-        assert_eq!([&both, &new].map(|mine| left(50).missed_migration(mine).cloned()), [None, None]);
+        assert_eq!(
+            [&both, &new].map(|mine| left(50).missed_migration(mine).cloned()),
+            [None, None]
+        );
         assert_eq!(record(100, &[("start", old.clone(), 20)]).missed_migration(&old), None);
     }
 
@@ -561,7 +598,10 @@ mod tests {
         assert_eq!(change.remove, [text("use", &old), text("start", &old)]);
         let change = record(100, &entries).change(&mine, true).unwrap();
         assert_eq!(change.remove, [text("use", &old), text("start", &other), text("start", &old)]);
-        assert_eq!(record(1, &[]).change(&written_as("abc", "", &"x".repeat(MAX_ENTRY_BYTES)), true), None);
+        assert_eq!(
+            record(1, &[]).change(&written_as("abc", "", &"x".repeat(MAX_ENTRY_BYTES)), true),
+            None
+        );
     }
 
     #[test]
@@ -608,7 +648,8 @@ mod tests {
     #[test]
     fn an_entry_is_renewed_after_a_second_and_removed_after_a_minute() {
         let mine = lists("abc", "");
-        let entries = [("use", mine.clone(), 99), ("use", lists("x", ""), 41), ("use", lists("y", ""), 40)];
+        let entries =
+            [("use", mine.clone(), 99), ("use", lists("x", ""), 41), ("use", lists("y", ""), 40)];
         let change = record(100, &entries).change(&mine, false).unwrap();
         assert_eq!(change.remove, [format!("use {}", lists("y", "").write())]);
     }

@@ -4,7 +4,8 @@ use crate::protocol::lock::lease::QueueNodes;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::lock::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
 
-/// A hash of a node's marker. It identifies the node to all clients, however they spell its address.
+/// A hash of a node's marker. It identifies the node to all clients, however they spell its
+/// address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct NodeName(u64);
 
@@ -27,9 +28,9 @@ impl NodeName {
 
 /// FNV-1a, 64 bits: it never changes, needs no dependency, and is fast for short names.
 fn fnv(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 /// The finaliser of SplitMix64: FNV alone leaves similar names with similar high bits.
@@ -39,14 +40,16 @@ fn mix(mut hash: u64) -> u64 {
     hash ^ (hash >> 31)
 }
 
-/// Ranks the nodes for `key` by the hash of key and node name (rendezvous hashing), so that a change of nodes moves few
-/// queues.
+/// Ranks the nodes for `key` by the hash of key and node name (rendezvous hashing), so that a
+/// change of nodes moves few queues.
 ///
-/// Only the top N − Q + 1 of the N nodes are returned, where Q is the quorum size. Whenever a quorum is up, at least
-/// one of these nodes is up. Nodes whose name is unknown are appended, since they could rank among the top nodes.
+/// Only the top N − Q + 1 of the N nodes are returned, where Q is the quorum size. Whenever a
+/// quorum is up, at least one of these nodes is up. Nodes whose name is unknown are appended, since
+/// they could rank among the top nodes.
 ///
-/// During a change of nodes, `quorum` has two node lists. The first list's nodes rank first, so that clients with only
-/// that list use the same queue. The other list's top nodes follow, because a release must hand over there too.
+/// During a change of nodes, `quorum` has two node lists. The first list's nodes rank first, so
+/// that clients with only that list use the same queue. The other list's top nodes follow, because
+/// a release must hand over there too.
 pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
     let key = fnv(key);
     let mut ranks = Ranks::default();
@@ -108,7 +111,8 @@ impl Ranks {
         self
     }
 
-    /// Returns the ranking with the `avoided` nodes last. They stay in it, because other clients may queue there.
+    /// Returns the ranking with the `avoided` nodes last. They stay in it, because other clients
+    /// may queue there.
     pub fn avoiding(mut self, avoided: NodeSet) -> Self {
         if !avoided.is_empty() {
             self.nodes[..usize::from(self.count)].sort_by_key(|node| avoided.contains(*node));
@@ -121,7 +125,8 @@ impl Ranks {
         &self.nodes[..usize::from(self.count)]
     }
 
-    /// The nodes on which a release by `client` must look for waiters, and the order in which to send the release.
+    /// The nodes on which a release by `client` must look for waiters, and the order in which to
+    /// send the release.
     pub fn queues(&self, client: ClientId, quorum: Quorum) -> QueueNodes {
         let best = self.as_slice().first().copied().unwrap_or(NodeId::new(0));
         let mut first = NodeSet::EMPTY;
@@ -183,8 +188,8 @@ mod tests {
         }
     }
 
-    /// The queues of different keys are spread evenly over the nodes. Each key has enough possible queue nodes that one
-    /// is up whenever a quorum is up.
+    /// The queues of different keys are spread evenly over the nodes. Each key has enough possible
+    /// queue nodes that one is up whenever a quorum is up.
     #[test]
     fn queues_are_spread_evenly_and_survive_the_loss_of_a_minority() {
         let names = names(5);
@@ -197,8 +202,8 @@ mod tests {
         assert!(kept.iter().all(|count| (800..1_200).contains(count)), "{kept:?}");
     }
 
-    /// A node whose marker is unknown could be the top-ranked one for other clients, so a release checks it for waiters
-    /// too.
+    /// A node whose marker is unknown could be the top-ranked one for other clients, so a release
+    /// checks it for waiters too.
     #[test]
     fn unidentified_nodes_are_appended_to_the_ranking() {
         let mut names = names(5);
@@ -208,7 +213,8 @@ mod tests {
         assert_eq!((ranks.len(), ranks[3]), (4, best));
     }
 
-    /// For any number of nodes, a release is sent first to a quorum whose last member is the top-ranked queue node.
+    /// For any number of nodes, a release is sent first to a quorum whose last member is the
+    /// top-ranked queue node.
     #[test]
     fn a_release_is_sent_to_the_queue_node_last_among_the_first_quorum() {
         for nodes in 1..=7 {
@@ -234,8 +240,8 @@ mod tests {
         }
     }
 
-    /// With two lists, the queue is kept by the same nodes as with the present list alone. A release hands over on all
-    /// nodes that may keep a queue for either list.
+    /// With two lists, the queue is kept by the same nodes as with the present list alone. A
+    /// release hands over on all nodes that may keep a queue for either list.
     #[test]
     fn adding_a_next_node_list_does_not_move_the_queue() {
         let names = names(7);
@@ -243,7 +249,8 @@ mod tests {
         let next = NodeSet::first(7) - NodeSet::first(2);
         let ranks = |quorum: Option<Quorum>| rank(b"invoice:4711", &names, quorum.unwrap());
         let [before, joint, after] =
-            [Quorum::of_list(present), Quorum::joint(present, next), Quorum::of_list(next)].map(ranks);
+            [Quorum::of_list(present), Quorum::joint(present, next), Quorum::of_list(next)]
+                .map(ranks);
         assert_eq!(joint.as_slice()[..3], *before.as_slice());
         assert_eq!(joint.set(), before.set() | after.set());
         let quorum = Quorum::joint(present, next).unwrap();

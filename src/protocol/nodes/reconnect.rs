@@ -1,8 +1,8 @@
 //! When to reconnect to a node, and which connection errors to log.
 //!
-//! An attempt on an unreachable node costs little, so attempts are frequent and the node is used soon after it returns.
-//! A server that rejects or drops connections does work for each attempt, and many clients could overload it, so those
-//! attempts back off.
+//! An attempt on an unreachable node costs little, so attempts are frequent and the node is used
+//! soon after it returns. A server that rejects or drops connections does work for each attempt,
+//! and many clients could overload it, so those attempts back off.
 
 use std::time::Duration;
 
@@ -15,34 +15,38 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// The random range that is added to [`MIN_PAUSE`], before any doubling.
 const PAUSE_JITTER: Duration = Duration::from_millis(200);
 
-/// The cap of the backoff, before jitter is subtracted. A server that stops rejecting is used within two seconds.
+/// The cap of the backoff, before jitter is subtracted. A server that stops rejecting is used
+/// within two seconds.
 const MAX_PAUSE: Duration = Duration::from_millis(1_950);
 
-/// After the first connection error, a different one is logged only if it persists this long, because a starting server
-/// returns several errors in turn.
+/// After the first connection error, a different one is logged only if it persists this long,
+/// because a starting server returns several errors in turn.
 const LOG_CHANGE_AFTER: Duration = Duration::from_secs(2);
 
-/// The client reconnects to a node that has been a replica for this long. The value is below the probe interval, so the
-/// second probe that finds a replica triggers the reconnection.
+/// The client reconnects to a node that has been a replica for this long. The value is below the
+/// probe interval, so the second probe that finds a replica triggers the reconnection.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// [`REPLICA_TIMEOUT`] doubles each time that a reconnect finds a replica again, at most this many times (to about 4
-/// minutes).
+/// [`REPLICA_TIMEOUT`] doubles each time that a reconnect finds a replica again, at most this many
+/// times (to about 4 minutes).
 const MAX_REPLICA_DOUBLINGS: u32 = 6;
 
-/// How long the client stays with a replica if failovers are expected. It is not zero, so that a client can start during a failover.
+/// How long the client stays with a replica if failovers are expected. It is not zero, so that a
+/// client can start during a failover.
 pub const DEMOTED_PRIMARY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How often a node's name is resolved again, to check that it still leads to the connected address.
+/// How often a node's name is resolved again, to check that it still leads to the connected
+/// address.
 pub const NAME_EVERY: Duration = Duration::from_secs(30);
 
 /// Why a connection attempt failed or a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The server is unreachable or will be ready soon, or an established connection ended. Retry without backoff.
+    /// The server is unreachable or will be ready soon, or an established connection ended. Retry
+    /// without backoff.
     Away,
-    /// The server replied with an error, hung up or was too slow, or its name does not resolve. Each attempt puts load
-    /// on a server, so back off.
+    /// The server replied with an error, hung up or was too slow, or its name does not resolve.
+    /// Each attempt puts load on a server, so back off.
     Refused,
 }
 
@@ -68,7 +72,8 @@ impl Failed {
 
     /// A name does not resolve, and its last address is of no use for this `reason`.
     pub fn unresolved(reason: &str) -> Self {
-        Self::away(format!("the name was not resolved, and {reason}")).with_fault(NodeFault::Unresolved)
+        Self::away(format!("the name was not resolved, and {reason}"))
+            .with_fault(NodeFault::Unresolved)
     }
 
     pub fn with_fault(self, fault: NodeFault) -> Self {
@@ -92,9 +97,16 @@ impl Reconnect {
         *self = Self::default();
     }
 
-    /// Records a failed attempt or a lost connection, and returns whether to log the error. `is_logged` means that the
-    /// error equals the last logged one. `is_new` means that it differs from the previous attempt's error.
-    pub fn handle_failure(&mut self, failure: Failure, is_logged: bool, is_new: bool, now: Instant) -> bool {
+    /// Records a failed attempt or a lost connection, and returns whether to log the error.
+    /// `is_logged` means that the error equals the last logged one. `is_new` means that it differs
+    /// from the previous attempt's error.
+    pub fn handle_failure(
+        &mut self,
+        failure: Failure,
+        is_logged: bool,
+        is_new: bool,
+        now: Instant,
+    ) -> bool {
         self.refusals = match failure {
             Failure::Away => 0,
             Failure::Refused => self.refusals.saturating_add(1),
@@ -115,8 +127,8 @@ impl Reconnect {
         should_log
     }
 
-    /// The pause from the start of the last connection attempt to the start of the next. `random` is a uniform 64-bit
-    /// number for the jitter.
+    /// The pause from the start of the last connection attempt to the start of the next. `random`
+    /// is a uniform 64-bit number for the jitter.
     pub fn pause(&self, random: u64) -> Duration {
         let spread = u64::try_from(PAUSE_JITTER.as_nanos()).unwrap_or(u64::MAX);
         let drawn = MIN_PAUSE.saturating_add(Duration::from_nanos(random % spread));
@@ -125,22 +137,26 @@ impl Reconnect {
     }
 }
 
-/// The pause before a host name is looked up again, after this many lookups in a row have failed. It is that of connection
-/// attempts, so a client at a last address notices a new one as soon as a disconnected client would.
+/// The pause before a host name is looked up again, after this many lookups in a row have failed.
+/// It is that of connection attempts, so a client at a last address notices a new one as soon as a
+/// disconnected client would.
 pub fn lookup_pause(failures: u32, random: u64) -> Duration {
     Reconnect { refusals: failures, ..Reconnect::default() }.pause(random)
 }
 
-/// Decides when to drop a connection to a replica. After a failover the node's name may lead to the new primary while
-/// the old connection stays open. Reconnections back off while they keep finding a replica.
+/// Decides when to drop a connection to a replica. After a failover the node's name may lead to the
+/// new primary while the old connection stays open. Reconnections back off while they keep finding
+/// a replica.
 ///
-/// If failovers are expected, held locks cannot afford that backoff. The client then leaves the replica once, and its further
-/// attempts fail until they find a primary. Those are at most two seconds apart.
+/// If failovers are expected, held locks cannot afford that backoff. The client then leaves the
+/// replica once, and its further attempts fail until they find a primary. Those are at most two
+/// seconds apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Demotion {
     /// Since when the server on this connection has been a replica.
     began: Option<Instant>,
-    /// How often the client has left a replica since it saw a primary. Each time doubles the replica timeout.
+    /// How often the client has left a replica since it saw a primary. Each time doubles the
+    /// replica timeout.
     reconnections: u32,
     expects_failovers: bool,
 }
@@ -151,7 +167,8 @@ impl Demotion {
         self.expects_failovers = true;
     }
 
-    /// Whether to read the role again after [`DEMOTED_PRIMARY_TIMEOUT`], instead of at the next regular probe.
+    /// Whether to read the role again after [`DEMOTED_PRIMARY_TIMEOUT`], instead of at the next
+    /// regular probe.
     pub fn needs_early_probe(&self) -> bool {
         self.expects_failovers && self.began.is_some()
     }
@@ -161,7 +178,8 @@ impl Demotion {
         self.expects_failovers && self.reconnections > 0
     }
 
-    /// Records the server's role, and returns whether to reconnect. `is_new` marks a new connection.
+    /// Records the server's role, and returns whether to reconnect. `is_new` marks a new
+    /// connection.
     pub fn handle_role(&mut self, is_replica: bool, is_new: bool, now: Instant) -> bool {
         if !is_replica {
             self.began = None;
@@ -183,8 +201,8 @@ impl Demotion {
     }
 }
 
-/// Detects that a node's name no longer resolves to the connected address. The old server may keep running, so the
-/// connection would not end by itself.
+/// Detects that a node's name no longer resolves to the connected address. The old server may keep
+/// running, so the connection would not end by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NameWatch {
     /// Whether the last resolution lacked the connected address.
@@ -192,8 +210,8 @@ pub struct NameWatch {
 }
 
 impl NameWatch {
-    /// Records a resolution, and returns whether to reconnect. The address must be missing twice in a row, because a
-    /// single DNS response may not list all addresses.
+    /// Records a resolution, and returns whether to reconnect. The address must be missing twice in
+    /// a row, because a single DNS response may not list all addresses.
     pub fn handle_answer(&mut self, has_address: bool) -> bool {
         std::mem::replace(&mut self.was_missing, !has_address) && !has_address
     }
@@ -204,8 +222,8 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::at;
 
-    /// An unreachable node is always retried within 0.3 s. A node that rejects connections is retried less and less
-    /// often, down to once in 2 s.
+    /// An unreachable node is always retried within 0.3 s. A node that rejects connections is
+    /// retried less and less often, down to once in 2 s.
     #[test]
     fn only_rejected_connections_cause_backoff() {
         let mut reconnect = Reconnect::default();
@@ -229,12 +247,15 @@ mod tests {
             }
             assert!(attempts <= 40, "{attempts} in a minute");
             reconnect.handle_connected();
-            assert!(reconnect.pause(random) < MIN_PAUSE + PAUSE_JITTER, "forgotten with a connection");
+            assert!(
+                reconnect.pause(random) < MIN_PAUSE + PAUSE_JITTER,
+                "forgotten with a connection"
+            );
         }
     }
 
-    /// A connection to a replica is dropped at the second probe. Further reconnections back off, until the node is a
-    /// primary again.
+    /// A connection to a replica is dropped at the second probe. Further reconnections back off,
+    /// until the node is a primary again.
     #[test]
     fn reconnects_caused_by_reaching_a_replica_back_off() {
         let mut demotion = Demotion::default();
@@ -273,13 +294,13 @@ mod tests {
     #[test]
     fn one_dns_reply_without_the_connected_address_causes_no_reconnect() {
         let mut name = NameWatch::default();
-        let answers =
-            [false, true, false, false, false, true].map(|has_address| name.handle_answer(has_address));
+        let answers = [false, true, false, false, false, true]
+            .map(|has_address| name.handle_answer(has_address));
         assert_eq!(answers, [false, false, false, true, true, false]);
     }
 
-    /// The first error is logged immediately. A different error is logged only if it persists, and no error is logged
-    /// twice in a row.
+    /// The first error is logged immediately. A different error is logged only if it persists, and
+    /// no error is logged twice in a row.
     #[test]
     fn each_error_is_logged_once() {
         let mut reconnect = Reconnect::default();

@@ -1,15 +1,17 @@
-//! When a connection sends sets that are ready together as one command, and what its outcome means for each of them.
+//! When a connection sends sets that are ready together as one command, and what its outcome means
+//! for each of them.
 //!
-//! The command sets all its keys or none. So one held key costs every other set of the batch a round trip, in which it
-//! is repeated alone. A connection therefore batches sets only after a long run of free keys.
+//! The command sets all its keys or none. So one held key costs every other set of the batch a
+//! round trip, in which it is repeated alone. A connection therefore batches sets only after a long
+//! run of free keys.
 //!
-//! Upholds rules 2 and 5 for each set. Rules 3 and 4 need nothing more: a lease counts its set as unanswered until the
-//! last form has a reply, and all forms use the same connection.
+//! Upholds rules 2 and 5 for each set. Rules 3 and 4 need nothing more: a lease counts its set as
+//! unanswered until the last form has a reply, and all forms use the same connection.
 
 use crate::protocol::lock::message::{Operation, Reply, Unknown};
 
-/// How many sets in a row must find their keys free. Whatever share of the keys is held at random, full batches of 64
-/// then delay at most 64 / (1,024 × e) of the sets, or 2.3 %.
+/// How many sets in a row must find their keys free. Whatever share of the keys is held at random,
+/// full batches of 64 then delay at most 64 / (1,024 × e) of the sets, or 2.3 %.
 pub const FREE_SETS_BEFORE_BATCHING: u32 = 1_024;
 
 /// How a batch of sets ended.
@@ -17,7 +19,8 @@ pub const FREE_SETS_BEFORE_BATCHING: u32 = 1_024;
 pub enum Outcome {
     /// Every key was absent, and now has its owner.
     AllSet,
-    /// The server executed the command and wrote nothing, because its condition failed for some key.
+    /// The server executed the command and wrote nothing, because its condition failed for some
+    /// key.
     NoneSet,
     /// The server executed nothing, for a reason that may not apply to the next batch.
     Refused,
@@ -28,15 +31,14 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The reply to one set of the batch; `None` if the set must be sent again alone. `may_repeat` is false once the
-    /// owner's release has been handed to any node (rule 2).
+    /// The reply to one set of the batch; `None` if the set must be sent again alone. `may_repeat`
+    /// is false once the owner's release has been handed to any node (rule 2).
     pub fn reply_to_set(&self, may_repeat: bool) -> Option<Reply> {
         match self {
             Self::AllSet => Some(Reply::Granted),
             Self::Unknown(why) => Some(Reply::Unknown(why.clone())),
-            Self::NoneSet | Self::Refused | Self::Unsupported => {
-                (!may_repeat).then(|| Reply::Refused("its batch was refused, and the attempt is over".into()))
-            }
+            Self::NoneSet | Self::Refused | Self::Unsupported => (!may_repeat)
+                .then(|| Reply::Refused("its batch was refused, and the attempt is over".into())),
         }
     }
 }
@@ -66,7 +68,8 @@ impl SetBatching {
         Self { support, free_sets_needed, free_sets: 0 }
     }
 
-    /// Whether `set` may join the batch that begins with `first`, or begin one. A batch has a single TTL.
+    /// Whether `set` may join the batch that begins with `first`, or begin one. A batch has a
+    /// single TTL.
     pub fn may_join(&self, set: &Operation, first: Option<&Operation>) -> bool {
         let has_same_ttl = matches!(
             (set, first.unwrap_or(set)),
@@ -75,10 +78,11 @@ impl SetBatching {
         self.support == Support::Works && self.free_sets >= self.free_sets_needed && has_same_ttl
     }
 
-    /// Whether to test the command now, with a batch whose condition must fail. The test waits until batches are wanted,
-    /// so that other clients send nothing that an ACL may forbid.
+    /// Whether to test the command now, with a batch whose condition must fail. The test waits
+    /// until batches are wanted, so that other clients send nothing that an ACL may forbid.
     pub fn poll_probe(&mut self) -> bool {
-        let is_due = self.support == Support::Untested && self.free_sets >= self.free_sets_needed.max(1);
+        let is_due =
+            self.support == Support::Untested && self.free_sets >= self.free_sets_needed.max(1);
         if is_due {
             self.support = Support::Testing;
         }
@@ -102,7 +106,8 @@ impl SetBatching {
         match outcome {
             Outcome::AllSet => {}
             Outcome::NoneSet | Outcome::Refused => self.free_sets = 0,
-            // An error that no server is known to send comes from a proxy, which would fail the next batch too.
+            // An error that no server is known to send comes from a proxy, which would fail the
+            // next batch too.
             Outcome::Unsupported | Outcome::Unknown(_) => self.support = Support::Missing,
         }
     }
@@ -129,14 +134,19 @@ mod tests {
     }
 
     fn set(seconds: u64) -> Operation {
-        Operation::Set { key: Key::new(*b"k"), owner: Owner::from_bytes([7; 16]), ttl: ttl(seconds) }
+        Operation::Set {
+            key: Key::new(*b"k"),
+            owner: Owner::from_bytes([7; 16]),
+            ttl: ttl(seconds),
+        }
     }
 
     fn unknown() -> Outcome {
         Outcome::Unknown(Unknown::Error("upstream failure".into()))
     }
 
-    /// Grants this many sets, and passes the probe if one is due. Returns whether sets are batched then.
+    /// Grants this many sets, and passes the probe if one is due. Returns whether sets are batched
+    /// then.
     fn batches_after(batching: &mut SetBatching, grants: u32) -> bool {
         (0..grants).for_each(|_| batching.handle_reply(&set(1), &Reply::Granted));
         if batching.poll_probe() {
@@ -146,8 +156,8 @@ mod tests {
         batching.may_join(&set(1), None)
     }
 
-    /// Rules 2 and 5: a set is repeated only if nothing was written and its owner is not released. Otherwise its reply
-    /// leaves a cleanup exactly if the key may exist.
+    /// Rules 2 and 5: a set is repeated only if nothing was written and its owner is not released.
+    /// Otherwise its reply leaves a cleanup exactly if the key may exist.
     #[test]
     fn a_batched_set_is_retried_or_cleaned_up_according_to_the_batch_outcome() {
         for (outcome, may_have_written) in [
@@ -189,7 +199,9 @@ mod tests {
     fn only_sets_with_the_same_ttl_share_a_batch() {
         let mut batching = SetBatching::new(true, 1);
         assert!(batches_after(&mut batching, 1));
-        assert!(batching.may_join(&set(1), Some(&set(1))) && !batching.may_join(&set(2), Some(&set(1))));
+        assert!(
+            batching.may_join(&set(1), Some(&set(1))) && !batching.may_join(&set(2), Some(&set(1)))
+        );
     }
 
     #[test]

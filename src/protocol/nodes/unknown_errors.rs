@@ -1,10 +1,12 @@
 //! Whether a probe's unknown error means that the node refuses all locks.
 //!
-//! The reply alone cannot tell: a quota may be used up, or a proxy may object to the probe and to nothing else. A failed
-//! lock does not settle it either, since that proxy may also block some names. So the error counts as a refusal only
-//! while locks keep failing, and if the node has granted none since the error first appeared.
+//! The reply alone cannot tell: a quota may be used up, or a proxy may object to the probe and to
+//! nothing else. A failed lock does not settle it either, since that proxy may also block some
+//! names. So the error counts as a refusal only while locks keep failing, and if the node has
+//! granted none since the error first appeared.
 //!
-//! The status, the metrics, admission and `change_nodes` read the verdict. A grant counts whatever it is.
+//! The status, the metrics, admission and `change_nodes` read the verdict. A grant counts whatever
+//! it is.
 
 use std::time::Duration;
 
@@ -13,8 +15,8 @@ use crate::protocol::lock::Instant;
 /// For how long locks must have failed. One try or one short wait may just concern a blocked name.
 const MIN_SPELL: Duration = Duration::from_secs(6);
 
-/// A spell ends after this long without a failure, so that a caller who waits for a quorum tries again. A job that runs
-/// every minute keeps it going.
+/// A spell ends after this long without a failure, so that a caller who waits for a quorum tries
+/// again. A job that runs every minute keeps it going.
 const MAX_GAP: Duration = Duration::from_secs(70);
 
 /// The evidence about one node.

@@ -1,4 +1,5 @@
-//! Who holds a lock, as an observer sees it: the value on a quorum, and the record that describes it.
+//! Who holds a lock, as an observer sees it: the value on a quorum, and the record that describes
+//! it.
 
 use std::fmt;
 
@@ -31,8 +32,8 @@ impl Occupancy {
             return Self::Held(value.clone());
         }
         let silent = nodes_where(replies, |reply| !matches!(reply, Reply::Found(_)));
-        let is_open =
-            quorum.may_hold(silent) || values().any(|value| quorum.may_hold(having(value) | silent));
+        let is_open = quorum.may_hold(silent)
+            || values().any(|value| quorum.may_hold(having(value) | silent));
         if is_open { Self::Unknown } else { Self::Vacant }
     }
 }
@@ -45,7 +46,8 @@ pub enum LockState {
     Held,
     /// A majority of the nodes has no key, and is past its restart delay.
     Free,
-    /// No majority shows either, so the lock may be held. Nodes are silent or may have lost data, or clients are racing for it.
+    /// No majority shows either, so the lock may be held. Nodes are silent or may have lost data,
+    /// or clients are racing for it.
     Unknown,
 }
 
@@ -56,9 +58,14 @@ pub fn lock_state(
     objection: impl Fn(NodeId) -> Option<Uncounted>,
 ) -> LockState {
     // A node in its restart delay can attest a key, but not the lack of one.
-    let is_independent = |node: &NodeId| matches!(objection(*node), None | Some(Uncounted::TooYoung { .. }));
-    let having = |value| nodes_where(replies, |reply| value_in(reply) == Some(value)).filter(is_independent);
-    let empty = nodes_where(replies, |reply| matches!(reply, Reply::Found(found) if found.holder.is_none()));
+    let is_independent =
+        |node: &NodeId| matches!(objection(*node), None | Some(Uncounted::TooYoung { .. }));
+    let having =
+        |value| nodes_where(replies, |reply| value_in(reply) == Some(value)).filter(is_independent);
+    let empty = nodes_where(
+        replies,
+        |reply| matches!(reply, Reply::Found(found) if found.holder.is_none()),
+    );
     if replies.iter().filter_map(value_in).any(|value| quorum.may_hold(having(value).collect())) {
         LockState::Held
     } else if attests_absence(quorum, empty, &objection) {
@@ -68,7 +75,8 @@ pub fn lock_state(
     }
 }
 
-/// Whether a key that all of `nodes` lack is free. A node that may not vote may have lost the key, or never have got it.
+/// Whether a key that all of `nodes` lack is free. A node that may not vote may have lost the key,
+/// or never have got it.
 pub fn attests_absence(
     quorum: Quorum,
     nodes: NodeSet,
@@ -87,11 +95,12 @@ impl fmt::Display for LockState {
     }
 }
 
-/// Whether a writer is waiting for a read-write lock. That is so if a writer holds the gate, the auxiliary lock that
-/// writers take first, while nobody holds the lock itself exclusively. `lock` and `gate` are the replies to inspections
-/// of the two keys.
+/// Whether a writer is waiting for a read-write lock. That is so if a writer holds the gate, the
+/// auxiliary lock that writers take first, while nobody holds the lock itself exclusively. `lock`
+/// and `gate` are the replies to inspections of the two keys.
 pub fn is_writer_waiting(quorum: Quorum, lock: &[Reply], gate: &[Reply]) -> bool {
-    let is_exclusive = matches!(Occupancy::of(quorum, lock), Occupancy::Held(value) if !value.is_shared());
+    let is_exclusive =
+        matches!(Occupancy::of(quorum, lock), Occupancy::Held(value) if !value.is_shared());
     let gate = Occupancy::of(quorum, gate);
     !is_exclusive
         && matches!(gate, Occupancy::Held(HolderValue::Owner(owner)) if OwnerKind::of(owner) == OwnerKind::Writer)
@@ -103,7 +112,8 @@ pub fn value_in(reply: &Reply) -> Option<&HolderValue> {
     found.holder.as_ref().map(|holder| &holder.value)
 }
 
-/// A holder's metadata, stored as `1 <owner> <token or -> <acquired> <metadata>`, where 1 is the format's version.
+/// A holder's metadata, stored as `1 <owner> <token or -> <acquired> <metadata>`, where 1 is the
+/// format's version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HolderRecord {
     pub token: Option<FencingToken>,
@@ -111,8 +121,9 @@ pub struct HolderRecord {
     pub acquired: u64,
     /// The text that the holder attached to the lock.
     pub metadata: String,
-    /// Whether the holder is a multi-key request that has this key but still waits for another. The stored record then
-    /// starts with `waiting` instead of the version number, so that older client versions ignore it.
+    /// Whether the holder is a multi-key request that has this key but still waits for another. The
+    /// stored record then starts with `waiting` instead of the version number, so that older client
+    /// versions ignore it.
     pub is_waiting: bool,
 }
 
@@ -120,15 +131,18 @@ impl HolderRecord {
     pub fn encode(&self, owner: Owner) -> Vec<u8> {
         let token = self.token.map_or_else(|| "-".to_owned(), |token| token.to_string());
         let version = if self.is_waiting { "waiting" } else { "1" };
-        format!("{version} {} {token} {} {}", owner.whole(), self.acquired, self.metadata).into_bytes()
+        format!("{version} {} {token} {} {}", owner.whole(), self.acquired, self.metadata)
+            .into_bytes()
     }
 
-    /// Parses a stored record. Returns `None` if it is malformed or belongs to another owner than `owner`. Records
-    /// outlive their locks, so the stored one may be an earlier holder's.
+    /// Parses a stored record. Returns `None` if it is malformed or belongs to another owner than
+    /// `owner`. Records outlive their locks, so the stored one may be an earlier holder's.
     pub fn decode(stored: &[u8], owner: Owner) -> Option<Self> {
         let mut fields = str::from_utf8(stored).ok()?.splitn(5, ' ');
         let version = fields.next()?;
-        if !["1", "waiting"].contains(&version) || Owner::from_hex(fields.next()?.as_bytes())? != owner {
+        if !["1", "waiting"].contains(&version)
+            || Owner::from_hex(fields.next()?.as_bytes())? != owner
+        {
             return None;
         }
         let token = match fields.next()? {
@@ -153,8 +167,12 @@ mod tests {
     fn the_longest_holder_record_round_trips_and_matches_only_its_owner() {
         let [owner, other] = [1, 2].map(|byte| Owner::from_bytes([byte; 16]));
         let token = Some(FencingToken::new(u64::MAX));
-        let record =
-            HolderRecord { token, acquired: u64::MAX, metadata: " ".repeat(MAX_METADATA), is_waiting: true };
+        let record = HolderRecord {
+            token,
+            acquired: u64::MAX,
+            metadata: " ".repeat(MAX_METADATA),
+            is_waiting: true,
+        };
         let stored = record.encode(owner);
 
         assert!(stored.len() <= MAX_RECORD);
@@ -165,7 +183,8 @@ mod tests {
 
     #[test]
     fn the_holder_record_encoding_is_stable() {
-        let record = HolderRecord { token: None, acquired: 7, metadata: "a b".into(), is_waiting: false };
+        let record =
+            HolderRecord { token: None, acquired: 7, metadata: "a b".into(), is_waiting: false };
         assert_eq!(
             record.encode(Owner::from_bytes([0xAB; 16])),
             b"1 ABABABABABABABABABABABABABABABAB - 7 a b"

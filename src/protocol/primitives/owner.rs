@@ -1,19 +1,22 @@
-//! Tags in the leading bits of an owner value, which tell the Lua scripts what kind of waiter a queue entry is. Because
-//! the tags are part of the owner, older client versions store them and pass them on unchanged.
+//! Tags in the leading bits of an owner value, which tell the Lua scripts what kind of waiter a
+//! queue entry is. Because the tags are part of the owner, older client versions store them and
+//! pass them on unchanged.
 //!
-//! Tags affect only the order of waiters. A random owner may match one by chance, which is harmless.
+//! Tags affect only the order of waiters. A random owner may match one by chance, which is
+//! harmless.
 
 use crate::protocol::lock::message::Owner;
 
-/// The leading bytes of the owner of a queued reader, which `wake_readers.lua` tests. They do not have [`WRITER_BIT`]
-/// set, so a reader cannot be mistaken for a writer.
+/// The leading bytes of the owner of a queued reader, which `wake_readers.lua` tests. They do not
+/// have [`WRITER_BIT`] set, so a reader cannot be mistaken for a writer.
 const READER_MARK: [u8; 2] = [0x7e, 0xad];
 
-/// The leading bytes of the owner of a semaphore's waiter, which `slot_queue.lua` tests. `offer.lua` reads the waiter's
-/// highest slot number from the next byte.
+/// The leading bytes of the owner of a semaphore's waiter, which `slot_queue.lua` tests.
+/// `offer.lua` reads the waiter's highest slot number from the next byte.
 const PERMIT_MARK: [u8; 2] = [0x51, 0x07];
 
-/// Set in the first byte of the owner with which a writer holds the gate of a read-write lock. `reader.lua` tests it.
+/// Set in the first byte of the owner with which a writer holds the gate of a read-write lock.
+/// `reader.lua` tests it.
 const WRITER_BIT: u8 = 0x80;
 
 /// What an owner is used for.
@@ -21,14 +24,15 @@ const WRITER_BIT: u8 = 0x80;
 pub enum OwnerKind {
     /// An owner without a tag. All 128 bits are random.
     Plain,
-    /// A writer that holds or waits for the gate of a read-write lock. Its tag is a single bit, which half of all plain
-    /// owners have too, so it is meaningful only under a gate's key.
+    /// A writer that holds or waits for the gate of a read-write lock. Its tag is a single bit,
+    /// which half of all plain owners have too, so it is meaningful only under a gate's key.
     Writer,
     /// A reader that waits behind a writer, in the queue of the read-write lock's gate.
     QueuedReader,
     /// A waiter for a permit.
     QueuedForPermit {
-        /// The highest slot number that the waiter accepts. Clients may disagree on the number of permits.
+        /// The highest slot number that the waiter accepts. Clients may disagree on the number of
+        /// permits.
         last_slot: u8,
     },
 }

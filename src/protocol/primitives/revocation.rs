@@ -1,8 +1,8 @@
 //! Revokes a lock without ever allowing two holders.
 //!
-//! Deleting the key would admit the next holder while the revoked holder's guard is still valid. Instead, the key's
-//! value is replaced by a tombstone with the same expiry. The holder's extensions then fail, but the key blocks others
-//! until the holder's validity has ended.
+//! Deleting the key would admit the next holder while the revoked holder's guard is still valid.
+//! Instead, the key's value is replaced by a tombstone with the same expiry. The holder's
+//! extensions then fail, but the key blocks others until the holder's validity has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use super::nodes_where;
 use crate::protocol::lock::message::{Data, Found, HolderValue, READERS, Reply, TOMBSTONE};
 use crate::protocol::lock::{NodeSet, Quorum, majority};
 
-/// The longest value that can be revoked, in bytes. The value's tombstone must be short enough for an inspection to
-/// show it without truncation.
+/// The longest value that can be revoked, in bytes. The value's tombstone must be short enough for
+/// an inspection to show it without truncation.
 const MAX_VALUE: usize = 63 - TOMBSTONE.len();
 
-/// The shortest owners of other libraries: PHP's `uniqid()` in hexadecimal, and otherwise 16 characters.
+/// The shortest owners of other libraries: PHP's `uniqid()` in hexadecimal, and otherwise 16
+/// characters.
 const MIN_HEX_LEN: usize = 13;
 const MIN_TOKEN_LEN: usize = 16;
 
@@ -35,11 +36,12 @@ pub enum Obstacle {
     NoQuorum,
 }
 
-/// Returns the stored value that a revocation must replace, given each node's reply to an inspection. `shown` is the
-/// expected holder, as formatted by [`HolderValue::whole`]. An already revoked value matches too, so that a revocation
-/// can be repeated.
+/// Returns the stored value that a revocation must replace, given each node's reply to an
+/// inspection. `shown` is the expected holder, as formatted by [`HolderValue::whole`]. An already
+/// revoked value matches too, so that a revocation can be repeated.
 pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]>, Obstacle> {
-    let named = replies.iter().filter_map(value_in).find(|value| value.whole() == shown).map(original);
+    let named =
+        replies.iter().filter_map(value_in).find(|value| value.whole() == shown).map(original);
     let originals: Vec<_> = replies.iter().cloned().map(without_tombstone).collect();
     let value = match Occupancy::of(quorum, &originals) {
         Occupancy::Vacant => return Err(Obstacle::NotHeld),
@@ -53,9 +55,13 @@ pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]
     });
     let reason = match value {
         HolderValue::NotALock | HolderValue::Unnamed => "the key is not a string",
-        _ if !quorum.may_hold(expiring) => "the key has no expiry, or this user may not use scripts and PTTL",
+        _ if !quorum.may_hold(expiring) => {
+            "the key has no expiry, or this user may not use scripts and PTTL"
+        }
         HolderValue::Foreign(bytes) if *bytes == *READERS => "readers share it",
-        HolderValue::Foreign(bytes) if bytes.len() > MAX_VALUE => "its value is longer than 55 bytes",
+        HolderValue::Foreign(bytes) if bytes.len() > MAX_VALUE => {
+            "its value is longer than 55 bytes"
+        }
         HolderValue::Foreign(bytes) => return Ok(bytes),
         HolderValue::Owner(owner) => return Ok(owner.to_hex().into()),
     };
@@ -64,8 +70,9 @@ pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]
 
 /// The time until the last tombstone expires; `None` unless these replies confirm the revocation.
 ///
-/// A revocation is confirmed if the nodes without a tombstone cannot form a quorum. Otherwise the holder could keep
-/// extending on those nodes, and restore its other keys once the tombstones expire.
+/// A revocation is confirmed if the nodes without a tombstone cannot form a quorum. Otherwise the
+/// holder could keep extending on those nodes, and restore its other keys once the tombstones
+/// expire.
 pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     let remaining = |reply: &Reply| match reply {
         Reply::Data(Data::Revoked(remaining)) => Some(*remaining),
@@ -73,10 +80,12 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     };
     let revoked = nodes_where(replies, |reply| remaining(reply).is_some());
     let denied = nodes_where(replies, Reply::denies_ownership);
-    // During a reconfiguration, the holder may use only one of the two node lists. Ignore a list in which the holder
-    // has no majority anyway, since it cannot extend the lock there.
-    let used: Vec<_> = quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();
-    // Only a tombstone stops the holder on a node. A missing key does not, because the holder can restore it.
+    // During a reconfiguration, the holder may use only one of the two node lists. Ignore a list in
+    // which the holder has no majority anyway, since it cannot extend the lock there.
+    let used: Vec<_> =
+        quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();
+    // Only a tombstone stops the holder on a node. A missing key does not, because the holder can
+    // restore it.
     let is_stopped = |list: &NodeSet| (*list - revoked).len() < majority(*list);
     replies.iter().filter_map(remaining).max().filter(|_| match used[..] {
         [] => quorum.lists().any(|list| is_stopped(&list)),
@@ -84,8 +93,9 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     })
 }
 
-/// Whether a value may be the owner of a lock, of any Redlock library. All of them store a random token, some with a
-/// host name or metadata beside it. An application's session token passes too, but no counter, word, date or JSON text.
+/// Whether a value may be the owner of a lock, of any Redlock library. All of them store a random
+/// token, some with a host name or metadata beside it. An application's session token passes too,
+/// but no counter, word, date or JSON text.
 pub fn may_be_owner(value: &HolderValue) -> bool {
     let value = match original(value) {
         HolderValue::Owner(_) | HolderValue::Unnamed => return true,
@@ -95,14 +105,16 @@ pub fn may_be_owner(value: &HolderValue) -> bool {
     match std::str::from_utf8(&value) {
         _ if *value == *READERS => true,
         Ok(text) if !text.contains(char::is_control) => {
-            let is_separator = |char: char| !char.is_ascii_alphanumeric() && !"+/=-_".contains(char);
+            let is_separator =
+                |char: char| !char.is_ascii_alphanumeric() && !"+/=-_".contains(char);
             !text.starts_with(['{', '[', '"']) && text.split(is_separator).any(is_random_token)
         }
         _ => RANDOM_BYTE_LENGTHS.contains(&value.len()),
     }
 }
 
-/// Whether the text looks like random bytes in hexadecimal, base 36, base 62 or base 64, or like a UUID.
+/// Whether the text looks like random bytes in hexadecimal, base 36, base 62 or base 64, or like a
+/// UUID.
 fn is_random_token(text: &str) -> bool {
     let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
     let has_mixed_case = has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
@@ -114,12 +126,15 @@ fn is_random_token(text: &str) -> bool {
         let is_hex = part.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
         let is_base_36 = part.bytes().all(|byte| byte.is_ascii_alphanumeric())
             && part.contains(|char: char| char.is_ascii_digit());
-        has_letter && ((is_hex && part.len() >= MIN_HEX_LEN) || (is_base_36 && part.len() >= MIN_TOKEN_LEN))
+        has_letter
+            && ((is_hex && part.len() >= MIN_HEX_LEN)
+                || (is_base_36 && part.len() >= MIN_TOKEN_LEN))
     })
 }
 
-/// Whether the text reads like `PaymentAuthorized` or `America/Los_Angeles`: it has no digit, and few capitals, each of
-/// which begins a word. Under one in a thousand random tokens of 16 characters do, and fewer longer ones.
+/// Whether the text reads like `PaymentAuthorized` or `America/Los_Angeles`: it has no digit, and
+/// few capitals, each of which begins a word. Under one in a thousand random tokens of 16
+/// characters do, and fewer longer ones.
 fn is_words(text: &str) -> bool {
     let after_capitals = || text.split(|char: char| char.is_ascii_uppercase()).skip(1);
     !text.contains(|char: char| char.is_ascii_digit() || "+=".contains(char))
@@ -177,7 +192,12 @@ mod tests {
         ];
         for (values, expected) in [(&owners[..], true), (&others[..], false)] {
             for value in values {
-                assert_eq!(may_be_owner(&HolderValue::read(value)), expected, "{}", value.escape_ascii());
+                assert_eq!(
+                    may_be_owner(&HolderValue::read(value)),
+                    expected,
+                    "{}",
+                    value.escape_ascii()
+                );
             }
         }
     }

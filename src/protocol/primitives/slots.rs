@@ -1,7 +1,8 @@
-//! The slots of a semaphore: their names, and the search for a free one. Each slot is an ordinary lock.
+//! The slots of a semaphore: their names, and the search for a free one. Each slot is an ordinary
+//! lock.
 //!
-//! Counting permits on each node would be unsafe: with two permits on nodes A, B and C, three clients can win AB, BC
-//! and AC.
+//! Counting permits on each node would be unsafe: with two permits on nodes A, B and C, three
+//! clients can win AB, BC and AC.
 
 use super::nodes_where;
 use super::owner::OwnerKind;
@@ -20,19 +21,24 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// The semaphore of this name, which includes the client's prefix. `None` unless there are 1 to [`MAX_PERMITS`]
-    /// permits.
+    /// The semaphore of this name, which includes the client's prefix. `None` unless there are 1 to
+    /// [`MAX_PERMITS`] permits.
     pub fn new(name: &[u8], permits: usize) -> Option<Self> {
-        Some(Self { queue: Self::queue_key(name), last_slot: permits.checked_sub(1)?.try_into().ok()? })
+        Some(Self {
+            queue: Self::queue_key(name),
+            last_slot: permits.checked_sub(1)?.try_into().ok()?,
+        })
     }
 
-    /// The key name that identifies the wait queue of the semaphore `name`. This key itself is never written.
+    /// The key name that identifies the wait queue of the semaphore `name`. This key itself is
+    /// never written.
     pub fn queue_key(name: &[u8]) -> Key {
         Key::new([name, PERMITS_SUFFIX].concat())
     }
 
-    /// Reconstructs a semaphore from its queue key and a waiter's owner, which encodes the number of permits. `None` if
-    /// `key` is not a semaphore's queue or `owner` is not waiting for a permit.
+    /// Reconstructs a semaphore from its queue key and a waiter's owner, which encodes the number
+    /// of permits. `None` if `key` is not a semaphore's queue or `owner` is not waiting for a
+    /// permit.
     pub fn of_waiter(key: &Key, owner: Owner) -> Option<Self> {
         match OwnerKind::of(owner) {
             OwnerKind::QueuedForPermit { last_slot } if key.ends_with(PERMITS_SUFFIX) => {
@@ -47,7 +53,8 @@ impl Semaphore {
         key.as_slot().map(|(name, number)| (Self::queue_key(name), number))
     }
 
-    /// The key under which waiters queue for `key`: its semaphore's if it is a slot, and otherwise `key` itself.
+    /// The key under which waiters queue for `key`: its semaphore's if it is a slot, and otherwise
+    /// `key` itself.
     pub fn queue_of(key: &Key) -> Key {
         Self::of_slot(key).map_or_else(|| key.clone(), |(queue, _)| queue)
     }
@@ -83,8 +90,9 @@ impl Semaphore {
         OwnerKind::QueuedForPermit { last_slot: self.last_slot }
     }
 
-    /// Returns the slots that may be free, given each node's reply to a query of which slot keys exist. The slot most
-    /// likely to be free comes last. A node that refuses the query is assumed to have all slots free.
+    /// Returns the slots that may be free, given each node's reply to a query of which slot keys
+    /// exist. The slot most likely to be free comes last. A node that refuses the query is assumed
+    /// to have all slots free.
     pub fn candidates(&self, quorum: Quorum, replies: &[Reply], random: u32) -> Vec<u8> {
         let ranked = self.slots().filter_map(|slot| {
             let taken = nodes_where(replies, |reply| {
@@ -113,7 +121,9 @@ mod tests {
                 Some((semaphore.queue().clone(), number))
             );
         }
-        for other in ["a", "7", "a:slot:", "a:slot:01", "a:slot:256", "a:slot:-1", "a:slots:1", "a:slot:1 "] {
+        for other in
+            ["a", "7", "a:slot:", "a:slot:01", "a:slot:256", "a:slot:-1", "a:slots:1", "a:slot:1 "]
+        {
             assert_eq!(Semaphore::of_slot(&Key::new(other.as_bytes())), None, "{other}");
         }
     }

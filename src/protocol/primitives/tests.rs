@@ -66,13 +66,16 @@ fn a_writer_waits_if_it_holds_the_gate_and_nobody_holds_the_lock_exclusively() {
 
 #[test]
 fn a_holder_record_without_a_token_round_trips() {
-    let record = HolderRecord { token: None, acquired: 7, metadata: String::new(), is_waiting: false };
+    let record =
+        HolderRecord { token: None, acquired: 7, metadata: String::new(), is_waiting: false };
     assert_eq!(HolderRecord::decode(&record.encode(owner(1)), owner(1)), Some(record));
 }
 
 #[test]
 fn an_owner_shows_its_kind_whatever_its_random_bytes() {
-    for kind in [OwnerKind::Writer, OwnerKind::QueuedReader, OwnerKind::QueuedForPermit { last_slot: 9 }] {
+    for kind in
+        [OwnerKind::Writer, OwnerKind::QueuedReader, OwnerKind::QueuedForPermit { last_slot: 9 }]
+    {
         for byte in [0, 0xff] {
             let owner = kind.owner([byte; 16]);
             assert_eq!((OwnerKind::of(owner), &owner.to_bytes()[3..]), (kind, &[byte; 13][..]));
@@ -108,10 +111,13 @@ fn only_a_short_exclusive_value_that_expires_can_be_revoked() {
         (HolderValue::NotALock, true, Some("not a string")),
         (HolderValue::Owner(owner(1)), false, Some("no expiry")),
     ] {
-        let replies = [true, expires, false].map(|expires| found(value.clone(), expires.then_some(ms(100))));
+        let replies =
+            [true, expires, false].map(|expires| found(value.clone(), expires.then_some(ms(100))));
         match (target(three(), &replies, &value.whole()), reason) {
             (Ok(stored), None) => assert_eq!(HolderValue::read(&stored), value),
-            (Err(Obstacle::NotRevocable(why)), Some(reason)) => assert!(why.contains(reason), "{why}"),
+            (Err(Obstacle::NotRevocable(why)), Some(reason)) => {
+                assert!(why.contains(reason), "{why}")
+            }
             other => panic!("{value}: {other:?}"),
         }
     }
@@ -188,8 +194,11 @@ fn a_semaphore_has_one_slot_per_permit_and_each_can_be_drawn() {
 #[test]
 fn slots_that_a_quorum_may_grant_are_candidates_and_the_freest_comes_last() {
     let taken = |slots: [bool; 3]| Reply::Data(Data::Taken(slots.into()));
-    let replies =
-        [taken([true, false, true]), taken([true, false, false]), Reply::Forbidden("NOPERM".into())];
+    let replies = [
+        taken([true, false, true]),
+        taken([true, false, false]),
+        Reply::Forbidden("NOPERM".into()),
+    ];
     for random in 0..4 {
         assert_eq!(semaphore(3).candidates(three(), &replies, random), [2, 1]);
     }

@@ -1,7 +1,7 @@
 //! A request's dealings with its client's [`Admission`].
 //!
-//! A request needs a pass to start, and again after each backoff. One that holds some of its keys needs none, so that it
-//! never makes others wait for a key while it waits for a pass itself.
+//! A request needs a pass to start, and again after each backoff. One that holds some of its keys
+//! needs none, so that it never makes others wait for a key while it waits for a pass itself.
 
 use super::{Host, Part, Phase, Request, Spec};
 use crate::protocol::load::admission::{Admission, Demand, Pass, Ticket, Use};
@@ -41,7 +41,8 @@ impl AdmissionState {
     ) -> Self {
         let key = spec.target.role(0).queue().quick_hash();
         let attempts = if spec.is_job { JOB_COST } else { spec.target.leases() as u32 };
-        // A single attempt has no wait of its own, and may take as long as it would wait for the nodes.
+        // A single attempt has no wait of its own, and may take as long as it would wait for the
+        // nodes.
         let is_single = spec.wait.deadline(now) <= now;
         let until = if is_single { now.after(spec.params.timeouts.longest()) } else { wait_end };
         match admission.enter(Demand { key, attempts, follows_outage }, now) {
@@ -58,7 +59,11 @@ impl AdmissionState {
 impl Request {
     /// The request's ticket, while it waits for a pass.
     pub fn ticket(&self) -> Option<Ticket> {
-        if let AdmissionState::Waiting { ticket, .. } = self.admission { Some(ticket) } else { None }
+        if let AdmissionState::Waiting { ticket, .. } = self.admission {
+            Some(ticket)
+        } else {
+            None
+        }
     }
 
     /// Call this when the client's admission names the request's [ticket](Request::ticket).
@@ -85,9 +90,9 @@ impl Request {
         self.head().is_some_and(|head| head.follows_outage())
     }
 
-    /// Ends a wait in the backlog whose time is up. During an outage or a restart delay, the request makes its last
-    /// attempt without a pass, so that its error names the real cause, unless the nodes are congested. Returns whether it
-    /// goes on.
+    /// Ends a wait in the backlog whose time is up. During an outage or a restart delay, the
+    /// request makes its last attempt without a pass, so that its error names the real cause,
+    /// unless the nodes are congested. Returns whether it goes on.
     pub(super) fn leave_backlog(&mut self, ticket: Ticket, host: &mut impl Host) -> bool {
         if let Some(pass) = host.admission(|admission| admission.take(ticket)) {
             self.admission = AdmissionState::held(pass, self.follows_outage());
@@ -97,8 +102,10 @@ impl Request {
         let quorum = self.spec.params.quorum;
         let now = host.now();
         let usable = quorum.all().filter(|node| host.is_usable(*node));
-        let may_vote = |node: &NodeId| host.eligibility(*node).is_some_and(|it| it.remaining(now).is_none());
-        let is_outage = self.follows_outage() || !quorum.is_reached_by(usable.filter(may_vote).collect());
+        let may_vote =
+            |node: &NodeId| host.eligibility(*node).is_some_and(|it| it.remaining(now).is_none());
+        let is_outage =
+            self.follows_outage() || !quorum.is_reached_by(usable.filter(may_vote).collect());
         // Congested nodes look like an outage, which such attempts would keep going.
         if is_outage && !host.admission(|admission| admission.has_seen_congestion(now)) {
             return true;
@@ -111,7 +118,8 @@ impl Request {
 
     /// Notes how the attempt of lease `index` ended.
     pub(super) fn note_use(&mut self, index: usize, event: Event, host: &impl Host) {
-        let (AdmissionState::Held { used, .. }, Some(lease)) = (&mut self.admission, host.lease(index))
+        let (AdmissionState::Held { used, .. }, Some(lease)) =
+            (&mut self.admission, host.lease(index))
         else {
             return;
         };
@@ -157,8 +165,8 @@ impl Request {
 
 /// The round to report for a request whose time ran out in the backlog.
 ///
-/// A `WAIT` for a missing replica blocks its connection, and so causes a backlog at any load. If no quorum is left without such
-/// groups, they are the cause to report.
+/// A `WAIT` for a missing replica blocks its connection, and so causes a backlog at any load. If no
+/// quorum is left without such groups, they are the cause to report.
 fn unsent_round(quorum: Quorum, now: Instant, host: &impl Host) -> Round {
     let is_unconfirmed = |node: NodeId| host.eligibility(node) == Some(Eligibility::Unconfirmed);
     let available: NodeSet =

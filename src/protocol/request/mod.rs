@@ -1,7 +1,9 @@
-//! One request, from its first attempt to its leases or its error, for a plain lock and for each primitive.
+//! One request, from its first attempt to its leases or its error, for a plain lock and for each
+//! primitive.
 //!
-//! A request acquires its keys in an order that all clients share. While it waits for a key, it holds only the keys
-//! before that one, so waiting requests cannot form a cycle. A plain lock is the case of one key.
+//! A request acquires its keys in an order that all clients share. While it waits for a key, it
+//! holds only the keys before that one, so waiting requests cannot form a cycle. A plain lock is
+//! the case of one key.
 //!
 //! | Module | Job |
 //! | --- | --- |
@@ -40,21 +42,23 @@ use crate::protocol::waiting::signal::Signals;
 use crate::protocol::waiting::strategy::{End, Failed, Wait};
 use crate::protocol::waiting::waiter::Waiter;
 
-/// A multi-key request may acquire its first keys long before its last. Before it succeeds, it extends every key whose
-/// validity is shorter than the last key's by more than the TTL divided by this number. The caller thus gets nearly a
-/// whole TTL on every key.
+/// A multi-key request may acquire its first keys long before its last. Before it succeeds, it
+/// extends every key whose validity is shorter than the last key's by more than the TTL divided by
+/// this number. The caller thus gets nearly a whole TTL on every key.
 const MAX_LAG_DIVISOR: u32 = 10;
 
-/// Limits the parallel attempts of a multi-key request. The request starts with a budget of this many attempts per key,
-/// and gains as many again for each key that it acquires. This keeps the total work linear in the number of keys.
+/// Limits the parallel attempts of a multi-key request. The request starts with a budget of this
+/// many attempts per key, and gains as many again for each key that it acquires. This keeps the
+/// total work linear in the number of keys.
 const ATTEMPTS_PER_KEY: usize = 2;
 
 /// One request.
 ///
 /// # Contract
 ///
-/// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is none, wait for a
-/// reply, a signal, its [admission](Request::ticket) or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
+/// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is
+/// none, wait for a reply, a signal, its [admission](Request::ticket) or [`Request::poll_timeout`].
+/// To give up, call [`Request::abandon`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Request {
     spec: Spec,
@@ -87,8 +91,8 @@ pub enum Outcome {
 enum Part {
     /// A single attempt for this key is running, in parallel with attempts for other keys.
     Trying(KeyRequest),
-    /// This is the first key that the request does not hold. It is the only one for which the request may queue or back
-    /// off.
+    /// This is the first key that the request does not hold. It is the only one for which the
+    /// request may queue or back off.
     Waiting(KeyRequest),
     Held {
         renewal: Renewal,
@@ -99,10 +103,11 @@ enum Part {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Phase {
     Acquiring,
-    /// All keys are held, and those that were acquired much earlier than the last are being extended.
+    /// All keys are held, and those that were acquired much earlier than the last are being
+    /// extended.
     Refreshing,
-    /// The request has failed, and is releasing its keys. It reports the error once they are deleted or `until` has
-    /// passed, because the caller may exit the process on an error.
+    /// The request has failed, and is releasing its keys. It reports the error once they are
+    /// deleted or `until` has passed, because the caller may exit the process on an error.
     Undoing {
         until: Instant,
         outcome: Box<Outcome>,
@@ -112,15 +117,29 @@ enum Phase {
 }
 
 impl Request {
-    /// Starts a request whose wait began at `started`. It asks for its `admission` unless the client has done so. One in the
-    /// backlog does nothing until it is admitted or its time is up, so a client may put this call off until then.
-    pub fn start(admission: AdmissionState, spec: Spec, started: Instant, host: &mut impl Host) -> Self {
+    /// Starts a request whose wait began at `started`. It asks for its `admission` unless the
+    /// client has done so. One in the backlog does nothing until it is admitted or its time is up,
+    /// so a client may put this call off until then.
+    pub fn start(
+        admission: AdmissionState,
+        spec: Spec,
+        started: Instant,
+        host: &mut impl Host,
+    ) -> Self {
         let keys = spec.target.leases();
         let parts = Vec::with_capacity(keys);
         let budget = ATTEMPTS_PER_KEY * keys;
         let delay_end = Instant::default();
-        let mut request =
-            Self { spec, started, delay_end, parts, held: 0, budget, phase: Phase::Acquiring, admission };
+        let mut request = Self {
+            spec,
+            started,
+            delay_end,
+            parts,
+            held: 0,
+            budget,
+            phase: Phase::Acquiring,
+            admission,
+        };
         request.allow_for_delay(host);
         if admission == AdmissionState::None {
             request.request_admission(host);
@@ -150,8 +169,8 @@ impl Request {
         matches!(self.phase, Phase::Acquired)
     }
 
-    /// Call this before [`Request::poll_outcome`] if the request has won some time ago. With too little validity left, it
-    /// starts again or fails.
+    /// Call this before [`Request::poll_outcome`] if the request has won some time ago. With too
+    /// little validity left, it starts again or fails.
     pub fn recheck_validity(&mut self, host: &mut impl Host) {
         let needed = host.now().after(self.spec.params.min_validity);
         if self.has_won()
@@ -168,22 +187,24 @@ impl Request {
             return Some(until);
         }
         match self.phase {
-            Phase::Acquiring => (0..self.parts.len()).filter_map(|index| self.due(index, host)).min(),
+            Phase::Acquiring => {
+                (0..self.parts.len()).filter_map(|index| self.due(index, host)).min()
+            }
             Phase::Undoing { until, .. } => Some(until),
             Phase::Refreshing | Phase::Over(_) | Phase::Acquired => None,
         }
     }
 
-    /// Whether the request waits for something other than the replies to its own attempt, for example in a queue or a
-    /// backoff. A closing client has to interrupt such a wait.
+    /// Whether the request waits for something other than the replies to its own attempt, for
+    /// example in a queue or a backoff. A closing client has to interrupt such a wait.
     pub fn is_waiting(&self) -> bool {
         let is_pausing = self.head().is_some_and(|head| !head.is_attempting());
         matches!(self.phase, Phase::Acquiring) && (is_pausing || self.ticket().is_some())
     }
 
-    /// Whether the request has a [place](crate::protocol::waiting::places) that another caller could take over: it is in
-    /// the queue for its first key, or claims from there. A held key never passes on, or callers that give up could keep
-    /// it for ever.
+    /// Whether the request has a [place](crate::protocol::waiting::places) that another caller
+    /// could take over: it is in the queue for its first key, or claims from there. A held key
+    /// never passes on, or callers that give up could keep it for ever.
     pub fn has_place(&self) -> bool {
         matches!(self.phase, Phase::Acquiring) && self.held == 0 && self.waiter().is_some()
     }
@@ -212,8 +233,8 @@ impl Request {
         }
     }
 
-    /// Whether the request already holds some of its keys while it waits for another. The gate that a writer holds
-    /// while it waits for readers does not count.
+    /// Whether the request already holds some of its keys while it waits for another. The gate that
+    /// a writer holds while it waits for readers does not count.
     pub fn holds_early_keys(&self) -> bool {
         self.held > self.spec.target.first_guarded() && self.is_waiting()
     }
@@ -223,7 +244,8 @@ impl Request {
         self.head()?.waiter()
     }
 
-    /// Call this after lease `index` has processed replies or a timeout, with the event that resulted, if any.
+    /// Call this after lease `index` has processed replies or a timeout, with the event that
+    /// resulted, if any.
     pub fn handle_lease(&mut self, index: usize, event: Option<Event>, host: &mut impl Host) {
         self.allow_for_delay(host);
         match (event, &self.phase, self.parts.get_mut(index)) {
@@ -272,7 +294,9 @@ impl Request {
             && self.held == 0
             && self.head().is_some_and(|head| head.ends_backoff(&self.spec, host, now));
         let goes_on = match self.admission {
-            AdmissionState::Waiting { ticket, until } => until <= now && self.leave_backlog(ticket, host),
+            AdmissionState::Waiting { ticket, until } => {
+                until <= now && self.leave_backlog(ticket, host)
+            }
             AdmissionState::None if ends_backoff => self.request_admission(host),
             AdmissionState::None | AdmissionState::Held { .. } => true,
         };
@@ -286,7 +310,9 @@ impl Request {
     fn handle_due_parts(&mut self, host: &mut impl Host) {
         let now = host.now();
         for index in 0..self.parts.len() {
-            if matches!(self.phase, Phase::Acquiring) && self.due(index, host).is_some_and(|due| due <= now) {
+            if matches!(self.phase, Phase::Acquiring)
+                && self.due(index, host).is_some_and(|due| due <= now)
+            {
                 match &mut self.parts[index] {
                     Part::Trying(key) | Part::Waiting(key) => {
                         key.handle_timeout(&self.spec, host);
@@ -308,8 +334,8 @@ impl Request {
         self.phase = Phase::Over(None);
     }
 
-    /// For the model checker: erases the votes and the time of each key's last failed attempt. They decide only the error
-    /// and the length of the next pause.
+    /// For the model checker: erases the votes and the time of each key's last failed attempt. They
+    /// decide only the error and the length of the next pause.
     pub fn erase_report(&mut self) {
         for part in &mut self.parts {
             if let Part::Trying(key) | Part::Waiting(key) = part {
@@ -329,16 +355,16 @@ impl Request {
         self.spec.wait.deadline_after(self.started, self.delay_end)
     }
 
-    /// The next timeout of part `index`. The request renews its held keys itself, so they expire within a TTL if the
-    /// caller stops driving the request.
+    /// The next timeout of part `index`. The request renews its held keys itself, so they expire
+    /// within a TTL if the caller stops driving the request.
     fn due(&self, index: usize, host: &impl Host) -> Option<Instant> {
         match &self.parts[index] {
             Part::Trying(key) | Part::Waiting(key) => key.poll_timeout(),
             Part::Held { extending: true, .. } => None,
             Part::Held { renewal, .. } => match renewal.due(host.lease(index)?) {
                 Due::Extension(at) | Due::Verdict(at) => Some(at),
-                // A late reply has shown that the key is lost. Return a time in the past, so that an extension starts
-                // at once and reports the loss as an event.
+                // A late reply has shown that the key is lost. Return a time in the past, so that
+                // an extension starts at once and reports the loss as an event.
                 Due::Nothing => Some(self.started),
             },
         }
@@ -380,8 +406,8 @@ impl Request {
             self.phase = Phase::Acquired;
             return;
         }
-        // If a restart delay has postponed this key's wait deadline, use the later deadline for the remaining
-        // keys too.
+        // If a restart delay has postponed this key's wait deadline, use the later deadline for the
+        // remaining keys too.
         if key.deadline() > self.deadline().max(host.now()) {
             self.spec.wait = Wait::AtMost(key.deadline().since(self.started));
         }
@@ -414,8 +440,8 @@ impl Request {
         }
     }
 
-    /// Advances the request for the first key that is not held yet. Returns whether the state changed, so that the
-    /// caller should call this again.
+    /// Advances the request for the first key that is not held yet. Returns whether the state
+    /// changed, so that the caller should call this again.
     fn acquire(&mut self, host: &mut impl Host) -> bool {
         let index = self.held;
         let keys = self.spec.target.leases();
@@ -442,7 +468,9 @@ impl Request {
                 self.truncate(index, host);
                 self.request_next_key(Start::Yielded, host);
             }
-            Some(Part::Trying(head) | Part::Waiting(head)) if head.is_checking_queue() => return false,
+            Some(Part::Trying(head) | Part::Waiting(head)) if head.is_checking_queue() => {
+                return false;
+            }
             Some(Part::Trying(attempt)) if attempt.has_failed() => {
                 let end = attempt.end();
                 if host.now() < self.deadline() && !end.last.is_final() {
@@ -459,14 +487,16 @@ impl Request {
                     .iter()
                     .any(|part| matches!(part, Part::Trying(other) if other.is_attempting()))
                 {
-                    // Wait for the other keys' attempts to end first. Their replies show on which nodes a release must
-                    // be confirmed.
+                    // Wait for the other keys' attempts to end first. Their replies show on which
+                    // nodes a release must be confirmed.
                     return false;
                 } else {
                     self.fail(index, end, host);
                 }
             }
-            Some(Part::Trying(attempt)) if !attempt.has_split_the_vote() && !attempt.is_checking_rivals() => {
+            Some(Part::Trying(attempt))
+                if !attempt.has_split_the_vote() && !attempt.is_checking_rivals() =>
+            {
                 return false;
             }
             Some(Part::Waiting(head)) if head.has_failed() => self.fail(index, head.end(), host),
@@ -482,13 +512,17 @@ impl Request {
         true
     }
 
-    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. It stops at the first key that is
-    /// known to have waiters, so as not to overtake them.
+    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. It stops at
+    /// the first key that is known to have waiters, so as not to overtake them.
     fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
         let first = self.parts.len();
-        // Tries that asked for all keys at once could each win some, and all give up. So the first key picks the winner.
-        let end =
-            if self.held == 0 && self.spec.is_multi_key_try(host) { 1 } else { self.spec.target.leases() };
+        // Tries that asked for all keys at once could each win some, and all give up. So the first
+        // key picks the winner.
+        let end = if self.held == 0 && self.spec.is_multi_key_try(host) {
+            1
+        } else {
+            self.spec.target.leases()
+        };
         for index in (first..end).take(limit) {
             if self.spec.is_contended(self.spec.target.role(index), host) {
                 break;
@@ -507,9 +541,11 @@ impl Request {
         self.parts.len() > first
     }
 
-    /// Asks for the first key that is not held yet. A free key takes one attempt, and a held one may be waited for.
+    /// Asks for the first key that is not held yet. A free key takes one attempt, and a held one
+    /// may be waited for.
     fn request_next_key(&mut self, start: Start, host: &mut impl Host) {
-        let head = KeyRequest::start(self.held, start, self.started, self.delay_end, &self.spec, host);
+        let head =
+            KeyRequest::start(self.held, start, self.started, self.delay_end, &self.spec, host);
         self.parts.push(Part::Waiting(head));
     }
 
@@ -533,23 +569,27 @@ impl Request {
         self.phase = Phase::Refreshing;
         let latest = valid_until(self.held - 1, host);
         for index in self.guarded() {
-            let lags =
-                latest.since(valid_until(index, host)) > self.spec.params.ttl.duration() / MAX_LAG_DIVISOR;
+            let lags = latest.since(valid_until(index, host))
+                > self.spec.params.ttl.duration() / MAX_LAG_DIVISOR;
             if lags && matches!(self.parts[index], Part::Held { extending: false, .. }) {
                 self.extend(index, host);
             }
         }
     }
 
-    /// Completes a multi-key request once its final extensions have ended, if every key has enough validity left.
-    /// Returns whether the phase changed.
+    /// Completes a multi-key request once its final extensions have ended, if every key has enough
+    /// validity left. Returns whether the phase changed.
     fn finish(&mut self, host: &mut impl Host) -> bool {
-        // Do not wait for the renewal of a writer's gate. The gate only orders waiters, and provides no exclusion.
-        if self.parts[self.guarded()].iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
+        // Do not wait for the renewal of a writer's gate. The gate only orders waiters, and
+        // provides no exclusion.
+        if self.parts[self.guarded()]
+            .iter()
+            .any(|part| matches!(part, Part::Held { extending: true, .. }))
+        {
             return false;
         }
-        // Each key must have the minimum validity left. If the last key has less by now, that amount is enough, because
-        // its lease already checked the minimum when it was granted.
+        // Each key must have the minimum validity left. If the last key has less by now, that
+        // amount is enough, because its lease already checked the minimum when it was granted.
         let now = host.now();
         let needed = now.after(self.spec.params.min_validity).min(valid_until(self.held - 1, host));
         match self
@@ -562,7 +602,8 @@ impl Request {
         true
     }
 
-    /// A held key was lost, or has too little validity left. The request starts again if there is time.
+    /// A held key was lost, or has too little validity left. The request starts again if there is
+    /// time.
     fn handle_loss(&mut self, index: usize, host: &mut impl Host) {
         let now = host.now();
         if now < self.deadline() {

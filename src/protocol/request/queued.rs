@@ -1,5 +1,5 @@
-//! The part of a request that waits in a queue. It drives the request's [`Waiter`]: it supplies owner values, sends the
-//! waiter's commands, and coordinates it with the client's other waiters.
+//! The part of a request that waits in a queue. It drives the request's [`Waiter`]: it supplies
+//! owner values, sends the waiter's commands, and coordinates it with the client's other waiters.
 
 use std::time::Duration;
 
@@ -16,15 +16,16 @@ use crate::protocol::waiting::cohort::PollResult;
 use crate::protocol::waiting::signal::Signals;
 use crate::protocol::waiting::waiter::{Waiter, WaiterSettings};
 
-/// A semaphore's waiter sometimes has to wait in the queue of a single slot. It returns to the semaphore's shared queue
-/// after this long.
+/// A semaphore's waiter sometimes has to wait in the queue of a single slot. It returns to the
+/// semaphore's shared queue after this long.
 const SLOT_QUEUE_STAY: Duration = Duration::from_secs(2);
 
 /// A request's waiter in one queue.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Queued {
     pub(super) waiter: Waiter,
-    /// When the waiter leaves a single slot's queue to return to the semaphore's queue. `None` in any other queue.
+    /// When the waiter leaves a single slot's queue to return to the semaphore's queue. `None` in
+    /// any other queue.
     slot_queue_until: Option<Instant>,
     /// Whether the release of a reservation was sent and its reply is outstanding.
     is_releasing: bool,
@@ -33,8 +34,14 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    /// Prepares to enter the queue of `role`. `score` is the position to keep from an earlier queue.
-    pub(super) fn new(spec: &Spec, role: Role<'_>, score: Option<u64>, host: &mut impl Host) -> Option<Self> {
+    /// Prepares to enter the queue of `role`. `score` is the position to keep from an earlier
+    /// queue.
+    pub(super) fn new(
+        spec: &Spec,
+        role: Role<'_>,
+        score: Option<u64>,
+        host: &mut impl Host,
+    ) -> Option<Self> {
         let mut waiter = waiter(spec, role, role.queue(), role.ranks(host)?, score, host);
         if let Role::Reader { .. } | Role::Permit(_) = role {
             waiter.wait_for_turns();
@@ -43,9 +50,9 @@ impl Queued {
         Some(Self { waiter, slot_queue_until: None, is_releasing: false, confirming_until: None })
     }
 
-    /// Prepares to enter the queue of a single slot instead of the semaphore's queue. Plain locks and older client
-    /// versions wait in a slot's own queue, and their releases hand over only to waiters there. Waiters are then in
-    /// order only within each slot.
+    /// Prepares to enter the queue of a single slot instead of the semaphore's queue. Plain locks
+    /// and older client versions wait in a slot's own queue, and their releases hand over only to
+    /// waiters there. Waiters are then in order only within each slot.
     pub(super) fn for_slot(
         spec: &Spec,
         role: Role<'_>,
@@ -63,8 +70,8 @@ impl Queued {
         })
     }
 
-    /// Whether the waiter has spent its time in a single slot's queue, and should return to the semaphore's shared
-    /// queue.
+    /// Whether the waiter has spent its time in a single slot's queue, and should return to the
+    /// semaphore's shared queue.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         self.slot_queue_until.is_some_and(|until| until <= now)
     }
@@ -73,8 +80,9 @@ impl Queued {
         self.waiter.poll_timeout().into_iter().chain(self.slot_queue_until).min()
     }
 
-    /// Sends the waiter's commands and supplies the owners that it needs. Returns false if the host could not supply
-    /// one. The waiter of a single attempt only asks, and admission has already limited its rate.
+    /// Sends the waiter's commands and supplies the owners that it needs. Returns false if the host
+    /// could not supply one. The waiter of a single attempt only asks, and admission has already
+    /// limited its rate.
     pub(super) fn flush(
         &mut self,
         spec: &Spec,
@@ -84,7 +92,8 @@ impl Queued {
     ) -> bool {
         loop {
             self.send(host);
-            // This also runs right after standing aside, in case a node returned before the waiter could be signalled.
+            // This also runs right after standing aside, in case a node returned before the waiter
+            // could be signalled.
             if self.waiter.stands_aside() && host.reaches(spec.params.quorum) {
                 self.waiter.rejoin();
             }
@@ -129,8 +138,8 @@ impl Queued {
         host.handle_event(RequestEvent::StoodAside(self.waiter.key()));
     }
 
-    /// Sends the waiter's pending commands. Returns true if one of them releases the waiter's current owner and the
-    /// node accepted it for sending.
+    /// Sends the waiter's pending commands. Returns true if one of them releases the waiter's
+    /// current owner and the node accepted it for sending.
     fn send(&mut self, host: &mut impl Host) -> bool {
         let mut has_left = false;
         while let Some(send) = self.waiter.poll_send() {
@@ -150,10 +159,14 @@ impl Queued {
         has_left
     }
 
-    /// Updates the waiter's ranking, reply timeout and wake-up mode, which may change during a long wait.
+    /// Updates the waiter's ranking, reply timeout and wake-up mode, which may change during a long
+    /// wait.
     fn refresh(&mut self, spec: &Spec, role: Role<'_>, host: &impl Host) {
-        let ranks =
-            if self.slot_queue_until.is_some() { host.ranks(self.waiter.key()) } else { role.ranks(host) };
+        let ranks = if self.slot_queue_until.is_some() {
+            host.ranks(self.waiter.key())
+        } else {
+            role.ranks(host)
+        };
         if let Some(ranks) = ranks {
             self.waiter.rank_anew(ranks);
         }
@@ -161,7 +174,13 @@ impl Queued {
         self.waiter.set_polls(!host.hears_wake_ups(self.waiter.node()));
     }
 
-    pub(super) fn handle_reply(&mut self, answer: Answer, spec: &Spec, role: Role<'_>, host: &mut impl Host) {
+    pub(super) fn handle_reply(
+        &mut self,
+        answer: Answer,
+        spec: &Spec,
+        role: Role<'_>,
+        host: &mut impl Host,
+    ) {
         self.is_releasing &= answer.creates;
         if let Some(delay) = host.delay(answer.node) {
             host.cohorts(|cohorts| cohorts.handle_delay(answer.node, delay));
@@ -186,8 +205,8 @@ impl Queued {
         self.waiter.handle_timeout(host.now());
     }
 
-    /// Reports a poll's result to the client's `Cohorts`, which groups the client's waiters for one key and chooses one
-    /// of them to poll for all.
+    /// Reports a poll's result to the client's `Cohorts`, which groups the client's waiters for one
+    /// key and chooses one of them to poll for all.
     pub(super) fn join_cohort(&mut self, position: &Position, dropped: bool, host: &mut impl Host) {
         host.handle_event(RequestEvent::Queued { waiter: &self.waiter, position, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
@@ -196,8 +215,8 @@ impl Queued {
         host.cohorts(|cohorts| cohorts.handle_poll(&mut self.waiter, result, now));
     }
 
-    /// Creates the lease with which the waiter acquires the key now that its turn has come. `has_time` means that
-    /// the wait leaves time for another claim.
+    /// Creates the lease with which the waiter acquires the key now that its turn has come.
+    /// `has_time` means that the wait leaves time for another claim.
     pub(super) fn claim(
         &mut self,
         reservation: Reservation,
@@ -220,13 +239,18 @@ impl Queued {
             let key = self.waiter.key().clone();
             return Some(Lease::acquire(params, key, owner, Asking::Claim, options, host.now()));
         }
-        // A reader or a semaphore's waiter queues under a different key than it locks. It has no reservation on the key
-        // that it locks, so it uses a new owner value.
+        // A reader or a semaphore's waiter queues under a different key than it locks. It has no
+        // reservation on the key that it locks, so it uses a new owner value.
         let owner = host.new_owner(OwnerKind::Plain)?;
-        let key = if let Role::Reader { key, .. } = role { key.clone() } else { self.waiter.offered_key() };
+        let key = if let Role::Reader { key, .. } = role {
+            key.clone()
+        } else {
+            self.waiter.offered_key()
+        };
         let mut lease = Lease::acquire(params, key, owner, Asking::Claim, options, host.now());
         if let Role::Reader { .. } = role {
-            // This reader has waited its turn in the queue, so it need not yield to waiting writers.
+            // This reader has waited its turn in the queue, so it need not yield to waiting
+            // writers.
             lease.share(None);
             self.waiter.extend_reservation();
             self.send(host);
@@ -237,7 +261,8 @@ impl Queued {
         Some(lease)
     }
 
-    /// Tells the waiter that its attempt to take the reserved key (lease `index`) failed. `round` has the votes.
+    /// Tells the waiter that its attempt to take the reserved key (lease `index`) failed. `round`
+    /// has the votes.
     pub(super) fn handle_failed_claim(
         &mut self,
         index: usize,
@@ -248,7 +273,8 @@ impl Queued {
     ) {
         self.refresh(spec, role, host);
         let failure = self.waiter.claim_failure(round);
-        let doubt = host.update_lease(index, Lease::surrender).flatten().unwrap_or(self.waiter.doubt());
+        let doubt =
+            host.update_lease(index, Lease::surrender).flatten().unwrap_or(self.waiter.doubt());
         self.waiter.claim_failed(doubt, failure, host.now());
     }
 
@@ -258,7 +284,8 @@ impl Queued {
         self.send(host);
     }
 
-    /// Takes the waiter out of the queue. Returns whether the release of a reservation still awaits its reply.
+    /// Takes the waiter out of the queue. Returns whether the release of a reservation still awaits
+    /// its reply.
     pub(super) fn give_up(&mut self, host: &mut impl Host) -> bool {
         let had_reservation = self.waiter.keeps_reservation();
         let owner = self.waiter.owner();

@@ -1,23 +1,26 @@
 //! Adds a restart delay to a default wait.
 //!
-//! A request that sleeps in a queue or in the backlog makes no attempt that would show it the delay. So it asks its client
-//! when its time is up. That is early enough, because the client still knows when a past delay ended, and it costs the
-//! other requests nothing but a reading of the clock.
+//! A request that sleeps in a queue or in the backlog makes no attempt that would show it the
+//! delay. So it asks its client when its time is up. That is early enough, because the client still
+//! knows when a past delay ended, and it costs the other requests nothing but a reading of the
+//! clock.
 
 use super::{AdmissionState, Host, Part, Phase, Request};
 use crate::protocol::lock::{Instant, NodeSet};
 use crate::protocol::waiting::strategy::Wait;
 
 impl Request {
-    /// Postpones the end of a [`Wait::AfterDelay`] that has run out, if a restart delay has taken some of its time. Every
-    /// `handle_*` method does this first. Call it before you act on [`Request::wait_end`] yourself.
+    /// Postpones the end of a [`Wait::AfterDelay`] that has run out, if a restart delay has taken
+    /// some of its time. Every `handle_*` method does this first. Call it before you act on
+    /// [`Request::wait_end`] yourself.
     pub fn allow_for_delay(&mut self, host: &impl Host) {
         let is_default_wait = matches!(self.spec.wait, Wait::AfterDelay { .. });
         if !is_default_wait || self.phase != Phase::Acquiring || host.now() < self.wait_end() {
             return;
         }
         let quorum = self.spec.params.quorum;
-        let voters = quorum.all().filter_map(|node| Some((host.eligibility(node)?.counts_from()?, node)));
+        let voters =
+            quorum.all().filter_map(|node| Some((host.eligibility(node)?.counts_from()?, node)));
         let Some(end) = quorum.reached_at(NodeSet::EMPTY, voters) else { return };
         if end == Instant::FAR_FUTURE || end <= self.started {
             return;

@@ -1,5 +1,5 @@
-//! Repeats a round immediately if it failed only because connections broke or stalled, or an extension because
-//! nodes lacked the key.
+//! Repeats a round immediately if it failed only because connections broke or stalled, or an
+//! extension because nodes lacked the key.
 
 use std::time::Duration;
 
@@ -7,22 +7,23 @@ use super::NodeStates;
 use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{Instant, NodeSet, Quorum, Timeouts};
 
-/// The most immediate retries. One is not enough, because a round can end before the client has noticed all its broken
-/// connections.
+/// The most immediate retries. One is not enough, because a round can end before the client has
+/// noticed all its broken connections.
 const MAX_RETRIES: u8 = 2;
 
-/// The bounds of the pause between two checks of a node that has stopped replying. Within these bounds, the pause is an
-/// eighth of the time since the round began.
+/// The bounds of the pause between two checks of a node that has stopped replying. Within these
+/// bounds, the pause is an eighth of the time since the round began.
 const MIN_RECHECK: Duration = Duration::from_millis(1);
 const MAX_RECHECK: Duration = Duration::from_millis(50);
 
 /// What follows a failed round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
-    /// Start another round now. An acquire uses a new owner for the round, so no write with an unknown outcome is
-    /// repeated.
+    /// Start another round now. An acquire uses a new owner for the round, so no write with an
+    /// unknown outcome is repeated.
     Now,
-    /// Call [`Retries::after`] again at this time, because the nodes that have stopped replying may only be slow.
+    /// Call [`Retries::after`] again at this time, because the nodes that have stopped replying may
+    /// only be slow.
     CheckAt(Instant),
     No,
 }
@@ -32,9 +33,9 @@ pub enum Retry {
 pub struct Retries(u8);
 
 impl Retries {
-    /// Decides whether to repeat a failed round. If a quorum depends on nodes that have stopped replying, the decision
-    /// is postponed in case they recover, for up to `timeouts.limit` from the round's start. With a fixed reply timeout
-    /// it is never postponed.
+    /// Decides whether to repeat a failed round. If a quorum depends on nodes that have stopped
+    /// replying, the decision is postponed in case they recover, for up to `timeouts.limit` from
+    /// the round's start. With a fixed reply timeout it is never postponed.
     pub fn after(
         &mut self,
         round: &Round,
@@ -44,7 +45,8 @@ impl Retries {
         now: Instant,
     ) -> Retry {
         let Some(cut) = round.cut_off().filter(|_| self.0 < MAX_RETRIES) else { return Retry::No };
-        let usable = round.granted() | round.pending() | cut.filter(|node| nodes.is_usable(*node)).collect();
+        let usable =
+            round.granted() | round.pending() | cut.filter(|node| nodes.is_usable(*node)).collect();
         if quorum.is_reached_by(usable) {
             self.0 += 1;
             return Retry::Now;
@@ -58,8 +60,9 @@ impl Retries {
         Retry::No
     }
 
-    /// Like [`Retries::after`], for an unconfirmed extension. That is also repeated once the lease has
-    /// [healed](crate::protocol::lock::lease) enough nodes, which it does when a quorum has replied.
+    /// Like [`Retries::after`], for an unconfirmed extension. That is also repeated once the lease
+    /// has [healed](crate::protocol::lock::lease) enough nodes, which it does when a quorum has
+    /// replied.
     pub fn after_extension(
         &mut self,
         round: &Round,

@@ -17,8 +17,8 @@ use crate::protocol::waiting::strategy::Wait;
 /// The most keys of one request: an eighth of the most attempts that a client has in flight.
 pub const MAX_KEYS: usize = 256;
 
-/// The gate that a waiting writer holds has a short TTL. That TTL is at least this many round-trip timeouts, so that
-/// there is time to renew it on slow links.
+/// The gate that a waiting writer holds has a short TTL. That TTL is at least this many round-trip
+/// timeouts, so that there is time to renew it on slow links.
 const GATE_ROUND_TRIPS: u32 = 6;
 
 /// A validated request.
@@ -45,10 +45,11 @@ pub struct Spec {
 
 /// The kind of lock that a request asks for, with its keys.
 ///
-/// A queue alone cannot make readers wait for a writer: it lives on one node, and readers could still win a quorum on
-/// the other nodes. So a read-write lock has a second ordinary lock, the *gate*. A writer acquires the gate before it
-/// waits for the key, and holds the gate until it has released the key. Nodes on which a writer has the gate refuse new
-/// readers, who then wait in the gate's queue. The gate affects order, never exclusion.
+/// A queue alone cannot make readers wait for a writer: it lives on one node, and readers could
+/// still win a quorum on the other nodes. So a read-write lock has a second ordinary lock, the
+/// *gate*. A writer acquires the gate before it waits for the key, and holds the gate until it has
+/// released the key. Nodes on which a writer has the gate refuse new readers, who then wait in the
+/// gate's queue. The gate affects order, never exclusion.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Target {
     /// An exclusive lock on one key.
@@ -63,7 +64,8 @@ pub enum Target {
     Write { key: Key, gate: Key },
 }
 
-/// The purpose of one of a request's leases, which determines how it is acquired and where it queues.
+/// The purpose of one of a request's leases, which determines how it is acquired and where it
+/// queues.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Role<'a> {
     Lock(&'a Key),
@@ -82,8 +84,8 @@ impl Target {
         }
     }
 
-    /// The index of the first lease that provides exclusion: 1 for a writer, whose lease 0 is the gate, and otherwise
-    /// 0.
+    /// The index of the first lease that provides exclusion: 1 for a writer, whose lease 0 is the
+    /// gate, and otherwise 0.
     pub fn first_guarded(&self) -> usize {
         usize::from(matches!(self, Self::Write { .. }))
     }
@@ -117,9 +119,9 @@ impl<'a> Role<'a> {
         }
     }
 
-    /// The nodes that may host the request's queue, in order of preference. For a semaphore they are ranked by its
-    /// first slot's key. Older client versions queue per slot, and this puts the semaphore's queue on a node where it
-    /// can see them.
+    /// The nodes that may host the request's queue, in order of preference. For a semaphore they
+    /// are ranked by its first slot's key. Older client versions queue per slot, and this puts the
+    /// semaphore's queue on a node where it can see them.
     pub(super) fn ranks(self, host: &impl Host) -> Option<Ranks> {
         match self {
             Self::Permit(semaphore) => host.ranks(&semaphore.slot(0)),
@@ -164,8 +166,8 @@ impl Spec {
         let mut params = self.params;
         let slowest = host.slowest();
         if let Role::Gate(_) = role {
-            // Give the gate a short TTL, so that a writer that dies while waiting blocks others no longer than any
-            // other dead waiter does.
+            // Give the gate a short TTL, so that a writer that dies while waiting blocks others no
+            // longer than any other dead waiter does.
             let ttl = SILENT_AFTER.max(slowest.timeout().saturating_mul(GATE_ROUND_TRIPS));
             if ttl < params.ttl.duration() {
                 params.ttl = Ttl::unchecked(ttl);
@@ -177,16 +179,19 @@ impl Spec {
 
     /// The options of a lease that starts now.
     pub(super) fn options(&self, role: Role<'_>, host: &mut impl Host) -> Options {
-        let queues = role.ranks_of_lock(host).map(|ranks| ranks.queues(host.client(), self.params.quorum));
+        let queues =
+            role.ranks_of_lock(host).map(|ranks| ranks.queues(host.client(), self.params.quorum));
         let (queues, contended) = match role {
-            // Release a permit with the hand-over script on every node. Only that script checks both the semaphore's
-            // shared queue and the slot's own queue, and the latter may be on any node.
-            Role::Permit(_) => {
-                (queues.map(|queues| QueueNodes { nodes: self.params.quorum.all(), ..queues }), true)
-            }
+            // Release a permit with the hand-over script on every node. Only that script checks
+            // both the semaphore's shared queue and the slot's own queue, and the latter may be on
+            // any node.
+            Role::Permit(_) => (
+                queues.map(|queues| QueueNodes { nodes: self.params.quorum.all(), ..queues }),
+                true,
+            ),
             Role::Reader { key, .. } => (queues, host.is_contended(key)),
-            // Always release the gate with the hand-over script, because readers may have queued for it unnoticed.
-            // Asking for waiters first would delay them by a round trip.
+            // Always release the gate with the hand-over script, because readers may have queued
+            // for it unnoticed. Asking for waiters first would delay them by a round trip.
             Role::Gate(_) => (queues, true),
             Role::Lock(_) => (queues, self.is_contended(role, host)),
         };

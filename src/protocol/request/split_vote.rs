@@ -1,11 +1,13 @@
 //! Settles a split vote for an attempt that has no time to queue.
 //!
-//! Rivals that try at the same moment can each win a minority of the nodes. If all gave up, a free lock would go to nobody. If
-//! all tried again, they would split the vote again, and the losers would take the lock once the winner had released it. So
-//! exactly one tries again: the one that won the best-ranked node, on which all clients agree.
+//! Rivals that try at the same moment can each win a minority of the nodes. If all gave up, a free
+//! lock would go to nobody. If all tried again, they would split the vote again, and the losers
+//! would take the lock once the winner had released it. So exactly one tries again: the one that
+//! won the best-ranked node, on which all clients agree.
 //!
-//! That node's key may be a dead client's. So each of the others reads the nodes that rank above its own. A living rival has
-//! undone its key by then, and whoever finds all those keys unchanged is the one to try again.
+//! That node's key may be a dead client's. So each of the others reads the nodes that rank above
+//! its own. A living rival has undone its key by then, and whoever finds all those keys unchanged
+//! is the one to try again.
 
 use std::time::Duration;
 
@@ -14,10 +16,12 @@ use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::primitives::holder::value_in;
 
-/// The most retries of one request. A rival's key that outlasts them is a holder's, whose other nodes are down.
+/// The most retries of one request. A rival's key that outlasts them is a holder's, whose other
+/// nodes are down.
 pub const MAX_SPLIT_RETRIES: u8 = 4;
 
-/// The pauses are at least based on this. On a near node, a rival's undo waits for its CPU and not for the network.
+/// The pauses are at least based on this. On a near node, a rival's undo waits for its CPU and not
+/// for the network.
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// What follows an attempt that rivals have refused.
@@ -32,8 +36,9 @@ pub(super) enum Verdict {
     AwaitVotes,
 }
 
-/// Judges a failed round. `ranked` lists the nodes, the best first, and `voters` are those whose grants count. A client
-/// that `is_chosen` already stays so, since its undo may have handed the best node to a waiter that is about to give up.
+/// Judges a failed round. `ranked` lists the nodes, the best first, and `voters` are those whose
+/// grants count. A client that `is_chosen` already stays so, since its undo may have handed the
+/// best node to a waiter that is about to give up.
 pub(super) fn judge(
     round: &Round,
     ranked: impl IntoIterator<Item = NodeId>,
@@ -55,8 +60,12 @@ pub(super) fn judge(
                     return Verdict::GiveUp;
                 }
             }
-            None | Some(Reply::Granted | Reply::Uncounted(_)) if awaits_votes => return Verdict::AwaitVotes,
-            Some(Reply::Granted | Reply::Uncounted(_)) if rivals.is_empty() => return Verdict::TryAgain,
+            None | Some(Reply::Granted | Reply::Uncounted(_)) if awaits_votes => {
+                return Verdict::AwaitVotes;
+            }
+            Some(Reply::Granted | Reply::Uncounted(_)) if rivals.is_empty() => {
+                return Verdict::TryAgain;
+            }
             Some(Reply::Granted | Reply::Uncounted(_)) => return Verdict::CheckRivals(rivals),
             _ => {}
         }
@@ -64,7 +73,8 @@ pub(super) fn judge(
     if is_chosen { Verdict::TryAgain } else { Verdict::GiveUp }
 }
 
-/// Whether the `replies` to an inspection show that a rival has removed or replaced a key that refused this round.
+/// Whether the `replies` to an inspection show that a rival has removed or replaced a key that
+/// refused this round.
 pub(super) fn has_living_rival(round: &Round, replies: &[Reply]) -> bool {
     round.votes().zip(replies).any(|(vote, reply)| match (vote.reply, reply) {
         (Some(Reply::Held(earlier)), Reply::Found(_)) => value_in(reply)
@@ -73,8 +83,9 @@ pub(super) fn has_living_rival(round: &Round, replies: &[Reply]) -> bool {
     })
 }
 
-/// Whether one owner has the key on a majority of the `voters`. Readers need only seem to, since one that is refused tries
-/// again itself, and retries would keep one that holds the lock from restoring its keys.
+/// Whether one owner has the key on a majority of the `voters`. Readers need only seem to, since
+/// one that is refused tries again itself, and retries would keep one that holds the lock from
+/// restoring its keys.
 pub(super) fn is_plainly_held(round: &Round, voters: NodeSet) -> bool {
     let value = |node| match round.vote(node)?.reply? {
         Reply::Held(holder) if holder.value != HolderValue::Unnamed => Some(&holder.value),
@@ -97,8 +108,8 @@ pub(super) fn time_for_undo(round_trip: Duration) -> Duration {
     round_trip.max(MIN_ROUND_TRIP)
 }
 
-/// The pause after so many earlier retries: none, and then up to one, two and four round trips. The jitter separates two
-/// clients that disagree on the best node.
+/// The pause after so many earlier retries: none, and then up to one, two and four round trips. The
+/// jitter separates two clients that disagree on the best node.
 pub(super) fn pause(retries: u8, round_trip: Duration, random: u64) -> Duration {
     let Some(doublings) = retries.checked_sub(1) else { return Duration::ZERO };
     let longest = time_for_undo(round_trip) * (1 << doublings);
@@ -111,7 +122,8 @@ mod tests {
     use crate::protocol::fixtures::{at, ms, owner};
     use crate::protocol::lock::Quorum;
 
-    /// One vote for each node, the best first: `+` grants, a digit is that rival, `x` a foreign value, and `?` is pending.
+    /// One vote for each node, the best first: `+` grants, a digit is that rival, `x` a foreign
+    /// value, and `?` is pending.
     fn verdict(votes: &str, awaits_votes: bool) -> Verdict {
         judged(votes, awaits_votes, false)
     }
@@ -156,7 +168,10 @@ mod tests {
     #[test]
     fn the_chosen_client_tries_again_until_somebody_has_a_majority() {
         let verdicts = ["1+2", "123", "12?", "1+1"].map(|votes| judged(votes, true, true));
-        assert_eq!(verdicts, [Verdict::TryAgain, Verdict::TryAgain, Verdict::AwaitVotes, Verdict::GiveUp]);
+        assert_eq!(
+            verdicts,
+            [Verdict::TryAgain, Verdict::TryAgain, Verdict::AwaitVotes, Verdict::GiveUp]
+        );
     }
 
     #[test]
@@ -167,8 +182,9 @@ mod tests {
 
     #[test]
     fn the_pauses_add_up_to_at_most_seven_round_trips() {
-        let total =
-            |random| (0..MAX_SPLIT_RETRIES).map(|retries| pause(retries, ms(40), random)).sum::<Duration>();
+        let total = |random| {
+            (0..MAX_SPLIT_RETRIES).map(|retries| pause(retries, ms(40), random)).sum::<Duration>()
+        };
         assert_eq!((total(0), total(u64::MAX)), (ms(280), ms(140)));
     }
 }

@@ -1,12 +1,13 @@
 //! The nodes on which a client avoids queueing, and the keys on which other clients disagree.
 //!
-//! Every hand-over passes through the key's queue node, so a distant or erratic node would delay all of its queues. Such a
-//! node ranks last. But that verdict is each client's own view, and if clients wait in two queues, those of one queue can
-//! starve the others. So a client that avoids nodes puts a tag for them into its owners. For a key on which it sees an
-//! owner with another tag or none, it falls back to the plain ranking, on which all clients and releases agree.
+//! Every hand-over passes through the key's queue node, so a distant or erratic node would delay
+//! all of its queues. Such a node ranks last. But that verdict is each client's own view, and if
+//! clients wait in two queues, those of one queue can starve the others. So a client that avoids
+//! nodes puts a tag for them into its owners. For a key on which it sees an owner with another tag
+//! or none, it falls back to the plain ranking, on which all clients and releases agree.
 //!
-//! A queue moves 3 to 10 s after its node has turned distant, or once that node has stalled several times. Until then, each
-//! hand-over waits for that node.
+//! A queue moves 3 to 10 s after its node has turned distant, or once that node has stalled several
+//! times. Until then, each hand-over waits for that node.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::primitives::slots::Semaphore;
 
-/// How long a key keeps the plain ranking after another client's tag was seen on it. Waiters poll once a second.
+/// How long a key keeps the plain ranking after another client's tag was seen on it. Waiters poll
+/// once a second.
 const DISPUTE: Duration = Duration::from_secs(2);
 
 /// The most disputed keys. While there are this many, every key keeps the plain ranking.
@@ -25,11 +27,11 @@ const MAX_DISPUTED_KEYS: usize = 4_096;
 /// Where an owner has its tag. The primitives use the leading bytes and the last one.
 const TAG: std::ops::Range<usize> = 13..15;
 
-/// The nodes to avoid: the [distant](crate::protocol::load::delay::Delay::is_distant) ones, or else the
-/// [erratic](crate::protocol::load::delay::erratic) ones.
+/// The nodes to avoid: the [distant](crate::protocol::load::delay::Delay::is_distant) ones, or else
+/// the [erratic](crate::protocol::load::delay::erratic) ones.
 ///
-/// Clients often disagree about an erratic node. If one tag covered both kinds, each such dispute would bring the queues back to a
-/// distant node.
+/// Clients often disagree about an erratic node. If one tag covered both kinds, each such dispute
+/// would bring the queues back to a distant node.
 pub fn choose(distant: NodeSet, erratic: NodeSet) -> NodeSet {
     if distant.is_empty() { erratic } else { distant }
 }
@@ -72,7 +74,9 @@ impl AvoidedNodes {
             Reply::Queued(position) => [position.holder.as_ref().and_then(owner), position.ahead],
             _ => return,
         };
-        if self.nodes.is_empty() || owners.iter().flatten().all(|owner| owner.to_bytes()[TAG] == self.tag) {
+        if self.nodes.is_empty()
+            || owners.iter().flatten().all(|owner| owner.to_bytes()[TAG] == self.tag)
+        {
             return;
         }
         self.remove_ended(now);
@@ -85,8 +89,13 @@ impl AvoidedNodes {
     /// The nodes that rank last for this key's queue.
     pub fn avoided(&mut self, key: &Key, now: Instant) -> NodeSet {
         self.remove_ended(now);
-        let is_disputed = self.disputed.get(&Semaphore::queue_of(key)).is_some_and(|until| now < *until);
-        if is_disputed || self.disputed.len() >= MAX_DISPUTED_KEYS { NodeSet::EMPTY } else { self.nodes }
+        let is_disputed =
+            self.disputed.get(&Semaphore::queue_of(key)).is_some_and(|until| now < *until);
+        if is_disputed || self.disputed.len() >= MAX_DISPUTED_KEYS {
+            NodeSet::EMPTY
+        } else {
+            self.nodes
+        }
     }
 
     fn remove_ended(&mut self, now: Instant) {

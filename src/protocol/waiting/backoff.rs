@@ -1,7 +1,7 @@
 //! Jittered exponential backoff between acquire attempts, for waiting without a queue.
 //!
-//! After a *split vote* nobody holds the lock, so a short pause suffices to break the tie. If the lock is *held*, the
-//! pause is longer, but never outlasts the holder's key.
+//! After a *split vote* nobody holds the lock, so a short pause suffices to break the tie. If the
+//! lock is *held*, the pause is longer, but never outlasts the holder's key.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use std::time::Duration;
 pub enum RetryReason {
     /// Several clients share the votes, and none has a quorum.
     Split,
-    /// Another client holds the lock. The value is the time until the first of its keys expires, if known.
+    /// Another client holds the lock. The value is the time until the first of its keys expires, if
+    /// known.
     Held(Option<Duration>),
     /// Too few nodes replied or could vote, or the grants came too late.
     Unavailable,
@@ -25,20 +26,21 @@ pub struct Backoff {
     others: u32,
 }
 
-/// The lower bound of a random pause is its upper bound divided by this number, which keeps pauses well above zero.
-/// After a split vote the lower bound is zero instead.
+/// The lower bound of a random pause is its upper bound divided by this number, which keeps pauses
+/// well above zero. After a split vote the lower bound is zero instead.
 const JITTER_DIVISOR: u32 = 2;
 
 impl Backoff {
-    /// The upper bound of a pause starts at `least` and doubles up to `most`. Pauses after a split vote use a quarter
-    /// of both values.
+    /// The upper bound of a pause starts at `least` and doubles up to `most`. Pauses after a split
+    /// vote use a quarter of both values.
     pub fn new(least: Duration, most: Duration) -> Self {
         Self { least, most: most.max(least), splits: 0, others: 0 }
     }
 
     /// The next pause, drawn with `random`, a uniform 64-bit number.
     pub fn next(&mut self, cause: RetryReason, random: u64) -> Duration {
-        let doubled = |from: Duration, times: u32| from.saturating_mul(1 << times.min(16)).min(self.most);
+        let doubled =
+            |from: Duration, times: u32| from.saturating_mul(1 << times.min(16)).min(self.most);
         match cause {
             RetryReason::Split => {
                 self.splits = self.splits.saturating_add(1);
@@ -49,8 +51,10 @@ impl Backoff {
                 self.others = self.others.saturating_add(1);
                 let upper = doubled(self.least, self.others - 1);
                 let pause = upper / JITTER_DIVISOR + fraction(upper / JITTER_DIVISOR, random);
-                // Add a millisecond, because a server still shows the key in the millisecond in which it expires.
-                expires_in.map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))))
+                // Add a millisecond, because a server still shows the key in the millisecond in
+                // which it expires.
+                expires_in
+                    .map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))))
             }
             RetryReason::Unavailable => {
                 self.others = self.others.saturating_add(1);
@@ -72,11 +76,13 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::ms;
 
-    /// While the lock is held, the backoff grows up to its cap, but a pause ends when the holder's key expires.
+    /// While the lock is held, the backoff grows up to its cap, but a pause ends when the holder's
+    /// key expires.
     #[test]
     fn backoff_for_a_held_lock_is_capped_and_ends_when_the_key_expires() {
         let mut backoff = Backoff::new(ms(20), ms(250));
-        let pauses: Vec<_> = (0..8).map(|_| backoff.next(RetryReason::Held(None), u64::MAX)).collect();
+        let pauses: Vec<_> =
+            (0..8).map(|_| backoff.next(RetryReason::Held(None), u64::MAX)).collect();
 
         assert!(pauses.windows(2).all(|pair| pair[0] <= pair[1]), "{pauses:?}");
         assert!(pauses[0] > ms(19) && pauses[0] <= ms(20));
@@ -97,7 +103,8 @@ mod tests {
         }
     }
 
-    /// After a split vote, pauses are short and start from zero, so that one contender is clearly first.
+    /// After a split vote, pauses are short and start from zero, so that one contender is clearly
+    /// first.
     #[test]
     fn backoff_after_a_split_vote_is_short() {
         let mut backoff = Backoff::new(ms(20), ms(250));

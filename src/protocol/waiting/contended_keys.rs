@@ -1,9 +1,10 @@
 //! The keys that a client has recently seen contended.
 //!
-//! A client learns of a queue only by meeting it. So while many clients are new to a busy key, they can take a third of its turns.
+//! A client learns of a queue only by meeting it. So while many clients are new to a busy key, they
+//! can take a third of its turns.
 //!
-//! A request for such a key enters the queue directly instead of barging ahead of the waiters. A wrong hint costs one
-//! command.
+//! A request for such a key enters the queue directly instead of barging ahead of the waiters. A
+//! wrong hint costs one command.
 
 use std::collections::HashMap;
 
@@ -15,15 +16,17 @@ use crate::protocol::primitives::slots::Semaphore;
 /// The most keys remembered, about half a megabyte. On overflow an arbitrary one is evicted.
 const MAX_KEYS: usize = 4_096;
 
-/// With this many attempts of one client in flight for a key, further acquisitions enter the queue directly. Otherwise
-/// a burst of requests would split the votes among themselves, and keep those for other keys in the backlog.
+/// With this many attempts of one client in flight for a key, further acquisitions enter the queue
+/// directly. Otherwise a burst of requests would split the votes among themselves, and keep those
+/// for other keys in the backlog.
 pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
 /// Interprets a queue node's reply to a release as a hint for [`ContendedKeys::released`].
 ///
-/// If the queue node lacked the holder's key, this client has probably overtaken a waiter with a reservation there, which
-/// that waiter may have yielded since. The client then queues next time. The release of a failed attempt counts only if
-/// the node reports waiters. A client whose tries are all refused has no other way to learn of them.
+/// If the queue node lacked the holder's key, this client has probably overtaken a waiter with a
+/// reservation there, which that waiter may have yielded since. The client then queues next time.
+/// The release of a failed attempt counts only if the node reports waiters. A client whose tries
+/// are all refused has no other way to learn of them.
 pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
     match reply {
         Reply::HeldWithWaiters(_) => &Reply::Awaited,
@@ -56,14 +59,14 @@ impl ContendedKeys {
         self.0.contains_key(key)
     }
 
-    /// Updates whether the key counts as contended, from a node's reply to a release. Only the node that hosts the
-    /// key's queue can report that there are no waiters.
+    /// Updates whether the key counts as contended, from a node's reply to a release. Only the node
+    /// that hosts the key's queue can report that there are no waiters.
     pub fn released(&mut self, key: &Key, node: NodeId, reply: &Reply) {
         if !matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::Granted) {
             return;
         }
-        // For a semaphore's slot, update two keys: requests for a permit look up the semaphore's queue key, and plain
-        // locks look up the slot's key.
+        // For a semaphore's slot, update two keys: requests for a permit look up the semaphore's
+        // queue key, and plain locks look up the slot's key.
         let semaphore = Semaphore::of_slot(key).map(|(queue, _)| queue);
         for key in semaphore.iter().chain([key]) {
             if *reply != Reply::Granted {
@@ -115,7 +118,8 @@ mod tests {
         assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Awaited);
     }
 
-    /// If a key's waiters have moved to another node, only that node's "no waiters" reply clears the hint.
+    /// If a key's waiters have moved to another node, only that node's "no waiters" reply clears
+    /// the hint.
     #[test]
     fn only_the_current_queue_node_can_mark_a_key_as_uncontended() {
         let mut contended_keys = ContendedKeys::default();
@@ -133,7 +137,8 @@ mod tests {
         let mut contended_keys = ContendedKeys::default();
         (0..MAX_KEYS).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
         assert_eq!(contended_keys.count(), 4_096);
-        (MAX_KEYS..3 * MAX_KEYS).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
+        (MAX_KEYS..3 * MAX_KEYS)
+            .for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
         assert_eq!(contended_keys.count(), MAX_KEYS);
         assert!(contended_keys.contains(&key(3 * MAX_KEYS - 1)));
     }

@@ -1,5 +1,5 @@
-//! Retries for a job's lock during an outage. A job that does not wait for a holder still waits for the nodes, or its period
-//! would be skipped.
+//! Retries for a job's lock during an outage. A job that does not wait for a holder still waits for
+//! the nodes, or its period would be skipped.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ pub fn remaining_wait(wait: Wait, elapsed: Duration) -> Wait {
     }
 }
 
-/// The latest time at which a job's `wait` ends. A job that does not wait has no such limit: its start on a replicated
-/// group takes time, but each of its locks is a single attempt.
+/// The latest time at which a job's `wait` ends. A job that does not wait has no such limit: its
+/// start on a replicated group takes time, but each of its locks is a single attempt.
 pub fn end_of_wait(wait: Wait, started: Instant) -> Instant {
     match wait {
         Wait::No => Instant::FAR_FUTURE,
@@ -43,9 +43,14 @@ impl JobRetries {
         Self { wait, started, deadline: wait.deadline(started), backoff }
     }
 
-    /// The pause before the next attempt; `None` to give up. No quorum is expected for as long as the outage `lasts`,
-    /// which is zero if that is unknown.
-    pub fn handle_outage(&mut self, lasts: Duration, random: u64, now: Instant) -> Option<Duration> {
+    /// The pause before the next attempt; `None` to give up. No quorum is expected for as long as
+    /// the outage `lasts`, which is zero if that is unknown.
+    pub fn handle_outage(
+        &mut self,
+        lasts: Duration,
+        random: u64,
+        now: Instant,
+    ) -> Option<Duration> {
         let end = now.after(lasts);
         if end > now {
             self.deadline = self.deadline.max(self.wait.deadline_after(self.started, end));

@@ -1,8 +1,9 @@
-//! Waiting for a key: whether to queue or back off ([`strategy`]), one waiter's state machine ([`waiter`]), and the
-//! coordination of a client's waiters ([`cohort`]).
+//! Waiting for a key: whether to queue or back off ([`strategy`]), one waiter's state machine
+//! ([`waiter`]), and the coordination of a client's waiters ([`cohort`]).
 //!
-//! The queue only decides who tries next. The node that keeps the queue (the *queue node*) *reserves* the key for that
-//! waiter (`Reply::Reserved`), and the waiter must still claim the key on a quorum. So nothing here affects safety.
+//! The queue only decides who tries next. The node that keeps the queue (the *queue node*)
+//! *reserves* the key for that waiter (`Reply::Reserved`), and the waiter must still claim the key
+//! on a quorum. So nothing here affects safety.
 
 pub mod avoided_nodes;
 pub mod backoff;
@@ -21,9 +22,10 @@ use std::time::Duration;
 /// A hand-over skips a client that has not polled for this long.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 
-/// The most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
+/// The most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at
+/// most.
 pub const MAX_QUEUED_WAITERS: u64 = 100_000;
 
-/// The most dead queue entries that one poll or release skips, because each takes the server 10 to 25 µs. The next poll
-/// continues.
+/// The most dead queue entries that one poll or release skips, because each takes the server 10 to
+/// 25 µs. The next poll continues.
 pub const MAX_SKIPPED_ENTRIES: u64 = 50;

@@ -1,14 +1,14 @@
 //! Limits the rate at which a client's waiters enter one node's queues.
 //!
-//! After a failover, all of a client's waiters move to another node. If they entered at once, that node would be busy
-//! for long enough to delay the extensions of held locks.
+//! After a failover, all of a client's waiters move to another node. If they entered at once, that
+//! node would be busy for long enough to delay the extensions of held locks.
 //!
-//! The pacer starts requests a sixteenth of a round trip apart, which by Little's law keeps about sixteen in flight. It
-//! does not count the requests in flight, because a waiter whose future is no longer polled would never report that its
-//! request has ended.
+//! The pacer starts requests a sixteenth of a round trip apart, which by Little's law keeps about
+//! sixteen in flight. It does not count the requests in flight, because a waiter whose future is no
+//! longer polled would never report that its request has ended.
 //!
-//! Requests on their way to a distant node do not burden it. So more may be in flight, as long as the delay shows that no
-//! more than sixteen wait at the node.
+//! Requests on their way to a distant node do not burden it. So more may be in flight, as long as
+//! the delay shows that no more than sixteen wait at the node.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -21,11 +21,12 @@ use crate::protocol::lock::message::{Key, Owner};
 const MIN_IN_FLIGHT: u32 = 16;
 const MAX_IN_FLIGHT: u32 = 1_024;
 
-/// After an idle period, `MAX_BURST` + 1 requests may be sent immediately, so a client with few waiters is never paced.
+/// After an idle period, `MAX_BURST` + 1 requests may be sent immediately, so a client with few
+/// waiters is never paced.
 pub const MAX_BURST: u32 = 32;
 
-/// After this many requests without any reply, each is followed by a pause. Either the node is stalled, or the client is
-/// too busy to read replies.
+/// After this many requests without any reply, each is followed by a pause. Either the node is
+/// stalled, or the client is too busy to read replies.
 const MAX_UNANSWERED: u32 = 2 * MAX_BURST;
 const UNANSWERED_PAUSE: Duration = Duration::from_millis(10);
 
@@ -34,8 +35,8 @@ const INITIAL_INTERVAL: Duration = Duration::from_micros(60);
 const MIN_INTERVAL: Duration = Duration::from_micros(20);
 const MAX_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The weight of the present interval against that of a reply. So the gain is 1/8 for a plain request: its reply shortens the
-/// interval by at most that share.
+/// The weight of the present interval against that of a reply. So the gain is 1/8 for a plain
+/// request: its reply shortens the interval by at most that share.
 const INTERVAL_INERTIA: u32 = 7;
 
 /// Why a waiter needs to send a request to the queue node.
@@ -49,7 +50,8 @@ pub enum QueueRequest {
     Poll,
 }
 
-/// Rate-limits the queue requests to one node. Keys are served round-robin, and each key's requests in order.
+/// Rate-limits the queue requests to one node. Keys are served round-robin, and each key's requests
+/// in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EnqueuePacer {
     /// The keys with requests, in round-robin order.
@@ -102,8 +104,8 @@ impl EnqueuePacer {
         requests.push_back((owner, request));
     }
 
-    /// Takes the next queued request, if the rate limit allows one now. Call [`EnqueuePacer::handle_sent`] if it is actually
-    /// sent.
+    /// Takes the next queued request, if the rate limit allows one now. Call
+    /// [`EnqueuePacer::handle_sent`] if it is actually sent.
     pub fn pop(&mut self, now: Instant) -> Option<(Owner, QueueRequest)> {
         if self.allowed_from() > now {
             return None;
@@ -141,12 +143,17 @@ impl EnqueuePacer {
         self.next.max(self.paused_until)
     }
 
-    /// Adapts the rate to the node's delay at a reply. The number of requests in flight at most doubles in a round trip, and
-    /// only while some are held back. Their interval grows at once, but shrinks gradually.
+    /// Adapts the rate to the node's delay at a reply. The number of requests in flight at most
+    /// doubles in a round trip, and only while some are held back. Their interval grows at once,
+    /// but shrinks gradually.
     pub fn handle_delay(&mut self, delay: Delay) {
-        // Short of congestion, the delay may be jitter, so as many large requests may wait as small ones.
-        let at_node =
-            if delay.load() >= Load::Congested { MIN_IN_FLIGHT } else { MIN_IN_FLIGHT * self.weight };
+        // Short of congestion, the delay may be jitter, so as many large requests may wait as small
+        // ones.
+        let at_node = if delay.load() >= Load::Congested {
+            MIN_IN_FLIGHT
+        } else {
+            MIN_IN_FLIGHT * self.weight
+        };
         let fitting = (f64::from(at_node) / delay.share_that_waits()) as u32;
         if !self.keys.is_empty() {
             self.in_flight += self.weight;
@@ -155,8 +162,9 @@ impl EnqueuePacer {
         self.unanswered = 0;
         self.paused_until = Instant::default();
         let shrunk = self.interval / (INTERVAL_INERTIA + self.weight) * INTERVAL_INERTIA;
-        self.interval =
-            (delay.latest / self.in_flight).max(shrunk).clamp(MIN_INTERVAL / self.weight, MAX_INTERVAL);
+        self.interval = (delay.latest / self.in_flight)
+            .max(shrunk)
+            .clamp(MIN_INTERVAL / self.weight, MAX_INTERVAL);
     }
 }
 
@@ -193,7 +201,8 @@ mod tests {
         each.sum()
     }
 
-    /// An initial burst of requests is allowed immediately. The rest are spaced according to the node's round trip.
+    /// An initial burst of requests is allowed immediately. The rest are spaced according to the
+    /// node's round trip.
     #[test]
     fn the_request_rate_follows_the_nodes_reply_time() {
         for (took, least, most) in
@@ -210,12 +219,13 @@ mod tests {
         assert!(pacer.enter_at_once(owner(1), at(60)) && !pacer.enter_at_once(owner(1), at(60)));
     }
 
-    /// On a slow client, new waiters can arrive below the rate limit while no reply is read at all. The unanswered
-    /// requests must then lower the rate.
+    /// On a slow client, new waiters can arrive below the rate limit while no reply is read at all.
+    /// The unanswered requests must then lower the rate.
     #[test]
     fn the_request_rate_drops_without_replies() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
-        let entered = (0..3_000).filter(|number| pacer.enter_at_once(owner(1), at(number * 100))).count();
+        let entered =
+            (0..3_000).filter(|number| pacer.enter_at_once(owner(1), at(number * 100))).count();
         assert!((64..100).contains(&entered), "{entered} in 300 ms");
     }
 
@@ -224,7 +234,8 @@ mod tests {
     fn few_requests_for_a_large_semaphore_are_sent_before_the_first_reply() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         let waiter = OwnerKind::QueuedForPermit { last_slot: 255 }.owner([1; 16]);
-        let entered = (0..3_000).filter(|number| pacer.enter_at_once(waiter, at(number * 100))).count();
+        let entered =
+            (0..3_000).filter(|number| pacer.enter_at_once(waiter, at(number * 100))).count();
         assert_eq!(entered, 5, "in 300 ms");
     }
 
@@ -232,12 +243,16 @@ mod tests {
     fn more_requests_are_in_flight_only_if_needed_and_the_delay_is_distance() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         let after_replies = |pacer: &mut EnqueuePacer, latest| {
-            (0..100).for_each(|_| pacer.handle_delay(Delay { latest: ms(latest), shortest: ms(100) }));
+            (0..100)
+                .for_each(|_| pacer.handle_delay(Delay { latest: ms(latest), shortest: ms(100) }));
             pacer.in_flight
         };
         assert_eq!(after_replies(&mut pacer, 100), 16);
         pacer.push(&key(b'k'), owner(1), QueueRequest::Enter);
-        assert_eq!([100, 200, 2_000].map(|latest| after_replies(&mut pacer, latest)), [116, 32, 16]);
+        assert_eq!(
+            [100, 200, 2_000].map(|latest| after_replies(&mut pacer, latest)),
+            [116, 32, 16]
+        );
     }
 
     /// A new request is not sent ahead of requests that the rate limit holds back.
@@ -259,11 +274,13 @@ mod tests {
         for (name, number) in [(b'a', 1), (b'a', 2), (b'a', 3), (b'b', 4), (b'b', 5)] {
             pacer.push(&key(name), owner(number), QueueRequest::Enter);
         }
-        let order: Vec<_> = std::iter::from_fn(|| pacer.pop(at(0))).map(|(owner, _)| owner).collect();
+        let order: Vec<_> =
+            std::iter::from_fn(|| pacer.pop(at(0))).map(|(owner, _)| owner).collect();
         assert_eq!(order, [1, 4, 2, 5, 3].map(owner));
     }
 
-    /// One slow reply lowers the request rate immediately. It takes many quick replies to restore the rate.
+    /// One slow reply lowers the request rate immediately. It takes many quick replies to restore
+    /// the rate.
     #[test]
     fn one_slow_reply_lowers_the_rate_at_once() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);

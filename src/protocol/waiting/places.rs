@@ -1,14 +1,17 @@
 //! Places in a key's queue belong to the client, not to its callers.
 //!
-//! On a hot key the first waiter of a fair queue is the one that is about to give up, so the key would pass from one leaving
-//! waiter to the next. Instead, a client's callers with the same request share their places: the oldest caller has the
-//! oldest place, and so on. A caller that leaves gives up the *newest* place, and the others move up.
+//! On a hot key the first waiter of a fair queue is the one that is about to give up, so the key
+//! would pass from one leaving waiter to the next. Instead, a client's callers with the same
+//! request share their places: the oldest caller has the oldest place, and so on. A caller that
+//! leaves gives up the *newest* place, and the others move up.
 //!
-//! Each place still gets one turn, so no other client waits for more turns than there were places before its own.
+//! Each place still gets one turn, so no other client waits for more turns than there were places
+//! before its own.
 //!
-//! Requests do not always win in order: an entry may be delayed or refused, and a newcomer may find the key free meanwhile.
-//! So a caller that has won *cedes* its place to the caller that began first, and goes on waiting if that one takes it.
-//! That is cheaper than sending every request through the queue.
+//! Requests do not always win in order: an entry may be delayed or refused, and a newcomer may find
+//! the key free meanwhile. So a caller that has won *cedes* its place to the caller that began
+//! first, and goes on waiting if that one takes it. That is cheaper than sending every request
+//! through the queue.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -16,7 +19,8 @@ use std::time::Duration;
 
 use crate::protocol::lock::{Instant, Ttl};
 
-/// A caller keeps what it has won if the other does not take it in this time. That one's future may no longer be polled.
+/// A caller keeps what it has won if the other does not take it in this time. That one's future may
+/// no longer be polled.
 pub fn cede_timeout(ttl: Ttl) -> Duration {
     (ttl.duration() / 50).min(Duration::from_millis(100))
 }
@@ -30,7 +34,8 @@ pub struct Id(u64);
 pub struct Places<C, P> {
     callers: VecDeque<(Id, Caller<C>)>,
     places: VecDeque<(Id, P)>,
-    /// The callers to whom nothing is ceded, by the start of their wait. One that ignores a ceded place thus gets no second.
+    /// The callers to whom nothing is ceded, by the start of their wait. One that ignores a ceded
+    /// place thus gets no second.
     by_start: BTreeSet<(Instant, Id)>,
     next: u64,
 }
@@ -90,7 +95,8 @@ impl<C, P> Places<C, P> {
         self.pair(index_of(&self.places, place)?)
     }
 
-    /// Cedes a place that has won to the caller that began first, if that was before `winner`. Returns that caller.
+    /// Cedes a place that has won to the caller that began first, if that was before `winner`.
+    /// Returns that caller.
     pub fn cede(&mut self, winner: Id, place: Id) -> Option<&mut C> {
         let (_, winner) = self.callers.get(index_of(&self.callers, winner)?)?;
         self.by_start.first().filter(|(started, _)| *started < winner.started)?;
@@ -107,7 +113,8 @@ impl<C, P> Places<C, P> {
 
     /// Records that the caller has seen what was ceded to it, so that it can get another.
     pub fn clear_ceded(&mut self, id: Id) {
-        if let Some((_, caller)) = index_of(&self.callers, id).and_then(|index| self.callers.get_mut(index))
+        if let Some((_, caller)) =
+            index_of(&self.callers, id).and_then(|index| self.callers.get_mut(index))
             && caller.ceded.take().is_some()
         {
             self.by_start.insert((caller.started, id));
@@ -124,7 +131,8 @@ impl<C, P> Places<C, P> {
         self.remove(caller, self.places.len().checked_sub(1)?)
     }
 
-    /// Removes a caller with a place whose turn is over. If that place has been given up meanwhile, the newest goes.
+    /// Removes a caller with a place whose turn is over. If that place has been given up meanwhile,
+    /// the newest goes.
     pub fn finish(&mut self, caller: Id, place: Id) -> Option<Removed<C, P>> {
         match index_of(&self.places, place) {
             Some(index) => self.remove(caller, index),
@@ -187,8 +195,8 @@ mod tests {
     #[test]
     fn a_place_is_offered_to_the_earliest_caller_that_has_no_offer() {
         let mut places = Places::default();
-        let [a, b, c] =
-            [('a', 2), ('b', 1), ('c', 3)].map(|(caller, start)| places.join(caller, at(start), |_| ()));
+        let [a, b, c] = [('a', 2), ('b', 1), ('c', 3)]
+            .map(|(caller, start)| places.join(caller, at(start), |_| ()));
 
         assert_eq!(places.cede(b, b), None);
         assert_eq!([(); 3].map(|()| places.cede(c, c).copied()), [Some('b'), Some('a'), None]);

@@ -1,7 +1,7 @@
 //! The keys that may have waiters although the client knows of none.
 //!
-//! A try for such a key gives the queue node a moment to reply, also after it has won its quorum. Any other key is probably
-//! free, and must cost no more than a quorum's replies.
+//! A try for such a key gives the queue node a moment to reply, also after it has won its quorum.
+//! Any other key is probably free, and must cost no more than a quorum's replies.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::protocol::primitives::slots::Semaphore;
 /// How long after its last waiter a key is expected to get another.
 const WAITERS_RETURN_WITHIN: Duration = Duration::from_secs(10);
 
-/// The size of each table. A key replaces any other at its index, which at worst lets one try overtake.
+/// The size of each table. A key replaces any other at its index, which at worst lets one try
+/// overtake.
 const ENTRIES: usize = 64;
 
 /// Why a key may have waiters.
@@ -29,7 +30,8 @@ struct Release {
     /// See [`hash_of_queue`].
     queue: u64,
     answered_by: NodeSet,
-    /// The nodes that had answered the previous release before this one. A loop must not await the others again and again.
+    /// The nodes that had answered the previous release before this one. A loop must not await the
+    /// others again and again.
     awaited: NodeSet,
 }
 
@@ -69,7 +71,8 @@ impl PossibleWaiters {
             self.releases[index(queue)].answered_by.insert(node);
         }
         if matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::HeldWithWaiters(_)) {
-            self.waiters[index(queue)] = Waiters { queue, expected_until: now.after(WAITERS_RETURN_WITHIN) };
+            self.waiters[index(queue)] =
+                Waiters { queue, expected_until: now.after(WAITERS_RETURN_WITHIN) };
         }
     }
 
@@ -106,7 +109,8 @@ mod tests {
     fn a_release_is_a_clue_until_its_reply_unless_the_node_has_missed_the_previous_one() {
         let (key, quick, hung) = (Key::new(*b"k"), NodeId::new(0), NodeId::new(1));
         let mut clues = PossibleWaiters::default();
-        let of_both = |clues: &PossibleWaiters| [quick, hung].map(|node| clues.clue(&key, node, at(0)));
+        let of_both =
+            |clues: &PossibleWaiters| [quick, hung].map(|node| clues.clue(&key, node, at(0)));
 
         clues.releasing(&key, NodeSet::first(2));
         clues.released(&key, quick, &Reply::Granted, at(0));

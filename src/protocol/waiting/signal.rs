@@ -9,11 +9,11 @@ pub enum Signal {
     Woken,
     /// A semaphore's queue has offered this slot to the owner.
     Offered(u8),
-    /// The waiter must poll now, because the node may have dropped its queue entry or it has taken over the polling for
-    /// its cohort.
+    /// The waiter must poll now, because the node may have dropped its queue entry or it has taken
+    /// over the polling for its cohort.
     Nudged,
-    /// The waiter's role has changed. With `Some`, it now polls for all of its client's waiters on the key, next at the
-    /// given time. With `None`, it no longer does.
+    /// The waiter's role has changed. With `Some`, it now polls for all of its client's waiters on
+    /// the key, next at the given time. With `None`, it no longer does.
     Leads(Option<Instant>),
     /// This node accepts calls again.
     Usable(NodeId),

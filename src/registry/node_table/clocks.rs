@@ -1,4 +1,5 @@
-//! The nodes' clocks as last read, and the pauses of the client's own clock that these readings have revealed.
+//! The nodes' clocks as last read, and the pauses of the client's own clock that these readings
+//! have revealed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -12,8 +13,8 @@ use crate::sync::Mutex;
 /// The offset of a node whose clock has not been read.
 const UNREAD: i64 = i64::MIN;
 
-/// The pauses of the client's clock. All node tables of a client share one value, even across `change_nodes`, so that
-/// each pause is corrected only once.
+/// The pauses of the client's clock. All node tables of a client share one value, even across
+/// `change_nodes`, so that each pause is corrected only once.
 #[derive(Debug, Default)]
 struct Pauses {
     /// Lets tasks notice a new pause without locking `last`.
@@ -41,7 +42,11 @@ pub(super) struct Clocks {
 
 impl Clocks {
     pub(super) fn new(quorum: Quorum) -> Self {
-        Self { earlier_offset: UNREAD, client: Mutex::new(ClientClock::new(quorum)), pauses: Arc::default() }
+        Self {
+            earlier_offset: UNREAD,
+            client: Mutex::new(ClientClock::new(quorum)),
+            pauses: Arc::default(),
+        }
     }
 }
 
@@ -60,8 +65,8 @@ impl NodeTable {
         entry.clock_offset.0.store(offset, Ordering::Relaxed);
     }
 
-    /// The estimated time at `now` on every node whose clock was ever read, connected or not, in microseconds since
-    /// 1970.
+    /// The estimated time at `now` on every node whose clock was ever read, connected or not, in
+    /// microseconds since 1970.
     pub(crate) fn times(&self, now: Instant) -> impl Iterator<Item = u64> {
         (0..self.entries.len()).filter_map(move |index| self.time(NodeId::new(index), now))
     }
@@ -72,24 +77,27 @@ impl NodeTable {
         (ahead != UNREAD).then(|| (now.as_nanos() / 1_000).saturating_add_signed(ahead))
     }
 
-    /// [`times`](Self::times), plus the most advanced node clock from before `change_nodes`. The extra value keeps
-    /// fencing tokens from decreasing after a change to nodes with slower clocks.
+    /// [`times`](Self::times), plus the most advanced node clock from before `change_nodes`. The
+    /// extra value keeps fencing tokens from decreasing after a change to nodes with slower clocks.
     ///
-    /// The extra value is capped at the client's `wall` clock. The node that it came from may still be in the list, and
-    /// would otherwise count as two clocks that agree.
+    /// The extra value is capped at the client's `wall` clock. The node that it came from may still
+    /// be in the list, and would otherwise count as two clocks that agree.
     pub(crate) fn all_times(&self, wall: u64, now: Instant) -> impl Iterator<Item = u64> {
         let earlier = Some(self.clocks.earlier_offset).filter(|ahead| *ahead != UNREAD);
-        self.times(now)
-            .chain(earlier.map(|ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead).min(wall)))
+        self.times(now).chain(
+            earlier.map(|ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead).min(wall)),
+        )
     }
 
-    /// Records a forward jump of a node's clock and requests probes of all nodes. If the jump reveals a pause of the
-    /// client's clock, `put_forward` corrects the clock before any task learns of the pause.
+    /// Records a forward jump of a node's clock and requests probes of all nodes. If the jump
+    /// reveals a pause of the client's clock, `put_forward` corrects the clock before any task
+    /// learns of the pause.
     pub(crate) fn jumped(&self, node: NodeId, jump: Jump, put_forward: impl FnOnce(Duration)) {
         let mut client = self.clocks.client.lock();
         let mut last = self.clocks.pauses.last.lock();
         if let Some(pause) = *last {
-            // All node tables share `last`. Record it here, so that the clock is not advanced twice for one pause.
+            // All node tables share `last`. Record it here, so that the clock is not advanced twice
+            // for one pause.
             client.handle_pause(pause);
         }
         if let Some(pause) = client.handle_jump(node, jump) {

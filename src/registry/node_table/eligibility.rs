@@ -1,5 +1,5 @@
-//! Each node's vote eligibility, and the requests to probe a node. The eligibility is stored in atomics, because it is
-//! read for every reply.
+//! Each node's vote eligibility, and the requests to probe a node. The eligibility is stored in
+//! atomics, because it is read for every reply.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Waker;
@@ -21,7 +21,8 @@ pub(super) struct EligibilityCell {
     is_alternating: AtomicBool,
     /// When the last probe was sent; [`Instant::FAR_FUTURE`] if probes do not expire.
     last_probe_sent: AtomicU64,
-    /// How many invalidations of the marker the node has pushed, and how many of them a later probe has checked.
+    /// How many invalidations of the marker the node has pushed, and how many of them a later probe
+    /// has checked.
     invalidations: AtomicU64,
     checked_invalidations: AtomicU64,
     task: AtomicWaker,
@@ -67,12 +68,13 @@ impl NodeTable {
         self.confirmation(node).map_or(server, |confirmation| confirmation.apply(server, now))
     }
 
-    /// The eligibility according to the server's probes alone. For a replicated group, this ignores whether the primary
-    /// is confirmed.
+    /// The eligibility according to the server's probes alone. For a replicated group, this ignores
+    /// whether the primary is confirmed.
     pub(crate) fn server_eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let Some(cell) = self.cell(node) else { return Eligibility::COUNTS };
-        // Writers store `votes_from` before `checked_invalidations`, and this reads them in the opposite order. So a
-        // reader that sees an invalidation as checked also sees the delay that it caused.
+        // Writers store `votes_from` before `checked_invalidations`, and this reads them in the
+        // opposite order. So a reader that sees an invalidation as checked also sees the delay that
+        // it caused.
         if cell.is_replica.load(Ordering::Acquire) {
             return Eligibility::Replica;
         }
@@ -95,13 +97,14 @@ impl NodeTable {
         }
     }
 
-    /// The eligibility as of the last probe and confirmation, however old. For status and scheduling: never count a
-    /// grant with it.
+    /// The eligibility as of the last probe and confirmation, however old. For status and
+    /// scheduling: never count a grant with it.
     pub(crate) fn last_eligibility(&self, node: NodeId) -> Eligibility {
         self.eligibility(node, Instant::default())
     }
 
-    /// Resolves when a node may have started a restart delay or a term. Only one task may wait for this.
+    /// Resolves when a node may have started a restart delay or a term. Only one task may wait for
+    /// this.
     pub(crate) async fn eligibility_changed(&self) {
         self.eligibility_changed.notified().await;
     }
@@ -118,8 +121,8 @@ impl NodeTable {
         cell.is_replica.store(eligibility == Eligibility::Replica, Ordering::Release);
     }
 
-    /// Suspends the node's vote until a later probe, because its marker was invalidated. Must be called before any
-    /// reply that followed the invalidation is counted.
+    /// Suspends the node's vote until a later probe, because its marker was invalidated. Must be
+    /// called before any reply that followed the invalidation is counted.
     pub(crate) fn doubt(&self, node: NodeId) {
         let Some(cell) = self.cell(node) else { return };
         cell.invalidations.fetch_add(1, Ordering::AcqRel);
@@ -135,12 +138,13 @@ impl NodeTable {
     pub(crate) fn is_doubted(&self, node: NodeId) -> bool {
         let cell = self.cell(node);
         cell.is_some_and(|cell| {
-            cell.checked_invalidations.load(Ordering::Acquire) != cell.invalidations.load(Ordering::Acquire)
+            cell.checked_invalidations.load(Ordering::Acquire)
+                != cell.invalidations.load(Ordering::Acquire)
         })
     }
 
-    /// Records a finished probe that was sent at `began`. `doubts` is the number of invalidations at that time, which
-    /// now count as checked.
+    /// Records a finished probe that was sent at `began`. `doubts` is the number of invalidations
+    /// at that time, which now count as checked.
     pub(crate) fn probed(&self, node: NodeId, doubts: u64, began: Instant) {
         let Some(cell) = self.cell(node) else { return };
         cell.last_probe_sent.store(began.as_nanos(), Ordering::Release);

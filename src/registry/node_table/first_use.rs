@@ -1,4 +1,5 @@
-//! Shares the protocol's [`FirstUse`](crate::protocol::nodes::restart::FirstUse) among the node tasks.
+//! Shares the protocol's [`FirstUse`](crate::protocol::nodes::restart::FirstUse) among the node
+//! tasks.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ impl NodeTable {
         self.first_use.send_modify(|first_use| first_use.handle_probe(node, marker, has_canary));
     }
 
-    /// Decides which age to give the new marker of a node that has none: the server's uptime, or zero.
+    /// Decides which age to give the new marker of a node that has none: the server's uptime, or
+    /// zero.
     pub(crate) fn adopt(&self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
         let mut adoption = Adoption::Undecided;
         self.first_use.send_if_modified(|first_use| {
@@ -23,7 +25,12 @@ impl NodeTable {
     }
 
     /// Like [`adopt`](Self::adopt), but waits up to `limit` for all nodes to be probed.
-    pub(crate) async fn adopt_within(&self, node: NodeId, limit: Duration, clock: &Clock) -> Adoption {
+    pub(crate) async fn adopt_within(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        clock: &Clock,
+    ) -> Adoption {
         let mut changes = self.first_use.subscribe();
         let decided = tokio::time::timeout(limit, async {
             loop {

@@ -1,5 +1,5 @@
-//! Each node's replication state. The primary and replicas are kept for reports; the primary's confirmation decides
-//! whether the node's replies count.
+//! Each node's replication state. The primary and replicas are kept for reports; the primary's
+//! confirmation decides whether the node's replies count.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +12,8 @@ use crate::protocol::nodes::group::Confirmation;
 /// What is known of a node's replication.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupInfo {
-    /// Whether the address names a replicated group: its primary is discovered, or must be confirmed.
+    /// Whether the address names a replicated group: its primary is discovered, or must be
+    /// confirmed.
     pub(crate) is_group: bool,
     pub(crate) confirm: Option<u8>,
     /// The primary that discovery returned for the latest connection.
@@ -35,13 +36,14 @@ pub(crate) struct Replica {
     pub(crate) announced: Arc<str>,
     /// Whether it has acknowledged nothing on its current connection.
     pub(crate) is_syncing: bool,
-    /// Whether it has acknowledged nothing for some seconds. A primary lists a vanished replica for up to a minute.
+    /// Whether it has acknowledged nothing for some seconds. A primary lists a vanished replica for
+    /// up to a minute.
     pub(crate) is_silent: bool,
 }
 
 impl Replica {
-    /// Whether it only downloads a snapshot, as `redis-cli --rdb` does. Such a client listens on no port.
-    /// Redis Software lists its real replica without a port too, but also without a host.
+    /// Whether it only downloads a snapshot, as `redis-cli --rdb` does. Such a client listens on no
+    /// port. Redis Software lists its real replica without a port too, but also without a host.
     pub(crate) fn is_backup(&self) -> bool {
         self.is_syncing && self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0"
     }
@@ -51,8 +53,9 @@ impl Replica {
     }
 }
 
-/// A node's [`Confirmation`], stored in atomics. Only the node's task writes it, and that task also attaches the
-/// eligibility to each reply, so no vote sees a partial update. Other tasks may read a mix of two confirmations.
+/// A node's [`Confirmation`], stored in atomics. Only the node's task writes it, and that task also
+/// attaches the eligibility to each reply, so no vote sees a partial update. Other tasks may read a
+/// mix of two confirmations.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmationCell {
     is_required: AtomicBool,
@@ -60,8 +63,8 @@ pub(super) struct ConfirmationCell {
 }
 
 impl NodeTable {
-    /// Stores the confirmation of the node's primary. From now on, the node's replies count only at the times that the
-    /// confirmation allows.
+    /// Stores the confirmation of the node's primary. From now on, the node's replies count only at
+    /// the times that the confirmation allows.
     pub(crate) fn set_confirmation(&self, node: NodeId, confirmation: Confirmation) {
         let Some(NodeEntry { confirmation: cell, .. }) = self.entry(node) else { return };
         let Confirmation { until, grants_from, extends_from } = confirmation;

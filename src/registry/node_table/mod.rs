@@ -1,4 +1,5 @@
-//! The state of a client's nodes. Each node's task writes its own entry, and the request path reads it without locking.
+//! The state of a client's nodes. Each node's task writes its own entry, and the request path reads
+//! it without locking.
 //!
 //! | file | holds |
 //! | --- | --- |
@@ -53,7 +54,8 @@ pub(crate) struct NodeTable {
     stalls: Stalls,
 }
 
-/// All that the table knows about one node. `docs/design.md` lists the verdicts that follow from it.
+/// All that the table knows about one node. `docs/design.md` lists the verdicts that follow from
+/// it.
 #[derive(Debug, Default)]
 struct NodeEntry {
     eligibility: EligibilityCell,
@@ -72,8 +74,9 @@ impl NodeTable {
         Self::with(quorum, Clocks::new(quorum))
     }
 
-    /// Creates the table for a new set of nodes. `earlier` gives each new node's ID in this table, if it has one. Such
-    /// a node keeps its evidence of data loss, so that changing the node list or a password cannot end a restart delay.
+    /// Creates the table for a new set of nodes. `earlier` gives each new node's ID in this table,
+    /// if it has one. Such a node keeps its evidence of data loss, so that changing the node list
+    /// or a password cannot end a restart delay.
     pub(crate) fn next(&self, quorum: Quorum, earlier: &[Option<NodeId>]) -> Arc<Self> {
         let next = Self::with(quorum, self.next_clocks(quorum));
         for (index, earlier) in earlier.iter().enumerate() {
@@ -106,18 +109,23 @@ impl NodeTable {
 
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {
         if let Some(entry) = self.entry(node) {
-            entry.round_trip.store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);
+            entry
+                .round_trip
+                .store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);
         }
     }
 
     /// The smoothed round trip of the quickest quorum; zero until a quorum has replied.
     pub(crate) fn quorum_round_trip(&self) -> Duration {
-        let known = self.quorum.all().filter_map(|node| Some((self.round_trip(node).smoothed()?, node)));
+        let known =
+            self.quorum.all().filter_map(|node| Some((self.round_trip(node).smoothed()?, node)));
         let mut round_trips: SmallVec<[_; 8]> = known.collect();
         self.quorum.reached_at_in_place(NodeSet::EMPTY, &mut round_trips).unwrap_or_default()
     }
 
     pub(crate) fn round_trip(&self, node: NodeId) -> RoundTrip {
-        RoundTrip::from_bits(self.entry(node).map_or(0, |entry| entry.round_trip.load(Ordering::Relaxed)))
+        RoundTrip::from_bits(
+            self.entry(node).map_or(0, |entry| entry.round_trip.load(Ordering::Relaxed)),
+        )
     }
 }

@@ -1,5 +1,5 @@
-//! The nodes that refuse all writes, as when they are full. A grant counts whatever this says. The status, the metrics,
-//! admission and `change_nodes` read it.
+//! The nodes that refuse all writes, as when they are full. A grant counts whatever this says. The
+//! status, the metrics, admission and `change_nodes` read it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -31,7 +31,8 @@ impl NodeTable {
         self.entry(node).is_some_and(|entry| entry.refusal.is_set.load(Ordering::Relaxed))
     }
 
-    /// Whether the node, if connected, can grant a lock that counts, as far as the last probe shows.
+    /// Whether the node, if connected, can grant a lock that counts, as far as the last probe
+    /// shows.
     pub(crate) fn votes(&self, node: NodeId, now: Instant) -> bool {
         self.last_eligibility(node).objection(now).is_none() && !self.refuses_writes(node)
     }

@@ -38,9 +38,12 @@ pub(crate) struct ServerInfo {
 }
 
 impl ServerInfo {
-    /// The policy by which the server may evict keys. `None` if it evicts nothing, or does not tell.
+    /// The policy by which the server may evict keys. `None` if it evicts nothing, or does not
+    /// tell.
     pub(crate) fn active_eviction(&self) -> Option<Arc<str>> {
-        self.eviction.clone().filter(|policy| &**policy != "noeviction" && self.max_memory != Some(0))
+        self.eviction
+            .clone()
+            .filter(|policy| &**policy != "noeviction" && self.max_memory != Some(0))
     }
 
     /// Whether a scan that reads keys changes which of them the server evicts.
@@ -50,17 +53,18 @@ impl ServerInfo {
     }
 }
 
-/// Whether the client may run Lua scripts on a node, given its ACL permissions and what the server or a proxy supports.
+/// Whether the client may run Lua scripts on a node, given its ACL permissions and what the server
+/// or a proxy supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scripts {
     /// Scripts may be used.
     Allowed,
-    /// Scripts are refused, so the client extends with `SET … IFEQ` and releases with `DELIFEQ` or `DELEX`. The node
-    /// keeps no queue and takes no part in fenced locks.
+    /// Scripts are refused, so the client extends with `SET … IFEQ` and releases with `DELIFEQ` or
+    /// `DELEX`. The node keeps no queue and takes no part in fenced locks.
     Replaced,
-    /// Scripts are refused, and the server has no commands to replace them. The client sets no locks on this node,
-    /// because it could not extend or release them.
+    /// Scripts are refused, and the server has no commands to replace them. The client sets no
+    /// locks on this node, because it could not extend or release them.
     Missing,
 }
 
@@ -100,7 +104,8 @@ impl NodeTable {
         self.entry(node).map(|entry| entry.record.lock().server_info.clone()).unwrap_or_default()
     }
 
-    /// Stores a node's latest report and checks all nodes for duplicates. Each new duplicate is logged once.
+    /// Stores a node's latest report and checks all nodes for duplicates. Each new duplicate is
+    /// logged once.
     pub(crate) fn note(&self, node: NodeId, server_info: ServerInfo) {
         // All stay locked, or a verdict from older reports could overwrite a newer one.
         let mut records: Vec<_> = self.entries.iter().map(|entry| entry.record.lock()).collect();
@@ -112,7 +117,9 @@ impl NodeTable {
         let identities: Vec<_> = records.iter().map(|record| record.identity()).collect();
         for (index, entry) in self.entries.iter().enumerate() {
             let found = double(&identities, index);
-            let (Some(found), true) = (found, entry.eligibility.set_double(found)) else { continue };
+            let (Some(found), true) = (found, entry.eligibility.set_double(found)) else {
+                continue;
+            };
             let node = NodeId::new(index);
             let other = NodeId::new(found.other());
             match found {

@@ -2,7 +2,9 @@ use std::task::Wake;
 
 use super::*;
 use crate::protocol::fixtures::at;
-use crate::protocol::nodes::restart::{Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, Memory, Role};
+use crate::protocol::nodes::restart::{
+    Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, Memory, Role,
+};
 
 fn found() -> MarkerSeen {
     MarkerSeen::Found(Marker { id: Id::of(b"x"), since: 0 })
@@ -17,10 +19,15 @@ fn node_table() -> Arc<NodeTable> {
 }
 
 fn server_info(run: &str, marker: &str) -> ServerInfo {
-    ServerInfo { run_id: Some(run.into()), marker: Some(marker.as_bytes().into()), ..ServerInfo::default() }
+    ServerInfo {
+        run_id: Some(run.into()),
+        marker: Some(marker.as_bytes().into()),
+        ..ServerInfo::default()
+    }
 }
 
-/// Of two addresses with the same run or marker the later one does not vote, until it is another server again.
+/// Of two addresses with the same run or marker the later one does not vote, until it is another
+/// server again.
 #[test]
 fn the_second_address_of_one_server_does_not_vote() {
     let node_table = node_table();
@@ -28,7 +35,11 @@ fn the_second_address_of_one_server_does_not_vote() {
     node_table.note(node(1), server_info("b", "y"));
     assert_eq!([0, 1, 2].map(|index| node_table.double_of(node(index))), [None; 3]);
     node_table.note(node(0), server_info("a", "z"));
-    assert_eq!(node_table.double_of(node(2)), Some(node(0)), "found with the earlier one's connection");
+    assert_eq!(
+        node_table.double_of(node(2)),
+        Some(node(0)),
+        "found with the earlier one's connection"
+    );
     assert_eq!(node_table.eligibility(node(2), at(0)), Eligibility::SameAs(node(0)));
     assert_eq!([0, 1, 2].map(|index| node_table.shares_server(node(index))), [true, false, true]);
     assert_eq!(
@@ -43,7 +54,8 @@ fn the_second_address_of_one_server_does_not_vote() {
     assert_eq!(node_table.eligibility(node(2), at(0)), Eligibility::COUNTS);
 }
 
-/// A replica never displaces its primary. Once promoted, it does not vote until it has its own marker.
+/// A replica never displaces its primary. Once promoted, it does not vote until it has its own
+/// marker.
 #[test]
 fn a_promoted_replica_does_not_vote_until_it_has_its_own_marker() {
     let node_table = node_table();
@@ -51,10 +63,16 @@ fn a_promoted_replica_does_not_vote_until_it_has_its_own_marker() {
     node_table.note(node(0), ServerInfo { role: Some(Role::Replica), ..server_info("a", "x") });
     assert_eq!(node_table.double_of(node(1)), None);
     node_table.note(node(0), ServerInfo { role: Some(Role::Primary), ..server_info("a", "x") });
-    assert_eq!((node_table.double_of(node(0)), node_table.double_of(node(1))), (Some(node(1)), None));
+    assert_eq!(
+        (node_table.double_of(node(0)), node_table.double_of(node(1))),
+        (Some(node(1)), None)
+    );
     assert!(node_table.has_copied_marker(node(0)) && !node_table.has_copied_marker(node(1)));
     node_table.note(node(0), server_info("a", "new"));
-    assert_eq!((node_table.double_of(node(0)), node_table.has_copied_marker(node(0))), (None, false));
+    assert_eq!(
+        (node_table.double_of(node(0)), node_table.has_copied_marker(node(0))),
+        (None, false)
+    );
 }
 
 /// A probe that was already in flight does not clear an invalidation.
@@ -100,8 +118,12 @@ fn a_clock_jump_wakes_every_nodes_task() {
 fn a_client_pause_during_a_node_change_is_corrected_only_once() {
     let earlier = node_table();
     let next = earlier.next(Quorum::of(3).unwrap(), &[]);
-    let jump =
-        |millis| Jump { by: Duration::from_millis(millis), after: at(1), before: at(2), ..Jump::default() };
+    let jump = |millis| Jump {
+        by: Duration::from_millis(millis),
+        after: at(1),
+        before: at(2),
+        ..Jump::default()
+    };
     let mut corrections = Vec::new();
     for (index, millis) in [5_000, 5_100, 5_050].into_iter().enumerate() {
         earlier.jumped(node(index), jump(millis), |by| corrections.push(by));
@@ -151,14 +173,19 @@ fn a_probe_result_expires() {
     assert_eq!(node_table.eligibility(node(0), later), Eligibility::COUNTS);
 }
 
-/// Nodes are adopted only if all were probed and none was used before: each once, within the adoption window.
+/// Nodes are adopted only if all were probed and none was used before: each once, within the
+/// adoption window.
 #[test]
 fn nodes_are_treated_as_new_only_if_all_were_probed_and_none_was_used() {
     let node_table = node_table();
     node_table.saw_marker(node(0), MarkerSeen::Absent, false);
     assert_eq!(node_table.adopt(node(0), false, at(0)), Adoption::Undecided);
     node_table.saw_marker(node(1), MarkerSeen::Absent, false);
-    assert_eq!(node_table.adopt(node(0), true, at(1)), Adoption::Undecided, "the third may have one");
+    assert_eq!(
+        node_table.adopt(node(0), true, at(1)),
+        Adoption::Undecided,
+        "the third may have one"
+    );
     assert_eq!(node_table.adopt(node(0), false, at(1)), Adoption::Renew, "it does not answer");
     node_table.saw_marker(node(2), MarkerSeen::Absent, false);
     assert_eq!(node_table.adopt(node(0), true, at(1)), Adoption::Adopt);

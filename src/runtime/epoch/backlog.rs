@@ -1,7 +1,8 @@
 //! Waiting for a request's first pass, and the task that keeps the time for all who do.
 //!
-//! Under overload most calls get no further than this, so what each costs here is taken from those that are served. A call
-//! therefore has no request state and no timer of its own until its wait in the backlog is over.
+//! Under overload most calls get no further than this, so what each costs here is taken from those
+//! that are served. A call therefore has no request state and no timer of its own until its wait in
+//! the backlog is over.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -18,12 +19,14 @@ use crate::registry::{Backlog, NodeTable};
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Asks for the first pass of a request whose wait began at `started`. Sleeps until the pass has come, the wait is over, or
-/// the client stops. The request must start at once with the result, and finds out which.
+/// Asks for the first pass of a request whose wait began at `started`. Sleeps until the pass has
+/// come, the wait is over, or the client stops. The request must start at once with the result, and
+/// finds out which.
 pub(crate) async fn enter(epoch: &Epoch, spec: &Spec, started: Instant) -> AdmissionState {
     let now = epoch.clock.now();
     let wait_end = spec.wait.deadline(started);
-    let state = epoch.backlog.change(None, |it| AdmissionState::enter(spec, wait_end, false, it, now));
+    let state =
+        epoch.backlog.change(None, |it| AdmissionState::enter(spec, wait_end, false, it, now));
     if let AdmissionState::Waiting { ticket, until } = state {
         let mut backlogged =
             Backlogged { backlog: &epoch.backlog, clock: &epoch.clock, ticket: Some(ticket) };
@@ -48,7 +51,8 @@ impl Drop for Backlogged<'_> {
     }
 }
 
-/// Ends every present and later wait for a pass when it is dropped, as nobody keeps their time any more.
+/// Ends every present and later wait for a pass when it is dropped, as nobody keeps their time any
+/// more.
 struct Timekeeper(Arc<Backlog>);
 
 impl Drop for Timekeeper {
@@ -57,7 +61,8 @@ impl Drop for Timekeeper {
     }
 }
 
-/// Runs the backlog's timer and warns of overload, until requests must stop waiting. It sleeps while none waits for a pass.
+/// Runs the backlog's timer and warns of overload, until requests must stop waiting. It sleeps
+/// while none waits for a pass.
 pub(crate) fn run(
     backlog: Arc<Backlog>,
     node_table: Arc<NodeTable>,
@@ -80,7 +85,8 @@ async fn keep_time(backlog: &Backlog, node_table: &NodeTable, clock: &Clock) {
         };
         tokio::select! {
             biased;
-            // With deadlines microseconds apart, this task would otherwise keep the nodes' tasks from running.
+            // With deadlines microseconds apart, this task would otherwise keep the nodes' tasks
+            // from running.
             () = clock.sleep_until(due) => tokio::task::yield_now().await,
             () = backlog.notified() => continue,
         }
@@ -94,16 +100,20 @@ async fn keep_time(backlog: &Backlog, node_table: &NodeTable, clock: &Clock) {
             && now >= next_warning
         {
             next_warning = now.after(WARNING_INTERVAL);
-            // `WAIT` blocks a group's connection, and so causes a backlog before it shows that a replica is missing.
-            let cause = if node_table.quorum().all().any(|node| node_table.needs_confirmation(node)) {
+            // `WAIT` blocks a group's connection, and so causes a backlog before it shows that a
+            // replica is missing.
+            let cause = if node_table.quorum().all().any(|node| node_table.needs_confirmation(node))
+            {
                 "a group's replica is slow or missing, or else the client is overloaded"
             } else {
-                "the client is overloaded: it is asked for more than this process or its nodes can serve"
+                "the client is overloaded: it is asked for more than this process or its nodes can \
+                 serve"
             };
             tracing::warn!(
                 waiting,
                 limit,
-                "{cause}, so requests wait inside it, and the newest go first. Logged at most once a minute"
+                "{cause}, so requests wait inside it, and the newest go first. Logged at most \
+                 once a minute"
             );
         }
     }

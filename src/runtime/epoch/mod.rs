@@ -1,6 +1,7 @@
 //! An *epoch* is the time in which a client uses one set of nodes. `change_nodes` starts a new one.
 //!
-//! This folder knows those nodes, the clock, and how much work is open. It must not know how a lease or a request is driven.
+//! This folder knows those nodes, the clock, and how much work is open. It must not know how a
+//! lease or a request is driven.
 
 pub(crate) mod backlog;
 pub(crate) mod hazards;

@@ -31,18 +31,20 @@ impl HeldLock {
     }
 }
 
-/// An epoch's leases, minimum holds, calls and cleanups. Each of these can leave the next behind, which is counted before its
-/// predecessor ends. So a check misses nothing if it reads them in this order.
+/// An epoch's leases, minimum holds, calls and cleanups. Each of these can leave the next behind,
+/// which is counted before its predecessor ends. So a check misses nothing if it reads them in this
+/// order.
 pub(crate) struct OpenWork {
     /// Leases that are being acquired or held.
     pub(crate) leases: AtomicUsize,
-    /// The locks that this client's guards hold, in all epochs. Errors use this to report that the client waits for a
-    /// lock that it holds itself.
+    /// The locks that this client's guards hold, in all epochs. Errors use this to report that the
+    /// client waits for a lock that it holds itself.
     pub(crate) held: Held,
-    /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was transferred or is in
-    /// a minimum hold.
+    /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was
+    /// transferred or is in a minimum hold.
     pub(crate) transferred_until: AtomicU64,
-    /// When the locks of dropped guards reach the end of their minimum holds. Each stays until its release has been sent.
+    /// When the locks of dropped guards reach the end of their minimum holds. Each stays until its
+    /// release has been sent.
     pub(crate) minimum_holds: Mutex<HashMap<Owner, Instant>>,
     pub(crate) nodes: Arc<[Node]>,
     pub(crate) cleanups: Arc<CleanupChannel>,
@@ -60,15 +62,17 @@ impl OpenWork {
         Instant::from_nanos(self.transferred_until.load(Ordering::SeqCst))
     }
 
-    /// Whether any lock of this epoch is being acquired, is held, or has outlived its guard. A lost lock does not
-    /// count, even if its guard still exists.
+    /// Whether any lock of this epoch is being acquired, is held, or has outlived its guard. A lost
+    /// lock does not count, even if its guard still exists.
     pub(crate) fn has_locks(&self, now: Instant) -> bool {
         let (leases, over) = {
             let held = self.held.lock();
-            let here = held.values().filter(|lock| lock.epoch == self.id()).map(|lock| &lock.watched);
-            let over: Vec<_> = here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
-            // Read the count while holding the mutex. A lease is removed from the map before the count is decremented,
-            // so every lease in `over` is still counted.
+            let here =
+                held.values().filter(|lock| lock.epoch == self.id()).map(|lock| &lock.watched);
+            let over: Vec<_> =
+                here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
+            // Read the count while holding the mutex. A lease is removed from the map before the
+            // count is decremented, so every lease in `over` is still counted.
             (self.leases.load(Ordering::SeqCst), over)
         };
         // Call `expire_by` only after unlocking, because it wakes watchers.
@@ -90,17 +94,22 @@ impl OpenWork {
         self.held.lock().insert(owner, HeldLock { watched, epoch: self.id() });
     }
 
-    /// Whether no lease, call or cleanup is open, no minimum hold ends by `until`, and no cleanup was discarded.
+    /// Whether no lease, call or cleanup is open, no minimum hold ends by `until`, and no cleanup
+    /// was discarded.
     pub(crate) fn is_idle(&self, until: Instant) -> bool {
-        self.only_cleanups_remain(until) && !self.cleanups.were_left() && self.balance.borrow().open == 0
+        self.only_cleanups_remain(until)
+            && !self.cleanups.were_left()
+            && self.balance.borrow().open == 0
     }
 
-    /// Whether keys may exist that nothing will delete: those of minimum holds, and of cleanups that did not fit into their queue.
+    /// Whether keys may exist that nothing will delete: those of minimum holds, and of cleanups
+    /// that did not fit into their queue.
     pub(crate) fn leaves_keys_to_expire(&self, now: Instant) -> bool {
         !self.minimum_holds.lock().is_empty() || now < self.balance.borrow().dropped_keys_until
     }
 
-    /// Whether the release of every dropped guard has had its reply, or must wait for a node that is away.
+    /// Whether the release of every dropped guard has had its reply, or must wait for a node that
+    /// is away.
     pub(crate) fn has_sent_releases(&self, tasks_have_ended: bool) -> bool {
         let has_cleaned_up = || self.cleanups.under_way() == 0 && self.balance.borrow().open == 0;
         !self.has_unsent_releases()
@@ -130,7 +139,8 @@ impl OpenWork {
         self.only_cleanups_remain(until) && open > 0 && worth_waiting <= now
     }
 
-    /// Whether nothing is outstanding except cleanups in the janitor's queue, and minimum holds that outlast `until`.
+    /// Whether nothing is outstanding except cleanups in the janitor's queue, and minimum holds
+    /// that outlast `until`.
     fn only_cleanups_remain(&self, until: Instant) -> bool {
         self.leases.load(Ordering::SeqCst) == 0
             && self.minimum_holds.lock().values().all(|end| *end > until)

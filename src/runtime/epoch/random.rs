@@ -1,7 +1,8 @@
 //! The source of a client's random numbers.
 //!
-//! A client with any real node uses the operating system's. One whose nodes are all in memory draws from a seed that those
-//! nodes give it, so that a test on the paused clock takes the same course each time.
+//! A client with any real node uses the operating system's. One whose nodes are all in memory draws
+//! from a seed that those nodes give it, so that a test on the paused clock takes the same course
+//! each time.
 
 use rand::TryRng;
 use rand::rngs::{SysError, SysRng};
@@ -36,8 +37,8 @@ impl Random {
         }
     }
 
-    /// Bytes for an owner. They come straight from the operating system: a user-space generator would be copied by `fork`,
-    /// and both processes would draw the same owners.
+    /// Bytes for an owner. They come straight from the operating system: a user-space generator
+    /// would be copied by `fork`, and both processes would draw the same owners.
     pub(crate) fn unique_bytes(&self) -> Result<[u8; 16], SysError> {
         let mut bytes = [0; 16];
         match self {

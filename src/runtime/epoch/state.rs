@@ -29,8 +29,10 @@ use crate::protocol::waiting::strategy::Availability;
 use crate::registry::{AttemptCounts, Backlog, ListsInUse, NodeTable, WaiterHints, Wakeups};
 use crate::runtime::executor::Executor;
 
-/// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as held.
-pub(crate) const DATA_HINT: &str = "its value does not look like a lock's: if the key holds data, give locks a prefix, or names of their own";
+/// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as
+/// held.
+pub(crate) const DATA_HINT: &str = "its value does not look like a lock's: if the key holds data, \
+                                    give locks a prefix, or names of their own";
 
 /// The state of one epoch. Dropping the last reference stops its tasks.
 pub(crate) struct Epoch {
@@ -49,7 +51,8 @@ pub(crate) struct Epoch {
     pub(crate) expired_guards: Arc<AtomicU64>,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
-    /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
+    /// Cancelled when this epoch takes no new locks, because the client is closing or has changed
+    /// its nodes.
     pub(crate) closing: CancellationToken,
     /// Cancelled with `closing`, and also when the client's runtime ends.
     pub(crate) stop_waiting: CancellationToken,
@@ -67,12 +70,14 @@ pub(crate) struct Epoch {
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
     pub(crate) leftovers: Leftovers,
-    /// Declared last, because dropping it may wait for the tasks, which end only without the other fields.
+    /// Declared last, because dropping it may wait for the tasks, which end only without the other
+    /// fields.
     pub(crate) executor: Executor,
 }
 
 impl Epoch {
-    /// Whether the node tasks have ended, after `close` or with their runtime, or are missing after a `fork`.
+    /// Whether the node tasks have ended, after `close` or with their runtime, or are missing after
+    /// a `fork`.
     pub(crate) fn has_ended(&self) -> bool {
         self.nodes.iter().all(Node::has_ended) || self.executor.is_elsewhere()
     }
@@ -82,7 +87,8 @@ impl Epoch {
         self.shutdown.is_cancelled() || self.has_ended()
     }
 
-    /// Waits until each node's first connection attempt has ended. Each attempt has its own timeout.
+    /// Waits until each node's first connection attempt has ended. Each attempt has its own
+    /// timeout.
     pub(crate) async fn first_connections(&self) {
         for node in self.nodes.iter() {
             let _ = node.state().wait_for(|state| *state != State::Connecting).await;
@@ -98,8 +104,8 @@ impl Epoch {
             .unwrap_or_default()
     }
 
-    /// The delay of the quickest quorum that can grant a lock. Failing that, all connected nodes count, since suspect ones may
-    /// only be congested.
+    /// The delay of the quickest quorum that can grant a lock. Failing that, all connected nodes
+    /// count, since suspect ones may only be congested.
     pub(crate) fn quorum_delay(&self) -> Option<Delay> {
         let now = self.clock.now();
         let usable: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
@@ -140,7 +146,9 @@ impl Epoch {
             let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
             let ranks = rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues());
             match self.waiter_hints.avoidance() {
-                Some(mut avoided_nodes) => ranks.avoiding(avoided_nodes.avoided(key, self.clock.now())),
+                Some(mut avoided_nodes) => {
+                    ranks.avoiding(avoided_nodes.avoided(key, self.clock.now()))
+                }
                 None => ranks,
             }
         })
@@ -150,10 +158,12 @@ impl Epoch {
     pub(crate) fn update_avoided_nodes(&self) {
         let earlier = self.waiter_hints.avoided_nodes();
         let is_distant = |node: &NodeId| {
-            self.delay(*node).is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
+            self.delay(*node)
+                .is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
         };
         let distant = self.quorum.all().filter(|node| is_distant(node) && self.is_usable(*node));
-        // An erratic node is often suspect or reconnecting. It counts meanwhile, or the clients' tags would keep changing.
+        // An erratic node is often suspect or reconnecting. It counts meanwhile, or the clients'
+        // tags would keep changing.
         let erratic = self.quorum.all().filter(|node| self.node_table.is_erratic(*node));
         let avoided = avoided_nodes::choose(distant.collect(), erratic.collect());
         self.waiter_hints.set_avoided_nodes(avoided, |node| self.nodes.get(node.index())?.name());
@@ -164,7 +174,8 @@ impl Epoch {
         ranks.queues(self.wakeups.client(), self.quorum)
     }
 
-    /// The candidate for a fencing token: the wall clock in microseconds, capped by the nodes' clocks.
+    /// The candidate for a fencing token: the wall clock in microseconds, capped by the nodes'
+    /// clocks.
     pub(crate) fn candidate(&self) -> u64 {
         let wall = self.wall_micros();
         fencing::candidate(wall, self.node_table.all_times(wall, self.clock.now()))
@@ -174,7 +185,8 @@ impl Epoch {
         self.clock.wall_micros().saturating_add_signed(self.config.wall_clock_off)
     }
 
-    /// Whether this candidate token is close enough to the nodes' clocks for a fenced set. See [`fencing::is_near`].
+    /// Whether this candidate token is close enough to the nodes' clocks for a fenced set. See
+    /// [`fencing::is_near`].
     pub(crate) fn is_near(&self, candidate: u64) -> bool {
         fencing::is_near(candidate, self.node_table.times(self.clock.now()))
     }
@@ -184,8 +196,8 @@ impl Epoch {
         fencing::max_plausible(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
     }
 
-    /// Whether the client is closing, so that a lock that was just acquired must be undone. Returns false if
-    /// `change_nodes` has only replaced this epoch, because such a lock may then be kept.
+    /// Whether the client is closing, so that a lock that was just acquired must be undone. Returns
+    /// false if `change_nodes` has only replaced this epoch, because such a lock may then be kept.
     pub(crate) fn closes(&self) -> bool {
         self.closing.is_cancelled() && !self.replaced.load(Ordering::SeqCst)
     }
@@ -205,26 +217,38 @@ impl Epoch {
         self.hazards.clear();
     }
 
-    /// Warns once if a value that keeps a request from its lock seems to be an application's data. A caller that skips its work,
-    /// or waits for ever, never sees the error's hint.
+    /// Warns once if a value that keeps a request from its lock seems to be an application's data.
+    /// A caller that skips its work, or waits for ever, never sees the error's hint.
     pub(crate) fn check_holder_value(&self, key: &Key, value: &HolderValue) {
         if !may_be_owner(value) && !self.has_warned_of_data.swap(true, Ordering::Relaxed) {
             tracing::warn!(%key, "a lock's key is taken, but {DATA_HINT}");
         }
     }
 
-    /// Returns whether another holder's remaining TTL exceeds the restart delay, and warns of that once. A remaining TTL is the only evidence
-    /// that a client gets of the TTLs that other clients use.
+    /// Returns whether another holder's remaining TTL exceeds the restart delay, and warns of that
+    /// once. A remaining TTL is the only evidence that a client gets of the TTLs that other clients
+    /// use.
     pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) -> bool {
         let holder = holder.filter(|holder| may_be_owner(&holder.value));
-        let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
+        let (Some(delay), Some(remaining)) =
+            (self.delay, holder.and_then(|holder| holder.remaining))
+        else {
             return false;
         };
 
         let outlasts_delay = remaining > delay.min_age();
         if outlasts_delay && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
-            Hazard::ShortRestartDelay.report(Details { key: Some(key), remaining: Some(remaining), delay: Some(delay.min_age()), ..Details::default() }, "a lock lives longer than the restart delay of this client: set restart_delay to the longest TTL that any \
-                 client uses for this name, or a node that restarts may give the lock to a second holder");
+            Hazard::ShortRestartDelay.report(
+                Details {
+                    key: Some(key),
+                    remaining: Some(remaining),
+                    delay: Some(delay.min_age()),
+                    ..Details::default()
+                },
+                "a lock lives longer than the restart delay of this client: set restart_delay to \
+                 the longest TTL that any client uses for this name, or a node that restarts may \
+                 give the lock to a second holder",
+            );
         }
         outlasts_delay
     }
@@ -236,7 +260,9 @@ impl Epoch {
             return self.waits_for_young_nodes.store(waits, Ordering::Relaxed);
         }
         let remaining = match availability {
-            Availability::Surely(until) => Some(tracing::field::display(format!("{:.1?}", until.since(now)))),
+            Availability::Surely(until) => {
+                Some(tracing::field::display(format!("{:.1?}", until.since(now))))
+            }
             _ => None,
         };
         tracing::info!(
@@ -262,7 +288,8 @@ impl Drop for Epoch {
     }
 }
 
-/// Counts one lease as open, from before its first command to after its last, so that `close` waits for it.
+/// Counts one lease as open, from before its first command to after its last, so that `close` waits
+/// for it.
 pub(crate) struct Counted(Arc<Epoch>);
 
 impl Counted {

@@ -6,13 +6,14 @@ use crate::protocol::lock::Instant;
 pub(crate) struct Timer {
     due: Instant,
     ends_a_round: bool,
-    /// Whether to reread the clock only every few seconds while waiting. This saves work when thousands of requests are
-    /// queued, which need not notice a system suspend at once.
+    /// Whether to reread the clock only every few seconds while waiting. This saves work when
+    /// thousands of requests are queued, which need not notice a system suspend at once.
     pub(crate) is_coarse: bool,
 }
 
 impl Timer {
-    /// A timer for `due`. `ends_a_round` means that replies still missing at that time count as timeouts.
+    /// A timer for `due`. `ends_a_round` means that replies still missing at that time count as
+    /// timeouts.
     pub(crate) fn new(due: Option<Instant>, ends_a_round: bool) -> Self {
         Self { due: due.unwrap_or(Instant::FAR_FUTURE), ends_a_round, is_coarse: false }
     }
@@ -29,7 +30,8 @@ impl Timer {
             clock.sleep_until(self.due).await
         }
         if self.ends_a_round {
-            // If this process was paused, replies may be waiting in the sockets. Let the node tasks read them first.
+            // If this process was paused, replies may be waiting in the sockets. Let the node tasks
+            // read them first.
             Box::pin(clock.yield_to_io()).await;
         }
     }

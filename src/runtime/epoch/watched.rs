@@ -1,7 +1,7 @@
 //! A lease's [`HolderView`], shared between its driver, its guard and the futures that watch it.
 //!
-//! The driver publishes every change before it hands anything to a node. So watchers learn of a loss before the first
-//! byte of the release is sent (rule 8).
+//! The driver publishes every change before it hands anything to a node. So watchers learn of a
+//! loss before the first byte of the release is sent (rule 8).
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -14,8 +14,8 @@ use crate::protocol::lock::lease::Lease;
 use crate::protocol::lock::{Instant, Validity};
 use crate::sync::{Mutex, Notify};
 
-/// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds: with
-/// a lead time of 2 ms, 1 % of them woke too late.
+/// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine
+/// takes milliseconds: with a lead time of 2 ms, 1 % of them woke too late.
 pub(crate) const LOSS_LEAD_TIME: Duration = Duration::from_millis(4);
 
 /// The holder's view of one lease.
@@ -43,8 +43,8 @@ impl Watched {
         self.change(|view| view.end(lost));
     }
 
-    /// Makes the loss final if the validity has run out by `now`, so that a late extension cannot undo it. Returns whether
-    /// the lock is lost, as opposed to valid, released or transferred.
+    /// Makes the loss final if the validity has run out by `now`, so that a late extension cannot
+    /// undo it. Returns whether the lock is lost, as opposed to valid, released or transferred.
     pub(crate) fn expire_by(&self, now: Instant) -> bool {
         self.change(|view| view.expire_by(now)).is_some_and(|lost| lost != Lost::Released)
     }

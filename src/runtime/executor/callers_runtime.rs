@@ -1,8 +1,9 @@
-//! Waits for releases when the caller's runtime ends, if the end of the main thread will not. `main` returns only after its
-//! runtime has shut down, so that is the last chance.
+//! Waits for releases when the caller's runtime ends, if the end of the main thread will not.
+//! `main` returns only after its runtime has shut down, so that is the last chance.
 //!
-//! A runtime drops its tasks in no fixed order, so guards may be dropped after the [`ShutdownHook`]. Each of them spawns another,
-//! which the runtime drops too. The one that follows the last guard waits.
+//! A runtime drops its tasks in no fixed order, so guards may be dropped after the
+//! [`ShutdownHook`]. Each of them spawns another, which the runtime drops too. The one that follows
+//! the last guard waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,7 +46,9 @@ impl ExitGuard {
         let runtime = match Handle::try_current() {
             Ok(runtime) => runtime,
             // The thread is ending, and may be dropping a runtime in a thread-local.
-            Err(error) if error.is_thread_local_destroyed() => return self.exit.handle_runtime_end(),
+            Err(error) if error.is_thread_local_destroyed() => {
+                return self.exit.handle_runtime_end();
+            }
             Err(_) => return,
         };
         if runtime.id() == self.own_runtime || self.is_watched.swap(true, Ordering::SeqCst) {
@@ -82,7 +85,8 @@ struct ShutdownHook {
 
 impl Drop for ShutdownHook {
     fn drop(&mut self) {
-        // First, so that a guard which another worker drops now either is seen below or spawns the next hook.
+        // First, so that a guard which another worker drops now either is seen below or spawns the
+        // next hook.
         self.is_watched.store(false, Ordering::SeqCst);
         if !main_thread::will_wait_for(&self.exit) {
             self.exit.handle_runtime_end();

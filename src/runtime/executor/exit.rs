@@ -1,6 +1,8 @@
-//! The waits that get a client's last releases to the nodes, since a process does not wait for the client's thread.
+//! The waits that get a client's last releases to the nodes, since a process does not wait for the
+//! client's thread.
 //!
-//! This file knows how long to wait. [`main_thread`](super::main_thread) and [`callers_runtime`](super::callers_runtime) know when.
+//! This file knows how long to wait. [`main_thread`](super::main_thread) and
+//! [`callers_runtime`](super::callers_runtime) know when.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -16,7 +18,8 @@ use crate::sync::Mutex;
 
 /// The releases of one epoch's dropped guards.
 pub(in crate::runtime) trait Releases: Debug + Send + Sync {
-    /// Whether the client and all guards of the epoch are gone. Its tasks may still wait for replies.
+    /// Whether the client and all guards of the epoch are gone. Its tasks may still wait for
+    /// replies.
     fn is_dropped(&self) -> bool;
 
     /// Whether those tasks are gone too.
@@ -35,7 +38,8 @@ pub(in crate::runtime) trait Releases: Debug + Send + Sync {
     fn warn_of_leftovers(&self);
 }
 
-/// What the end of a runtime or of the main thread needs to know of a client. It does not keep the client alive.
+/// What the end of a runtime or of the main thread needs to know of a client. It does not keep the
+/// client alive.
 #[derive(Debug)]
 pub(super) struct Exit {
     process: u32,
@@ -78,8 +82,8 @@ impl Exit {
         }
     }
 
-    /// Waits for a quorum, unless the client is still in use. The program may go on, so a hung minority must not delay this, and
-    /// there is nothing to warn of.
+    /// Waits for a quorum, unless the client is still in use. The program may go on, so a hung
+    /// minority must not delay this, and there is nothing to warn of.
     pub(super) fn handle_runtime_end(&self) {
         if !self.is_running() {
             return;

@@ -1,4 +1,5 @@
-//! Waits for releases when the main thread ends, in the destructor of a thread-local. glibc also runs that in `exit`.
+//! Waits for releases when the main thread ends, in the destructor of a thread-local. glibc also
+//! runs that in `exit`.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -9,12 +10,14 @@ use std::time::Instant;
 use super::exit::Exit;
 use super::thread::{POLL_INTERVAL, SHUTDOWN_TIMEOUT, THREAD_NAME};
 
-/// Whether the main thread is known to run the destructors of its thread-locals. With musl, for example, it does not.
+/// Whether the main thread is known to run the destructors of its thread-locals. With musl, for
+/// example, it does not.
 const RUNS_DESTRUCTORS: bool =
     cfg!(all(target_os = "linux", target_env = "gnu", not(target_feature = "crt-static")));
 
 thread_local! {
-    /// `None` on other threads, whose end must not be delayed. Also on Windows, which stops the client's thread first.
+    /// `None` on other threads, whose end must not be delayed. Also on Windows, which stops the
+    /// client's thread first.
     static CLIENTS: Option<Clients> =
         (cfg!(unix) && thread::current().name() == Some("main")).then(Clients::default);
 }
@@ -54,8 +57,11 @@ impl Drop for Clients {
         clients.iter().for_each(|exit| exit.is_known_to_main.store(false, Ordering::Relaxed));
         // The wait may log, and a logger panics on a thread whose thread-locals are gone.
         let wait = move || clients.iter().for_each(|exit| exit.handle_program_end());
-        let Ok(waiting) = thread::Builder::new().name(THREAD_NAME.into()).spawn(wait) else { return };
-        // Not `join`: a caller of `exit` may hold a lock that the logger needs, such as that of stderr.
+        let Ok(waiting) = thread::Builder::new().name(THREAD_NAME.into()).spawn(wait) else {
+            return;
+        };
+        // Not `join`: a caller of `exit` may hold a lock that the logger needs, such as that of
+        // stderr.
         let started = Instant::now();
         while !waiting.is_finished() && started.elapsed() < SHUTDOWN_TIMEOUT {
             thread::sleep(POLL_INTERVAL);

@@ -1,7 +1,8 @@
 //! Where a client's background tasks run: on a thread of its own, or on the caller's runtime.
 //!
-//! The thread is the default, because one blocked worker can leave all timers and sockets of a Tokio runtime unpolled while
-//! the other workers sleep (tokio-rs/tokio#4730). Renewal would then stop. The caller's futures always run where it polls them.
+//! The thread is the default, because one blocked worker can leave all timers and sockets of a
+//! Tokio runtime unpolled while the other workers sleep (tokio-rs/tokio#4730). Renewal would then
+//! stop. The caller's futures always run where it polls them.
 //!
 //! This folder knows threads, runtimes and how a program ends. It must not know locks or nodes.
 
@@ -51,7 +52,11 @@ impl Executor {
     /// Takes over the thread for an async client.
     pub(crate) fn owning(thread: ClientThread) -> Self {
         let handle = thread.handle().clone();
-        Self { handle, kind: Kind::AsyncThread(Arc::new(ExitGuard::new(thread))), subscriber: Arc::default() }
+        Self {
+            handle,
+            kind: Kind::AsyncThread(Arc::new(ExitGuard::new(thread))),
+            subscriber: Arc::default(),
+        }
     }
 
     /// Uses the thread of a blocking client.
@@ -83,8 +88,9 @@ impl Executor {
         }
     }
 
-    /// Ties the client's thread to the calling one: its events go to the caller's subscriber, and the end of the main thread,
-    /// or else of the caller's runtime, waits for its releases. An earlier caller's subscriber and runtime are kept while they exist.
+    /// Ties the client's thread to the calling one: its events go to the caller's subscriber, and
+    /// the end of the main thread, or else of the caller's runtime, waits for its releases. An
+    /// earlier caller's subscriber and runtime are kept while they exist.
     pub(crate) fn follow_caller(&self) {
         if let Some(exit) = self.exit() {
             self.subscriber.adopt();
@@ -112,8 +118,8 @@ impl Executor {
 
     /// Spawns the tasks of an epoch.
     ///
-    /// On the client's thread they share one Tokio task. Waking a task from another thread is a system call, so a round then
-    /// costs its caller one of them instead of one for each node.
+    /// On the client's thread they share one Tokio task. Waking a task from another thread is a
+    /// system call, so a round then costs its caller one of them instead of one for each node.
     pub(super) fn spawn_all(&self, tasks: Vec<BoxFuture<'static, ()>>) {
         if self.has_own_thread() {
             self.spawn(FuturesUnordered::from_iter(tasks).collect());

@@ -1,7 +1,9 @@
-//! Passes the caller's `tracing` subscriber to the client's thread, which would miss one that is set for a thread or task.
+//! Passes the caller's `tracing` subscriber to the client's thread, which would miss one that is
+//! set for a thread or task.
 //!
-//! A global subscriber takes precedence. While any thread has one of its own, `Span::current()` finds nothing inside a
-//! formatter, on all threads, so the application's own log lines would lose their spans.
+//! A global subscriber takes precedence. While any thread has one of its own, `Span::current()`
+//! finds nothing inside a formatter, on all threads, so the application's own log lines would lose
+//! their spans.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -14,7 +16,8 @@ use tracing::subscriber::NoSubscriber;
 
 use crate::sync::Mutex;
 
-/// The first subscriber under which the client was built or used. Once that has been dropped, the next caller's follows.
+/// The first subscriber under which the client was built or used. Once that has been dropped, the
+/// next caller's follows.
 #[derive(Debug, Default)]
 pub(super) struct CallersSubscriber {
     is_known: AtomicBool,
@@ -28,7 +31,8 @@ impl CallersSubscriber {
             return;
         }
         dispatcher::get_default(|current| {
-            // Setting even an empty subscriber would make `tracing` stop forwarding events to `log`.
+            // Setting even an empty subscriber would make `tracing` stop forwarding events to
+            // `log`.
             if !current.is::<NoSubscriber>() {
                 let mut dispatch = self.dispatch.lock();
                 *dispatch = Some(current.downgrade());

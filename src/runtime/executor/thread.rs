@@ -13,21 +13,23 @@ use super::worker::Worker;
 
 pub(crate) const THREAD_NAME: &str = "redquorum";
 
-/// How long the tasks of a dropped client may keep running. Longer than a connection waits for its last replies.
+/// How long the tasks of a dropped client may keep running. Longer than a connection waits for its
+/// last replies.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Poll interval for the end of the tasks.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Task polls between two checks of the sockets. Tokio's default of 61 suits small tasks, but one poll here serves all nodes.
+/// Task polls between two checks of the sockets. Tokio's default of 61 suits small tasks, but one
+/// poll here serves all nodes.
 const EVENT_INTERVAL: u32 = 8;
 
 thread_local! {
     static IS_CLIENT_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The current Tokio runtime, unless it is a client's own. An executor that runs a task inside `wake` can bring the
-/// application's code onto a client's thread.
+/// The current Tokio runtime, unless it is a client's own. An executor that runs a task inside
+/// `wake` can bring the application's code onto a client's thread.
 pub(crate) fn applications_runtime() -> Option<Handle> {
     if IS_CLIENT_THREAD.get() { None } else { Handle::try_current().ok() }
 }
@@ -40,7 +42,8 @@ pub(crate) struct ClientThread {
     worker: Worker,
 }
 
-// Guards refer to the thread, and must stay unwind-safe. Its join handle and channel are used only when it is dropped.
+// Guards refer to the thread, and must stay unwind-safe. Its join handle and channel are used only
+// when it is dropped.
 impl std::panic::UnwindSafe for ClientThread {}
 impl std::panic::RefUnwindSafe for ClientThread {}
 
@@ -52,7 +55,8 @@ impl ClientThread {
     /// The operating system refused the thread, or the file descriptors of the I/O driver.
     pub(crate) fn start() -> io::Result<Self> {
         let mut builder = Builder::new_current_thread();
-        let runtime = builder.enable_all().event_interval(EVENT_INTERVAL).thread_name(THREAD_NAME).build()?;
+        let runtime =
+            builder.enable_all().event_interval(EVENT_INTERVAL).thread_name(THREAD_NAME).build()?;
         let handle = runtime.handle().clone();
         let runtime = Detached(Some(runtime));
         let ended = CancellationToken::new();
@@ -90,8 +94,8 @@ impl ClientThread {
     }
 }
 
-/// A runtime whose drop waits for nothing. Tokio's own drop would wait for a name lookup, which may take minutes, and would
-/// panic inside the caller's task if the thread cannot be started.
+/// A runtime whose drop waits for nothing. Tokio's own drop would wait for a name lookup, which may
+/// take minutes, and would panic inside the caller's task if the thread cannot be started.
 struct Detached(Option<Runtime>);
 
 impl Drop for Detached {
@@ -124,7 +128,8 @@ mod tests {
     #[test]
     fn a_clients_runtime_is_not_the_applications() {
         let thread = ClientThread::start().expect("a thread");
-        let found = futures::executor::block_on(thread.handle.spawn(async { applications_runtime() }));
+        let found =
+            futures::executor::block_on(thread.handle.spawn(async { applications_runtime() }));
         assert!(found.expect("the task ends").is_none());
     }
 
@@ -141,8 +146,9 @@ mod tests {
     fn a_forked_process_does_not_wait_for_the_thread() {
         let (dropped, was_dropped) = std::sync::mpsc::channel();
         let (report, outcome) = std::sync::mpsc::channel();
-        let work =
-            move |_| report.send(was_dropped.recv_timeout(Duration::from_secs(60))).expect("a receiver");
+        let work = move |_| {
+            report.send(was_dropped.recv_timeout(Duration::from_secs(60))).expect("a receiver")
+        };
         drop(Worker::start(THREAD_NAME, Duration::MAX, work).expect("a thread").forked());
         assert_eq!((dropped.send(()), outcome.recv()), (Ok(()), Ok(Ok(()))));
     }

@@ -16,7 +16,8 @@ pub(crate) struct Worker {
     running: Option<oneshot::Sender<Infallible>>,
     thread: Option<thread::JoinHandle<()>>,
     end: Arc<End>,
-    /// How long a drop waits. The work may be blocked in the application's code, such as a log writer.
+    /// How long a drop waits. The work may be blocked in the application's code, such as a log
+    /// writer.
     timeout: Duration,
     /// The process that the thread belongs to: a fork copies everything but threads.
     process: u32,
@@ -40,7 +41,13 @@ impl Worker {
             let _ending = ending;
             work(over);
         })?;
-        Ok(Self { running: Some(running), thread: Some(thread), end, timeout, process: process::id() })
+        Ok(Self {
+            running: Some(running),
+            thread: Some(thread),
+            end,
+            timeout,
+            process: process::id(),
+        })
     }
 
     /// Whether this is a forked process, which lacks the thread.

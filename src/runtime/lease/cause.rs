@@ -7,7 +7,8 @@ use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
 use crate::protocol::nodes::restart::Evidence;
 use crate::runtime::epoch::Epoch;
 
-/// Like [`describe`], but begins with the outage if there is one, since one node's failure does not explain it.
+/// Like [`describe`], but begins with the outage if there is one, since one node's failure does not
+/// explain it.
 pub(crate) fn describe_with_outage(obstacle: Obstacle, epoch: &Epoch) -> String {
     let cause = describe(obstacle, epoch);
     if obstacle.outage.is_empty() {
@@ -21,7 +22,8 @@ pub(crate) fn describe_with_outage(obstacle: Obstacle, epoch: &Epoch) -> String 
     };
     let silent: Vec<_> = obstacle.outage.map(|node| node.to_string()).collect();
     let outage = format!("{replying}: no reply from {}", silent.join(", "));
-    let adds_nothing = obstacle.kind == Kind::Unreachable && !epoch.node_table.group(obstacle.node).is_group;
+    let adds_nothing =
+        obstacle.kind == Kind::Unreachable && !epoch.node_table.group(obstacle.node).is_group;
     if adds_nothing { outage } else { format!("{outage}; {cause}") }
 }
 
@@ -29,12 +31,15 @@ pub(crate) fn describe_with_outage(obstacle: Obstacle, epoch: &Epoch) -> String 
 pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> String {
     let group = epoch.node_table.group(node);
     // An unconfirmed primary may be silent, or refuse the confirmation's own commands.
-    let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
+    let unconfirmed =
+        group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
     let quoted = unconfirmed.as_ref().and_then(Kind::of_message);
     let is_delayed = epoch.node_table.last_eligibility(node).objection(epoch.clock.now()).is_some();
     let server = epoch.node_table.server_info(node);
-    let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(epoch.clock.now().since(read)));
-    let has_restarted = uptime.zip(epoch.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
+    let uptime =
+        server.uptime.map(|(uptime, read)| uptime.saturating_add(epoch.clock.now().since(read)));
+    let has_restarted =
+        uptime.zip(epoch.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
     let has_failed_over = server
         .took_over
         .zip(epoch.delay)
@@ -47,9 +52,12 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         }
         (Kind::Forbidden, ..) => "forbids the key, or a command that this request needs",
         // Sentinels or cluster seeds have named this server as the primary.
-        (Kind::Demoted, ..) if group.primary.is_some() => "has become a replica, as after a failover",
+        (Kind::Demoted, ..) if group.primary.is_some() => {
+            "has become a replica, as after a failover"
+        }
         (Kind::Demoted, ..) => {
-            "is a replica: unless a failover is under way, use an address that leads to the primary alone"
+            "is a replica: unless a failover is under way, use an address that leads to the \
+             primary alone"
         }
         (Kind::SameServer(other), ..) => {
             return format!("{node} has no vote, since {}", Uncounted::SameServer(other));
@@ -58,20 +66,29 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
             return format!("{node} has no vote, since {}", Uncounted::SeveralServers);
         }
         (Kind::Failing, ..) => "replies with an error, or with something unexpected",
-        (Kind::Backlog, ..) => "was not asked, since too many of this client's requests wait for it",
+        (Kind::Backlog, ..) => {
+            "was not asked, since too many of this client's requests wait for it"
+        }
         (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart",
         (
             Kind::KeyMissing,
             _,
             Some(Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately),
         ) => "has lost the key: it was flushed, or its address now leads to another server",
-        (Kind::KeyMissing, _, Some(evidence)) => return format!("{node} has lost the key, since {evidence}"),
+        (Kind::KeyMissing, _, Some(evidence)) => {
+            return format!("{node} has lost the key, since {evidence}");
+        }
         (Kind::KeyMissing, _, None) => "no longer has the key",
         (Kind::TooYoung, ..) if group.is_group => {
-            let event =
-                if has_failed_over { "has failed over" } else { "has failed over or regained its replicas" };
+            let event = if has_failed_over {
+                "has failed over"
+            } else {
+                "has failed over or regained its replicas"
+            };
             let seconds = CONFIRMATION_VALIDITY.as_secs();
-            return format!("{node} {event}, and extends no lock for at least {seconds} s afterwards");
+            return format!(
+                "{node} {event}, and extends no lock for at least {seconds} s afterwards"
+            );
         }
         (Kind::TooYoung, ..) => "is in its restart delay",
         (Kind::Unconfirmed | Kind::Unreachable, Some(why), _) => {
@@ -88,21 +105,28 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
     format!("{node} {cause}")
 }
 
-/// What a node's error says about it, and what to do. It follows the node's name. `None` if the fault shows no cause.
+/// What a node's error says about it, and what to do. It follows the node's name. `None` if the
+/// fault shows no cause.
 pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
     Some(match fault {
         NodeFault::Full => {
-            "is full: free memory on it, or raise maxmemory; if fencing counters fill it, lower `fencing_retention`"
+            "is full: free memory on it, or raise maxmemory; if fencing counters fill it, lower \
+             `fencing_retention`"
         }
-        NodeFault::DiskFailure => "cannot write to its disk: make room on it, or let the server write there",
+        NodeFault::DiskFailure => {
+            "cannot write to its disk: make room on it, or let the server write there"
+        }
         NodeFault::SlotMigrating => {
-            "is migrating the locks' slot to another shard: if that is stuck, run `redis-cli --cluster fix`"
+            "is migrating the locks' slot to another shard: if that is stuck, run `redis-cli \
+             --cluster fix`"
         }
         NodeFault::CrossSlot => {
-            "is in a cluster, and this lock's keys are in different slots: use a prefix with a hash tag, such as {locks}:"
+            "is in a cluster, and this lock's keys are in different slots: use a prefix with a \
+             hash tag, such as {locks}:"
         }
         NodeFault::ClusterDown => {
-            "is in a cluster that is down: with cluster-require-full-coverage yes, any failed shard causes that"
+            "is in a cluster that is down: with cluster-require-full-coverage yes, any failed \
+             shard causes that"
         }
         NodeFault::WritesNeedReplicas => "has fewer replicas than its min-replicas-to-write",
         NodeFault::LoginRefused => "has rejected the login: check the user and the password",
@@ -113,46 +137,58 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
         NodeFault::ReadOnly => "is a replica",
         NodeFault::Sentinel => "is a Sentinel, which stores no locks",
         NodeFault::CertificateName => {
-            "has a certificate for another name: if it is the right server, set tls_name=NAME in its address's query"
+            "has a certificate for another name: if it is the right server, set tls_name=NAME in \
+             its address's query"
         }
         NodeFault::CertificateDate => {
-            "has a certificate that has expired or is not valid yet: renew it, or check this machine's clock"
+            "has a certificate that has expired or is not valid yet: renew it, or check this \
+             machine's clock"
         }
         NodeFault::ServerCertificate => {
             "has a certificate that this client does not trust: check the client's TLS roots"
         }
         NodeFault::ClientCertificate => {
-            "demands a client certificate, or has refused this one: a client has only one, which all nodes must trust"
+            "demands a client certificate, or has refused this one: a client has only one, which \
+             all nodes must trust"
         }
         NodeFault::UnknownTlsName => {
-            "demands another TLS name: use its host name, or set tls_name=NAME in its address's query"
+            "demands another TLS name: use its host name, or set tls_name=NAME in its address's \
+             query"
         }
-        NodeFault::Http => "replies in HTTP: use the server's own port, or a proxy that forwards plain TCP",
+        NodeFault::Http => {
+            "replies in HTTP: use the server's own port, or a proxy that forwards plain TCP"
+        }
         NodeFault::NeedsTls => "replies in TLS: begin its address with rediss://",
         NodeFault::NotTls => "replies, but not in TLS: check its port and its scheme",
         NodeFault::NotRedis => "replies, but not in the Redis protocol: check its port",
         NodeFault::NoDatabase => "lacks the database that its address names",
         NodeFault::Unresolved | NodeFault::LookupTimeout => "has a host name that was not resolved",
-        NodeFault::NobodyListens | NodeFault::NoSeedListens => "has an address at which nothing listens",
-        NodeFault::HangsUp => "closes each connection, as a proxy without its server or a TLS port does",
+        NodeFault::NobodyListens | NodeFault::NoSeedListens => {
+            "has an address at which nothing listens"
+        }
+        NodeFault::HangsUp => {
+            "closes each connection, as a proxy without its server or a TLS port does"
+        }
         NodeFault::TlsHangsUp => {
-            "closes each connection, as a proxy without its server does, or a server that demands a client certificate or a tls_name"
+            "closes each connection, as a proxy without its server does, or a server that demands \
+             a client certificate or a tls_name"
         }
         NodeFault::TlsTimeout => {
-            "accepts connections, but does not reply: its port may have no TLS, a proxy may lack its server, the server may hang, \
-             or the network may drop large packets"
+            "accepts connections, but does not reply: its port may have no TLS, a proxy may lack \
+             its server, the server may hang, or the network may drop large packets"
         }
         NodeFault::HandshakeTimeout => {
-            "accepts connections, but does not reply: a proxy may lack its server, the server may hang, or the network may drop \
-             large packets"
+            "accepts connections, but does not reply: a proxy may lack its server, the server may \
+             hang, or the network may drop large packets"
         }
         NodeFault::Timeout => "does not reply",
         _ => return None,
     })
 }
 
-/// Explains a round in which too few nodes still had the owner, if one of them had just failed over. The client checks its
-/// locks as soon as the new primary is confirmed, so a later loss has another cause.
+/// Explains a round in which too few nodes still had the owner, if one of them had just failed
+/// over. The client checks its locks as soon as the new primary is confirmed, so a later loss has
+/// another cause.
 pub(crate) fn lost_in_failover(round: &Round, epoch: &Epoch) -> Option<String> {
     let table = &epoch.node_table;
     let is_recent = |at| round.started().since(at) < CONFIRMATION_VALIDITY;

@@ -8,8 +8,8 @@ use super::handle::LeaseHandle;
 use crate::runtime::epoch::watched::Lost;
 use crate::sync::Mutex;
 
-/// A writer's hold on the gate. The gate is renewed until this value is dropped or the writer's lock ends. So a writer
-/// that hangs with an expired or revoked guard blocks nobody.
+/// A writer's hold on the gate. The gate is renewed until this value is dropped or the writer's
+/// lock ends. So a writer that hangs with an expired or revoked guard blocks nobody.
 pub(crate) struct Gate(Arc<Mutex<Option<LeaseHandle>>>);
 
 impl Gate {
@@ -23,7 +23,8 @@ impl Gate {
         crate::task::spawn(
             runtime,
             Box::pin(async move {
-                // After a release, leave the gate to the guard, so that both releases are sent before its drop returns.
+                // After a release, leave the gate to the guard, so that both releases are sent
+                // before its drop returns.
                 if lock_ended.await != Lost::Released {
                     drop(watched.upgrade().map(Self));
                 }
@@ -35,7 +36,8 @@ impl Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        // Unlock before releasing: the release wakes the next waiter, which may drop the writer's guard at once.
+        // Unlock before releasing: the release wakes the next waiter, which may drop the writer's
+        // guard at once.
         let handle = self.0.lock().take();
         if let Some(handle) = handle {
             handle.release_now();

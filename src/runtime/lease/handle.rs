@@ -1,7 +1,8 @@
 //! Where a guard keeps its lease's driver: behind a mutex, which it shares with the renewal task.
 //!
-//! The task wakes watchers and waiters while it holds this mutex. Some executors run a woken task at once, on the same
-//! thread, and that task may use the guard. So a guard never waits for the mutex inside the renewal task.
+//! The task wakes watchers and waiters while it holds this mutex. Some executors run a woken task
+//! at once, on the same thread, and that task may use the guard. So a guard never waits for the
+//! mutex inside the renewal task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub(crate) struct LeaseHandle {
 }
 
 impl LeaseHandle {
-    /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending it to that TTL.
+    /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending
+    /// it to that TTL.
     pub(crate) fn new(renewer: &Arc<Renewer>, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
         let schedule = renew_to.map(|ttl| Renewal::new(driver.lease(), ttl, driver.jitter()));
         let due = schedule.map(|schedule| schedule.adoption_due(driver.lease()));
@@ -36,7 +38,8 @@ impl LeaseHandle {
             Some((schedule, due)) => renewer.renew(&slot, schedule, due),
             None => drop(renewer.unrenewed.lock().insert(slot.id, Arc::downgrade(&slot))),
         }
-        // `check_all` stores its time first, so either its order covers this lease or the lease sees that time.
+        // `check_all` stores its time first, so either its order covers this lease or the lease
+        // sees that time.
         if started < renewer.data_loss_seen() {
             renewer.check(&slot);
         }
@@ -53,13 +56,18 @@ impl LeaseHandle {
         self.slot.lock_for_guard()?.as_ref().map(read)
     }
 
-    /// Extends the lease to `ttl` now. `None` if the lease is auto-renewed, and the renewal task has ended or does not
-    /// respond. `reply_timeout` is that of one round.
+    /// Extends the lease to `ttl` now. `None` if the lease is auto-renewed, and the renewal task
+    /// has ended or does not respond. `reply_timeout` is that of one round.
     ///
     /// # Cancellation safety
     ///
     /// If the future is dropped, the extension and the renewal continue.
-    pub(crate) async fn extend(&mut self, ttl: Ttl, reply_timeout: Duration, clock: &Clock) -> Option<Event> {
+    pub(crate) async fn extend(
+        &mut self,
+        ttl: Ttl,
+        reply_timeout: Duration,
+        clock: &Clock,
+    ) -> Option<Event> {
         if !self.slot.is_renewed {
             let mut borrowed = Borrowed { driver: self.take().await, slot: &self.slot };
             let driver = borrowed.driver.as_mut()?;
@@ -69,7 +77,8 @@ impl LeaseHandle {
         }
         let (result_sender, event) = oneshot::channel();
         self.slot.renewer.order(Order::Extend { id: self.slot.id, ttl, result_sender });
-        // Allow for two rounds: with too many extensions in flight, this one has to wait for others to finish.
+        // Allow for two rounds: with too many extensions in flight, this one has to wait for others
+        // to finish.
         let longest = reply_timeout.saturating_mul(2).saturating_add(LINGER);
         tokio::select! {
             biased;
@@ -78,8 +87,8 @@ impl LeaseHandle {
         }
     }
 
-    /// Takes the driver out of the slot, so that the renewal task sends nothing more for it. This waits only if it is
-    /// polled inside that task.
+    /// Takes the driver out of the slot, so that the renewal task sends nothing more for it. This
+    /// waits only if it is polled inside that task.
     pub(crate) async fn take(&self) -> Option<Driver> {
         loop {
             if let Some(mut locked) = self.slot.lock_for_guard() {
@@ -91,7 +100,8 @@ impl LeaseHandle {
         }
     }
 
-    /// Like dropping the handle, but waits for a renewal task on another thread instead of leaving the release to it.
+    /// Like dropping the handle, but waits for a renewal task on another thread instead of leaving
+    /// the release to it.
     pub(crate) fn release_now(self) {
         let driver = self.slot.lock_for_guard().and_then(|mut locked| locked.take());
         drop(driver);
@@ -104,7 +114,8 @@ impl Drop for LeaseHandle {
         // Release here if possible, because the runtime may end before the renewal task runs again.
         let driver = self.slot.driver.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {
-            // End the validity before the release, which may be sent later by the task. One that has run out is a loss.
+            // End the validity before the release, which may be sent later by the task. One that
+            // has run out is a loss.
             self.watched.expire_by(self.slot.renewer.clock.now());
             self.watched.end(Lost::Released);
         }

@@ -1,7 +1,9 @@
-//! Drives the leases of [`protocol::lock`](crate::protocol::lock). A [`driver`] carries one lease's calls and replies. Once
-//! the lease is held, its guard has the driver through a [`handle`], with or without [`renewal`].
+//! Drives the leases of [`protocol::lock`](crate::protocol::lock). A [`driver`] carries one lease's
+//! calls and replies. Once the lease is held, its guard has the driver through a [`handle`], with
+//! or without [`renewal`].
 //!
-//! This folder knows a lease from its first call to its release. It must not know how a request waits or tries again.
+//! This folder knows a lease from its first call to its release. It must not know how a request
+//! waits or tries again.
 
 pub(crate) mod cause;
 pub(crate) mod driver;

@@ -1,7 +1,7 @@
 //! Resuming a lock that another process held.
 //!
-//! A resume that fails may still have extended some keys. Whoever resumes the lock next does not know their TTL, and may
-//! stop retrying a failed release before they expire.
+//! A resume that fails may still have extended some keys. Whoever resumes the lock next does not
+//! know their TTL, and may stop retrying a failed release before they expire.
 
 use std::sync::Arc;
 
@@ -22,8 +22,9 @@ pub(crate) struct Request {
     pub(crate) resumed: Resumed,
 }
 
-/// Starts to extend the key on all nodes that still have this owner. The driver's first event is the result, and dropping the
-/// driver releases the lock. Returns `None`, and sends nothing, if the lock's validity has ended.
+/// Starts to extend the key on all nodes that still have this owner. The driver's first event is
+/// the result, and dropping the driver releases the lock. Returns `None`, and sends nothing, if the
+/// lock's validity has ended.
 pub(crate) fn start(epoch: &Arc<Epoch>, counted: Counted, request: Request) -> Option<Driver> {
     let Request { key, owner, params, keeping, carry, resumed } = request;
     let queues = epoch.ranks(&key).map(|ranks| epoch.queues(&ranks));
@@ -33,7 +34,8 @@ pub(crate) fn start(epoch: &Arc<Epoch>, counted: Counted, request: Request) -> O
     }
     let fence = carry.map(Fence::Carry);
     let contended = epoch.waiter_hints.is_contended(&key);
-    let options = Options { max_hold: keeping.max_hold, queues, contended, fence, ..Options::default() };
+    let options =
+        Options { max_hold: keeping.max_hold, queues, contended, fence, ..Options::default() };
     let lease = Lease::resume(params.adapted(epoch.slowest()), key, owner, resumed, options, now);
     Some(Driver::start(lease, epoch.clone(), counted, None))
 }

@@ -1,7 +1,7 @@
 //! Admission for queries: reads that callers can start at any rate, without a lock.
 //!
-//! A flood of them would delay renewals just as attempts would. They have passes of their own, so that a client that is
-//! overloaded with locks still answers them, and the other way round.
+//! A flood of them would delay renewals just as attempts would. They have passes of their own, so
+//! that a client that is overloaded with locks still answers them, and the other way round.
 
 use crate::protocol::load::admission::{Demand, Pass, Use};
 use crate::protocol::lock::Instant;
@@ -42,7 +42,8 @@ pub(super) fn unasked(epoch: &Epoch) -> Vec<Reply> {
     vec![Reply::NotSent(NotSent::Backlog); epoch.nodes.len()]
 }
 
-/// Waits without a limit. This is for queries that have no error, so that a refusal would look like "nothing found".
+/// Waits without a limit. This is for queries that have no error, so that a refusal would look like
+/// "nothing found".
 pub(crate) async fn admitted_eventually<F: Future>(
     epoch: &Epoch,
     attempts: u32,
@@ -52,7 +53,8 @@ pub(crate) async fn admitted_eventually<F: Future>(
     run(epoch, pass, query).await
 }
 
-/// A client that stops ends all waits without a pass. The query itself then finds out whether the nodes still reply.
+/// A client that stops ends all waits without a pass. The query itself then finds out whether the
+/// nodes still reply.
 async fn run<F: Future>(epoch: &Epoch, pass: Option<Pass>, query: impl FnOnce() -> F) -> F::Output {
     let mut held = pass.map(|pass| HeldPass { epoch, pass, used: Use::Wasted });
     // Boxed, so that a call in the backlog needs no room for it.
@@ -88,6 +90,8 @@ impl Drop for HeldPass<'_> {
     fn drop(&mut self) {
         let delay = self.epoch.quorum_delay();
         let now = self.epoch.clock.now();
-        self.epoch.query_backlog.change(None, |admission| admission.finish(self.pass, self.used, delay, now));
+        self.epoch
+            .query_backlog
+            .change(None, |admission| admission.finish(self.pass, self.used, delay, now));
     }
 }

@@ -21,7 +21,8 @@ pub(crate) struct Broadcast<'a> {
     /// One reply per node. Each starts as a timeout, and is replaced when the node replies.
     replies: Vec<Reply>,
     timeouts: Timeouts,
-    /// Whether replies from replicas, duplicate servers and unconfirmed primaries count as refusals.
+    /// Whether replies from replicas, duplicate servers and unconfirmed primaries count as
+    /// refusals.
     voters_only: bool,
 }
 
@@ -29,7 +30,8 @@ impl<'a> Broadcast<'a> {
     /// Sends an auxiliary request to these nodes.
     pub(crate) fn send(epoch: &'a Epoch, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
         let Timeouts { reply, limit } = epoch.timeouts();
-        // A scan step and a wait for replicas take a server longer than a lock command does, and no validity depends on them.
+        // A scan step and a wait for replicas take a server longer than a lock command does, and no
+        // validity depends on them.
         let least = Duration::from_secs(2);
         let timeouts = match request {
             Auxiliary::Scan { .. } => {
@@ -60,7 +62,10 @@ impl<'a> Broadcast<'a> {
     /// Asks every node for the state of a key.
     pub(crate) fn inspect(epoch: &'a Epoch, key: &Key) -> Self {
         let operation = Operation::Inspect { key: key.clone() };
-        Self { voters_only: false, ..Self::start(epoch, epoch.quorum.all(), &operation, epoch.timeouts()) }
+        Self {
+            voters_only: false,
+            ..Self::start(epoch, epoch.quorum.all(), &operation, epoch.timeouts())
+        }
     }
 
     fn start(epoch: &'a Epoch, nodes: NodeSet, operation: &Operation, timeouts: Timeouts) -> Self {
@@ -113,7 +118,8 @@ impl<'a> Broadcast<'a> {
                 };
             }
             let quorum = self.epoch.quorum;
-            let replied = quorum.all().filter(|node| self.replies[node.index()].is_an_answer()).collect();
+            let replied =
+                quorum.all().filter(|node| self.replies[node.index()].is_an_answer()).collect();
             quorum_replied = quorum.is_reached_by(replied).then(|| clock.now().since(started));
         }
         self.replies

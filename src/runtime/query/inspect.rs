@@ -19,7 +19,8 @@ pub(crate) async fn inspect(epoch: &Epoch, key: &Key) -> Vec<Reply> {
     replies
 }
 
-/// Like [`inspect`], but a replica or a replaced primary counts as refusing: it may not know the current holder.
+/// Like [`inspect`], but a replica or a replaced primary counts as refusing: it may not know the
+/// current holder.
 pub(crate) async fn inspect_voters(epoch: &Epoch, key: &Key) -> Vec<Reply> {
     let operation = Operation::Inspect { key: key.clone() };
     Broadcast::operation(epoch, epoch.quorum.all(), &operation).all().await

@@ -32,8 +32,8 @@ pub(crate) fn has_volatile_records(epoch: &Epoch) -> bool {
     epoch.quorum.all().any(|node| is_volatile(node) && !is_replicated(epoch, node))
 }
 
-/// Carries out [`Step::Connect`], and the read that may save the job its lock. The job does without that read if it gets
-/// no admission by `deadline`, or the client is overloaded with attempts.
+/// Carries out [`Step::Connect`], and the read that may save the job its lock. The job does without
+/// that read if it gets no admission by `deadline`, or the client is overloaded with attempts.
 pub(crate) async fn begin(epoch: &Epoch, job: &mut Job, deadline: Instant) -> Step {
     epoch.stop_waiting.run_until_cancelled(epoch.first_connections()).await;
     let step = job.handle_connected(context(epoch, Duration::ZERO));
@@ -50,7 +50,10 @@ pub(crate) async fn begin(epoch: &Epoch, job: &mut Job, deadline: Instant) -> St
 }
 
 /// Sends a batch, and returns the replies to each of its calls.
-pub(crate) async fn exchange(epoch: &Epoch, Batch { delay, calls, until }: Batch) -> Vec<Vec<Reply>> {
+pub(crate) async fn exchange(
+    epoch: &Epoch,
+    Batch { delay, calls, until }: Batch,
+) -> Vec<Vec<Reply>> {
     if !delay.is_zero() {
         epoch.clock.pause(delay).await;
     }

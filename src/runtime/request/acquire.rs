@@ -29,8 +29,8 @@ pub(crate) fn acquire(
 ) -> impl Future<Output = Result<Leases, NotAcquired>> {
     let mut running = Running::start(epoch, admission, spec, metrics_kind, started);
     async move {
-        // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
-        // that reconnect.
+        // Without a connected node a request fails immediately. Yield, so that a retry loop cannot
+        // starve the tasks that reconnect.
         consume_budget().await;
         let mut comes_from_places = false;
         loop {
@@ -61,10 +61,11 @@ pub(crate) fn acquire(
     }
 }
 
-/// Whether the request must join this client's other callers for the same lock, so that they get it in their order.
+/// Whether the request must join this client's other callers for the same lock, so that they get it
+/// in their order.
 ///
-/// One that has queued shares its place with them. One that has won first offers its lock to those that began earlier, unless
-/// it just comes from there, and so has made that offer.
+/// One that has queued shares its place with them. One that has won first offers its lock to those
+/// that began earlier, unless it just comes from there, and so has made that offer.
 fn must_share_place(
     running: &Running,
     places: &SharedPlaces,

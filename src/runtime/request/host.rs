@@ -1,4 +1,5 @@
-//! The client as a [`Request`] sees it: its leases' drivers, its waiter's mailbox, and the client's shared state.
+//! The client as a [`Request`] sees it: its leases' drivers, its waiter's mailbox, and the client's
+//! shared state.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -34,8 +35,8 @@ use crate::runtime::epoch::{Counted, Epoch};
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::query::broadcast::Broadcast;
 
-/// A request logs a message after waiting this long for a lock that its own client holds, because the waiting task may
-/// be the holder.
+/// A request logs a message after waiting this long for a lock that its own client holds, because
+/// the waiting task may be the holder.
 const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
 
 /// The held leases of a request, which have no guards yet.
@@ -58,8 +59,8 @@ pub(super) struct RequestHost {
     epoch: Arc<Epoch>,
     metrics_kind: metrics::Kind,
     leases: SmallVec<[Option<RunningLease>; 1]>,
-    /// Makes `close` wait for the newest owner. It is created with that owner, and then moves to the owner's lease or
-    /// waiter.
+    /// Makes `close` wait for the newest owner. It is created with that owner, and then moves to
+    /// the owner's lease or waiter.
     counted: Option<Counted>,
     /// The ticket for which a waker may be registered.
     ticket: Option<Ticket>,
@@ -75,11 +76,13 @@ struct RunningLease {
 
 /// The resources of a request while it is in a queue.
 struct Waiting {
-    /// Each owner gets a new mailbox. Releasing an owner ends its mailbox, which stops node tasks from resending that
-    /// mailbox's writes in a fallback form (rule 2). A reused mailbox would block the next owner's writes too.
+    /// Each owner gets a new mailbox. Releasing an owner ends its mailbox, which stops node tasks
+    /// from resending that mailbox's writes in a fallback form (rule 2). A reused mailbox would
+    /// block the next owner's writes too.
     mailbox: Arc<Mailbox>,
     listening: Option<Listening>,
-    /// When the wait began; `None` after the message about [`LONG_WAIT_FOR_OWN_LOCK`] has been logged.
+    /// When the wait began; `None` after the message about [`LONG_WAIT_FOR_OWN_LOCK`] has been
+    /// logged.
     since: Option<Instant>,
     _counted: Option<Counted>,
     _gauge: metrics::Waiting,
@@ -123,10 +126,14 @@ impl RequestHost {
         self.stopped.get_or_insert_with(|| Box::new(why));
     }
 
-    /// For each key acquired so far, publishes a holder record saying that the request still waits for another key.
+    /// For each key acquired so far, publishes a holder record saying that the request still waits
+    /// for another key.
     pub(super) fn describe_early_keys(&mut self, metadata: Option<&str>) {
-        let held =
-            self.leases.iter_mut().flatten().filter(|running| running.driver.lease().validity().is_some());
+        let held = self
+            .leases
+            .iter_mut()
+            .flatten()
+            .filter(|running| running.driver.lease().validity().is_some());
         held.for_each(|running| running.driver.describe_as_waiting(metadata));
     }
 
@@ -137,8 +144,8 @@ impl RequestHost {
         self.leases.drain(..).flatten().map(|running| running.driver).collect()
     }
 
-    /// Builds the error of a failed request. The caller may exit the process on an error, so this first lets the node
-    /// tasks write any unsent undos.
+    /// Builds the error of a failed request. The caller may exit the process on an error, so this
+    /// first lets the node tasks write any unsent undos.
     pub(crate) async fn error(&mut self, spec: &Spec, index: usize, end: End) -> NotAcquired {
         if self.leases.iter().flatten().any(|running| running.driver.lease().has_unwritten_undo()) {
             self.epoch.clock.yield_to_io().await;
@@ -151,7 +158,8 @@ impl RequestHost {
         let of_leases = leases().filter_map(Lease::poll_timeout).min();
         let due = request.poll_timeout(self).into_iter().chain(of_leases).min();
         let mut timer = Timer::new(due, leases().any(|lease| lease.reply_deadline() == due));
-        timer.is_coarse = (self.waiting.is_some() || request.ticket().is_some()) && leases().next().is_none();
+        timer.is_coarse =
+            (self.waiting.is_some() || request.ticket().is_some()) && leases().next().is_none();
         timer
     }
 
@@ -194,7 +202,9 @@ impl RequestHost {
             request.handle_query(&replies, self);
             progress = Poll::Ready(());
         }
-        if let Some(Poll::Ready(news)) = self.waiting.as_ref().map(|waiting| waiting.mailbox.poll_news(cx)) {
+        if let Some(Poll::Ready(news)) =
+            self.waiting.as_ref().map(|waiting| waiting.mailbox.poll_news(cx))
+        {
             for answer in &news.answers {
                 tracing::trace!(node = %answer.node, reply = %answer.reply, "queue");
             }
@@ -235,9 +245,14 @@ impl RequestHost {
             tracing::debug!(%key, ahead = position.before, "queued");
             metrics::queue_position(position.before.saturating_add(1));
         }
-        let is_own = || position.holder.as_ref().is_some_and(|holder| epoch.open_work.holds(&holder.value));
+        let is_own =
+            || position.holder.as_ref().is_some_and(|holder| epoch.open_work.holds(&holder.value));
         let Some(waiting) = &mut self.waiting else { return };
-        if waiting.since.take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own()).is_some() {
+        if waiting
+            .since
+            .take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own())
+            .is_some()
+        {
             tracing::info!(
                 %key,
                 "waiting for 10 s for a lock that this client holds itself: if the same task has it, the task waits for itself"
@@ -270,7 +285,8 @@ impl Host for RequestHost {
     }
 
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
-        // Count before checking `closing`, so that either `close` sees this owner or the check sees `close`.
+        // Count before checking `closing`, so that either `close` sees this owner or the check sees
+        // `close`.
         self.counted = Some(Counted::new(self.epoch.clone()));
         match self.epoch.random.unique_bytes() {
             _ if self.epoch.closing.is_cancelled() => self.stop(NotAcquired::Closed),
@@ -336,7 +352,12 @@ impl Host for RequestHost {
         let retention = self.epoch.config.retention();
         let near = self.epoch.is_near(candidate);
         let expected = self.epoch.max_plausible();
-        Options { fence: Some(Fence::Advance { candidate, retention }), near, expected, ..Options::default() }
+        Options {
+            fence: Some(Fence::Advance { candidate, retention }),
+            near,
+            expected,
+            ..Options::default()
+        }
     }
 
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
@@ -418,15 +439,16 @@ impl Host for RequestHost {
         let replied = move |replies: &[Reply]| {
             nodes == quorum.all() && quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer))
         };
-        self.query =
-            Some(Box::pin(
-                async move { Broadcast::operation(&epoch, nodes, &operation).until(replied).await },
-            ));
+        self.query = Some(Box::pin(async move {
+            Broadcast::operation(&epoch, nodes, &operation).until(replied).await
+        }));
     }
 
     fn handle_event(&mut self, event: RequestEvent<'_>) {
         match event {
-            RequestEvent::Queued { waiter, position, .. } => self.handle_position(waiter.key(), position),
+            RequestEvent::Queued { waiter, position, .. } => {
+                self.handle_position(waiter.key(), position)
+            }
             RequestEvent::QueueUnavailable(key, reply) => {
                 tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
             }

@@ -1,6 +1,8 @@
-//! Drives the requests of [`protocol::request`](crate::protocol::request). The loop is in [`acquire`].
+//! Drives the requests of [`protocol::request`](crate::protocol::request). The loop is in
+//! [`acquire`].
 //!
-//! This folder knows a request until its leases are held. It must not know guards, or how errors are worded.
+//! This folder knows a request until its leases are held. It must not know guards, or how errors
+//! are worded.
 
 pub(crate) mod acquire;
 pub(crate) mod host;

@@ -1,9 +1,11 @@
-//! Shares the [places](crate::protocol::waiting::places) of a client's callers that wait with the same request.
+//! Shares the [places](crate::protocol::waiting::places) of a client's callers that wait with the
+//! same request.
 //!
-//! A place is a [`Running`] request. The caller that has it *borrows* it for each step, so no request code runs under the
-//! mutex, and a caller whose future is not polled lets its turn pass as any silent waiter does. Each place has a waker of
-//! its own, which wakes whoever has the place by then. A caller that leaves thus wakes only the few whose new place has a
-//! timer or news, however many move up.
+//! A place is a [`Running`] request. The caller that has it *borrows* it for each step, so no
+//! request code runs under the mutex, and a caller whose future is not polled lets its turn pass as
+//! any silent waiter does. Each place has a waker of its own, which wakes whoever has the place by
+//! then. A caller that leaves thus wakes only the few whose new place has a timer or news, however
+//! many move up.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::poll_fn;
@@ -101,12 +103,14 @@ impl State {
 impl SharedPlaces {
     /// Whether others wait with the same request.
     pub(super) fn has_callers_like(&self, running: &Running) -> bool {
-        self.count.load(Ordering::Relaxed) > 0 && self.groups.lock().contains_key(&GroupKey::of(running))
+        self.count.load(Ordering::Relaxed) > 0
+            && self.groups.lock().contains_key(&GroupKey::of(running))
     }
 
-    /// Waits with the others of its kind, for a request that [has a place](crate::protocol::request::Request::has_place)
-    /// or has won. Returns the request that the caller must finish alone: one that has won or has left its queue, or, at
-    /// the end of the caller's wait, the one with the newest place.
+    /// Waits with the others of its kind, for a request that
+    /// [has a place](crate::protocol::request::Request::has_place) or has won. Returns the request
+    /// that the caller must finish alone: one that has won or has left its queue, or, at the end of
+    /// the caller's wait, the one with the newest place.
     ///
     /// # Cancellation safety
     ///
@@ -122,8 +126,10 @@ impl SharedPlaces {
         let mut is_due = false;
         loop {
             let mut place =
-                poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait))).await;
-            // Read first, so that a wait which is over by this time has had its restart delay added.
+                poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait)))
+                    .await;
+            // Read first, so that a wait which is over by this time has had its restart delay
+            // added.
             let now = epoch.clock.now();
             let Running { request, host } = &mut *place.running;
             request.allow_for_delay(host);
@@ -143,14 +149,17 @@ impl SharedPlaces {
             } else {
                 caller.cede(&place, now).map(|until| Timer::new(Some(until), true))
             };
-            let Some(timer) = timer.filter(|_| now < wait_end && !epoch.stop_waiting.is_cancelled()) else {
+            let Some(timer) =
+                timer.filter(|_| now < wait_end && !epoch.stop_waiting.is_cancelled())
+            else {
                 let mut running = caller.finish(place);
                 if had_won {
                     running.recheck_grant(epoch);
                 }
                 return running;
             };
-            // The caller may move to a dormant place without being woken, so its timer must cover its own wait.
+            // The caller may move to a dormant place without being woken, so its timer must cover
+            // its own wait.
             let timer = timer.at_most(wait_end);
             caller.give_back(place);
             is_due = tokio::select! {
@@ -185,7 +194,8 @@ impl SharedPlaces {
 }
 
 impl Borrowed {
-    /// Feeds the request what has arrived, and then its timeouts if they are due. Returns whether it still has its place.
+    /// Feeds the request what has arrived, and then its timeouts if they are due. Returns whether
+    /// it still has its place.
     fn step(&mut self, mut is_due: bool) -> bool {
         let Running { request, host } = &mut *self.running;
         while request.has_place() && host.stopped.is_none() {
@@ -209,11 +219,17 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Borrows the place that is ceded to the caller, or else its own, and calls `adopt` if another caller had it last. If
-    /// another thread still uses it, tries again at once: a step is short, and the caller has no timer yet.
-    fn poll_borrow(&mut self, cx: &mut Context<'_>, adopt: impl FnOnce(&mut Running)) -> Poll<Borrowed> {
+    /// Borrows the place that is ceded to the caller, or else its own, and calls `adopt` if another
+    /// caller had it last. If another thread still uses it, tries again at once: a step is short,
+    /// and the caller has no timer yet.
+    fn poll_borrow(
+        &mut self,
+        cx: &mut Context<'_>,
+        adopt: impl FnOnce(&mut Running),
+    ) -> Poll<Borrowed> {
         let mut state = self.group.state.lock();
-        let ceded = state.places.ceded_to(self.id).filter(|place| state.places.of_place(*place).is_some());
+        let ceded =
+            state.places.ceded_to(self.id).filter(|place| state.places.of_place(*place).is_some());
         let pair = match ceded {
             Some(place) => state.places.of_place(place),
             None => state.places.of_caller(self.id),
@@ -239,7 +255,8 @@ impl Caller<'_> {
         Poll::Ready(borrowed)
     }
 
-    /// Cedes a place that has won to an earlier caller. Returns until when that caller may take it, or `None` if this caller keeps the place.
+    /// Cedes a place that has won to an earlier caller. Returns until when that caller may take it,
+    /// or `None` if this caller keeps the place.
     fn cede(&self, place: &Borrowed, now: Instant) -> Option<Instant> {
         if !place.running.request.has_won() || place.is_ceded {
             return None;
@@ -289,15 +306,13 @@ impl Caller<'_> {
         Poll::Pending
     }
 
-    /// Leaves with the newest place. If another thread has borrowed that, tries again at once, since a step is short.
+    /// Leaves with the newest place. If another thread has borrowed that, tries again at once,
+    /// since a step is short.
     fn poll_leave(&mut self, cx: &mut Context<'_>) -> Poll<Box<Running>> {
         let is_at_hand = |place: &Place| place.running.is_some();
-        let newest =
-            self.remove(
-                |places| {
-                    if places.newest().is_some_and(is_at_hand) { places.leave(self.id) } else { None }
-                },
-            );
+        let newest = self.remove(|places| {
+            if places.newest().is_some_and(is_at_hand) { places.leave(self.id) } else { None }
+        });
         if newest.is_none() {
             cx.waker().wake_by_ref();
         }
@@ -310,7 +325,8 @@ impl Caller<'_> {
         place.running
     }
 
-    /// Takes the caller and a place out of the group. Returns that place's request, unless it is borrowed.
+    /// Takes the caller and a place out of the group. Returns that place's request, unless it is
+    /// borrowed.
     fn remove(
         &self,
         remove: impl FnOnce(&mut Places<Option<Waker>, Place>) -> Option<Removed<Option<Waker>, Place>>,
@@ -326,12 +342,14 @@ impl Caller<'_> {
             declined.place.ceded_until = None;
             changed.push(declined.place_id);
         }
-        let new_callers: Vec<_> = changed.into_iter().filter_map(|place| state.notify(place)).collect();
+        let new_callers: Vec<_> =
+            changed.into_iter().filter_map(|place| state.notify(place)).collect();
         let is_empty = state.places.is_empty();
         drop(state);
         if is_empty {
             let mut groups = self.places.groups.lock();
-            let is_current = groups.get(&self.group.key).is_some_and(|group| Arc::ptr_eq(group, &self.group));
+            let is_current =
+                groups.get(&self.group.key).is_some_and(|group| Arc::ptr_eq(group, &self.group));
             if is_current && self.group.state.lock().places.is_empty() {
                 groups.remove(&self.group.key);
                 self.places.count.store(groups.len(), Ordering::Relaxed);

@@ -9,7 +9,8 @@ use crate::protocol::request::{AdmissionState, Request, Spec};
 use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::timer::Timer;
 
-/// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can drive it.
+/// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can
+/// drive it.
 pub(super) struct Running {
     pub(super) request: Request,
     pub(super) host: RequestHost,

@@ -1,4 +1,5 @@
-//! The task that watches the nodes for data loss, and tells the renewal task to check the held leases.
+//! The task that watches the nodes for data loss, and tells the renewal task to check the held
+//! leases.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ pub(crate) async fn run(
     clock: Clock,
     shutdown: CancellationToken,
 ) {
-    let mut watched: Vec<_> = nodes.iter().map(|node| (node.state(), LossWatch::default())).collect();
+    let mut watched: Vec<_> =
+        nodes.iter().map(|node| (node.state(), LossWatch::default())).collect();
     loop {
         let now = clock.now();
         let mut must_check = false;
@@ -31,7 +33,8 @@ pub(crate) async fn run(
             }
             if *state == State::Up {
                 must_check |= watch.handle_connected(nodes[index].has_missed_lock());
-                must_check |= watch.handle_eligibility(node_table.last_eligibility(NodeId::new(index)), now);
+                must_check |=
+                    watch.handle_eligibility(node_table.last_eligibility(NodeId::new(index)), now);
             }
         }
         if must_check {

@@ -1,4 +1,5 @@
-//! The task that keeps the verdict on [erratic](crate::protocol::load::delay::erratic) nodes up to date, and reports it.
+//! The task that keeps the verdict on [erratic](crate::protocol::load::delay::erratic) nodes up to
+//! date, and reports it.
 //!
 //! Requests only read the verdict. If they made it, an idle client would never report a recovery.
 
@@ -12,7 +13,8 @@ use crate::node::Node;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::registry::NodeTable;
 
-/// Counts a node in the gauge until it is dropped, so that a client which has ended leaves no alert behind.
+/// Counts a node in the gauge until it is dropped, so that a client which has ended leaves no alert
+/// behind.
 struct Reported(Arc<str>);
 
 impl Reported {

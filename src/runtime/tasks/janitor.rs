@@ -1,5 +1,5 @@
-//! The janitor: one task per client that drives the cleanup queue. It retries unconfirmed deletions until a reply or
-//! the key's expiry settles them, and sleeps while there are none.
+//! The janitor: one task per client that drives the cleanup queue. It retries unconfirmed deletions
+//! until a reply or the key's expiry settles them, and sleeps while there are none.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::runtime::epoch::leftovers::Leftovers;
 /// Poll interval for the end of the calls that were open at shutdown.
 const LAST_REPLIES_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Runs until the client shuts down and its connections have closed. Returns the nodes that still have pending cleanups,
-/// whose keys are left to expire.
+/// Runs until the client shuts down and its connections have closed. Returns the nodes that still
+/// have pending cleanups, whose keys are left to expire.
 pub(crate) async fn run(
     nodes: Arc<[Node]>,
     mut notices: mpsc::UnboundedReceiver<Notice>,
@@ -48,8 +48,8 @@ pub(crate) async fn run(
         }
         settle(&mut queue, &nodes, &mailbox, clock.now());
         publish(&balance, &queue);
-        // Mark the notices as arrived only after publishing, so that a cleanup is always counted in the channel or in
-        // the queue.
+        // Mark the notices as arrived only after publishing, so that a cleanup is always counted in
+        // the channel or in the queue.
         cleanups.arrived(std::mem::take(&mut taken));
 
         let wake = queue.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
@@ -67,7 +67,8 @@ pub(crate) async fn run(
             () = clock.sleep_until(wake), if wake != Instant::FAR_FUTURE => {}
         }
     }
-    // The connections still wait for their last replies. A release that gets none becomes a cleanup.
+    // The connections still wait for their last replies. A release that gets none becomes a
+    // cleanup.
     while !nodes.iter().all(Node::is_idle) {
         clock.pause(LAST_REPLIES_POLL_INTERVAL).await;
     }
@@ -78,7 +79,8 @@ pub(crate) async fn run(
     (0..nodes.len()).map(NodeId::new).filter(|node| queue.open_on(*node) > 0).collect()
 }
 
-/// Runs the janitor, and warns if a client that was dropped without `close` leaves enough keys to block a lock.
+/// Runs the janitor, and warns if a client that was dropped without `close` leaves enough keys to
+/// block a lock.
 pub(crate) async fn report_leftovers(
     janitor: impl Future<Output = NodeSet>,
     quorum: Quorum,
@@ -121,13 +123,18 @@ fn settle(queue: &mut CleanupQueue, nodes: &[Node], mailbox: &Arc<Mailbox>, now:
             call: CallId(settlement.cleanup.0),
         };
         if let Err(reason) = node.send(request) {
-            queue.handle_reply(settlement.cleanup, ConnectionId::default(), &Reply::NotSent(reason), now);
+            queue.handle_reply(
+                settlement.cleanup,
+                ConnectionId::default(),
+                &Reply::NotSent(reason),
+                now,
+            );
         }
     }
 }
 
-/// Publishes the cleanup counts. On drop it subtracts the pending cleanups from the gauge, which all clients of the
-/// process share.
+/// Publishes the cleanup counts. On drop it subtracts the pending cleanups from the gauge, which
+/// all clients of the process share.
 struct Published(watch::Sender<CleanupCounts>);
 
 impl Drop for Published {

@@ -19,7 +19,11 @@ pub(super) struct LastReleases {
 
 impl LastReleases {
     pub(crate) fn of(epoch: &Arc<Epoch>) -> Self {
-        Self { epoch: Arc::downgrade(epoch), nodes: Arc::downgrade(&epoch.nodes), quorum: epoch.quorum }
+        Self {
+            epoch: Arc::downgrade(epoch),
+            nodes: Arc::downgrade(&epoch.nodes),
+            quorum: epoch.quorum,
+        }
     }
 }
 
@@ -37,7 +41,9 @@ impl Releases for LastReleases {
     }
 
     fn have_reached_all(&self) -> bool {
-        self.epoch.upgrade().is_none_or(|epoch| epoch.open_work.has_sent_releases(epoch.has_ended()))
+        self.epoch
+            .upgrade()
+            .is_none_or(|epoch| epoch.open_work.has_sent_releases(epoch.has_ended()))
     }
 
     fn have_reached_quorum(&self) -> bool {
@@ -54,7 +60,9 @@ impl Releases for LastReleases {
         if epoch.open_work.holds_valid_locks(epoch.clock.now()) {
             epoch.leftovers.warn("the program has ended while locks are held");
         } else if !self.have_reached_quorum() {
-            epoch.leftovers.warn("the program has ended before the release of some locks was confirmed");
+            epoch
+                .leftovers
+                .warn("the program has ended before the release of some locks was confirmed");
         }
     }
 }

@@ -25,7 +25,9 @@ use crate::protocol::lock::NodeId;
 use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::nodes::restart::RestartDelay;
-use crate::registry::{AttemptCounts, Backlog, CleanupChannel, ListsInUse, NodeTable, WaiterHints, Wakeups};
+use crate::registry::{
+    AttemptCounts, Backlog, CleanupChannel, ListsInUse, NodeTable, WaiterHints, Wakeups,
+};
 use crate::runtime::epoch::hazards::Hazards;
 use crate::runtime::epoch::leftovers::Leftovers;
 use crate::runtime::epoch::open_work::{Held, OpenWork};
@@ -42,8 +44,9 @@ struct Tasks {
 }
 
 impl Tasks {
-    /// Adds a task that closes the client if it panics. Tasks can panic in foreign code: log subscribers, metrics recorders
-    /// and wakers. A client that had lost a task would look healthy, yet fail to acquire or renew.
+    /// Adds a task that closes the client if it panics. Tasks can panic in foreign code: log
+    /// subscribers, metrics recorders and wakers. A client that had lost a task would look healthy,
+    /// yet fail to acquire or renew.
     fn add(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         let closing = self.closing.clone();
         let shutdown = self.shutdown.clone();
@@ -75,8 +78,8 @@ pub(crate) struct ClientSettings {
     pub(crate) has_warned_of_data: Arc<AtomicBool>,
 }
 
-/// Starts one task per node, the janitor, the renewal task, the watches for data loss and for erratic nodes, and the timers of
-/// waiters and backlogs.
+/// Starts one task per node, the janitor, the renewal task, the watches for data loss and for
+/// erratic nodes, and the timers of waiters and backlogs.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
@@ -89,11 +92,13 @@ pub(crate) fn start(
     let clock = settings.clock.clone();
     let closing = CancellationToken::new();
     let shutdown = CancellationToken::new();
-    let mut tasks = Tasks { closing: closing.clone(), shutdown: shutdown.clone(), futures: Vec::new() };
+    let mut tasks =
+        Tasks { closing: closing.clone(), shutdown: shutdown.clone(), futures: Vec::new() };
     let (cleanups, from_nodes) = CleanupChannel::channel();
     let waiter_hints = Arc::new(WaiterHints::default());
     let random = Random::for_nodes(&nodes);
-    let client = ClientId::from_bytes(random.unique_bytes().unwrap_or_else(|_| Uuid::new_v4().into_bytes()));
+    let client =
+        ClientId::from_bytes(random.unique_bytes().unwrap_or_else(|_| Uuid::new_v4().into_bytes()));
     let wakeups = Wakeups::new(client, clock.clone(), cleanups.clone());
     let quorum = node_table.quorum();
     let addresses = nodes.iter().map(Address::name).collect();
@@ -136,7 +141,8 @@ pub(crate) fn start(
             #[cfg(feature = "testing")]
             Address::Memory(server) => {
                 let wakeups = wakeups.clone();
-                let serving = memory::serve(inbox, server, timeouts, delay, wakeups, clock, shutdown);
+                let serving =
+                    memory::serve(inbox, server, timeouts, delay, wakeups, clock, shutdown);
                 tasks.add(serving);
             }
         }
@@ -153,22 +159,43 @@ pub(crate) fn start(
         wakeups.clone(),
     );
     let leftovers = Leftovers::default();
-    let janitor_task = janitor::report_leftovers(janitor_task, quorum, closing.clone(), leftovers.clone());
+    let janitor_task =
+        janitor::report_leftovers(janitor_task, quorum, closing.clone(), leftovers.clone());
     tasks.add(janitor_task);
     let stop_waiting = closing.child_token();
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     tasks.add(waiter_timers::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
     let backlog = Arc::new(Backlog::new(config.max_in_flight));
-    tasks.add(backlog::run(backlog.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
+    tasks.add(backlog::run(
+        backlog.clone(),
+        node_table.clone(),
+        clock.clone(),
+        stop_waiting.clone(),
+    ));
     let query_backlog = Arc::new(Backlog::new(config.max_in_flight));
-    tasks.add(backlog::run(query_backlog.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
+    tasks.add(backlog::run(
+        query_backlog.clone(),
+        node_table.clone(),
+        clock.clone(),
+        stop_waiting.clone(),
+    ));
     let (renewer, orders) = Renewer::channel(clock.clone());
     tasks.add(renewal::task::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
-    let watching =
-        data_loss::run(nodes.clone(), node_table.clone(), renewer.clone(), clock.clone(), shutdown.clone());
+    let watching = data_loss::run(
+        nodes.clone(),
+        node_table.clone(),
+        renewer.clone(),
+        clock.clone(),
+        shutdown.clone(),
+    );
     tasks.add(watching);
-    tasks.add(erratic_nodes::run(nodes.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
+    tasks.add(erratic_nodes::run(
+        nodes.clone(),
+        node_table.clone(),
+        clock.clone(),
+        stop_waiting.clone(),
+    ));
     let open_work = OpenWork {
         leases: AtomicUsize::new(0),
         held,

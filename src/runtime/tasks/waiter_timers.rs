@@ -1,6 +1,7 @@
-//! One task per client that runs the timers of its waiter cohorts, so that the waiters need no such timers themselves.
-//! The task replaces a cohort's leader that has stopped polling, and paces waiters into the queue. It sleeps while no
-//! leader can be replaced and no paced request is pending.
+//! One task per client that runs the timers of its waiter cohorts, so that the waiters need no such
+//! timers themselves. The task replaces a cohort's leader that has stopped polling, and paces
+//! waiters into the queue. It sleeps while no leader can be replaced and no paced request is
+//! pending.
 
 use std::sync::Arc;
 
@@ -9,9 +10,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::clock::Clock;
 use crate::registry::Wakeups;
 
-/// Runs until the client shuts down. `_alive` is dropped with this task, which tells the waiters that the task has
-/// ended.
-pub(crate) async fn run(wakeups: Arc<Wakeups>, clock: Clock, shutdown: CancellationToken, _alive: DropGuard) {
+/// Runs until the client shuts down. `_alive` is dropped with this task, which tells the waiters
+/// that the task has ended.
+pub(crate) async fn run(
+    wakeups: Arc<Wakeups>,
+    clock: Clock,
+    shutdown: CancellationToken,
+    _alive: DropGuard,
+) {
     let watch = async {
         loop {
             let Some(due) = wakeups.poll_timeout() else {

@@ -1,4 +1,5 @@
-//! An application that reaches its Redis through native-tls, and takes a lock on the same `rediss://` address.
+//! An application that reaches its Redis through native-tls, and takes a lock on the same
+//! `rediss://` address.
 
 use std::error::Error;
 
@@ -8,7 +9,8 @@ use redis::AsyncTypedCommands;
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::args().nth(1).ok_or("give the server's address")?;
     // Loading the platform's roots may take longer than the crate's default timeouts.
-    let config = redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let config =
+        redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let client = redis::Client::open(url.as_str())?;
     let mut data = client.get_multiplexed_async_connection_with_config(&config).await?;
 

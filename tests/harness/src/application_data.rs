@@ -22,7 +22,8 @@ const VALUES: [(&str, &str, &[&str]); 10] = [
     ("stream", "XADD", &["1-1", "f", "v"]),
 ];
 
-/// Each kind of value, with and without an expiry. Every name is used as a key, and as a semaphore's first slot.
+/// Each kind of value, with and without an expiry. Every name is used as a key, and as a
+/// semaphore's first slot.
 pub struct ApplicationData<'a> {
     servers: &'a [Server],
     /// Each key, whether it expires, and its serialised value on each server.
@@ -35,7 +36,9 @@ impl<'a> ApplicationData<'a> {
     pub fn fill(servers: &'a [Server]) -> Self {
         let mut data = Self { servers, keys: Vec::new(), names: Vec::new() };
         for (kind, command, arguments) in VALUES {
-            for (name, expires) in [(format!("kept:{kind}"), false), (format!("cached:{kind}"), true)] {
+            for (name, expires) in
+                [(format!("kept:{kind}"), false), (format!("cached:{kind}"), true)]
+            {
                 for key in [name.clone(), format!("{name}:slot:0")] {
                     for server in servers {
                         server.command(&[&[command, &key], arguments].concat());
@@ -64,7 +67,10 @@ impl<'a> ApplicationData<'a> {
             assert_eq!(self.values(key), *values, "the value of {key}");
             let expected = if *expires { TTL / 2..=TTL } else { Duration::MAX..=Duration::MAX };
             for ttl in self.servers.iter().map(|server| server.pttl(key)) {
-                assert!(ttl.is_some_and(|ttl| expected.contains(&ttl)), "the TTL of {key} is {ttl:?}");
+                assert!(
+                    ttl.is_some_and(|ttl| expected.contains(&ttl)),
+                    "the TTL of {key} is {ttl:?}"
+                );
             }
         }
     }

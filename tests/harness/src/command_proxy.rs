@@ -49,7 +49,11 @@ pub(crate) fn relay(
     })
 }
 
-fn relay_replies(mut server: &TcpStream, mut client: &TcpStream, edit: impl Fn(&mut [u8])) -> io::Result<()> {
+fn relay_replies(
+    mut server: &TcpStream,
+    mut client: &TcpStream,
+    edit: impl Fn(&mut [u8]),
+) -> io::Result<()> {
     let mut buffer = vec![0; 1 << 16];
     while let length @ 1.. = server.read(&mut buffer)? {
         edit(&mut buffer[..length]);

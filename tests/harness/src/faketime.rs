@@ -19,14 +19,21 @@ pub fn faketime() -> Option<PathBuf> {
 
 /// Preloads `library` to offset the program's wall clock by the signed seconds in the file `clock`.
 ///
-/// The file is read on every clock call, so changing it steps the clock. The monotonic clock is unaffected,
-/// as when an administrator sets the time.
+/// The file is read on every clock call, so changing it steps the clock. The monotonic clock is
+/// unaffected, as when an administrator sets the time.
 ///
-/// libc is preloaded too, so that its allocator is used: jemalloc reads the time before libfaketime is
-/// initialised.
-pub fn with_clock_in<'c>(command: &'c mut Command, library: &Path, clock: &Path) -> &'c mut Command {
+/// libc is preloaded too, so that its allocator is used: jemalloc reads the time before libfaketime
+/// is initialised.
+pub fn with_clock_in<'c>(
+    command: &'c mut Command,
+    library: &Path,
+    clock: &Path,
+) -> &'c mut Command {
     forget_the_dead();
-    command.env("LD_PRELOAD", format!("{}:{}:libc.so.6", library.display(), env!("NO_JEMALLOC_LIBRARY")));
+    command.env(
+        "LD_PRELOAD",
+        format!("{}:{}:libc.so.6", library.display(), env!("NO_JEMALLOC_LIBRARY")),
+    );
     command.env("FAKETIME_TIMESTAMP_FILE", clock).env("FAKETIME_NO_CACHE", "1");
     command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("DONT_FAKE_MONOTONIC", "1")
 }
@@ -47,8 +54,8 @@ pub fn stop_clock(clock: &Path) {
     std::fs::rename(next, clock).expect("a file for the clock");
 }
 
-/// Removes the shared memory that libfaketime left behind for killed processes. A process that reused one of
-/// their IDs would fail to start.
+/// Removes the shared memory that libfaketime left behind for killed processes. A process that
+/// reused one of their IDs would fail to start.
 fn forget_the_dead() {
     for entry in Path::new("/dev/shm").read_dir().into_iter().flatten().flatten() {
         let name = entry.file_name();

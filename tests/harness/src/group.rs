@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::{Network, Server, ServerBuilder, ServerSet, eventually_blocking};
 
-/// The user as which replicas and Sentinels connect. Taking away its permissions cuts a server off from its peers, while its
-/// clients stay connected.
+/// The user as which replicas and Sentinels connect. Taking away its permissions cuts a server off
+/// from its peers, while its clients stay connected.
 const PEER: &str = "peer";
 
 /// Generous, because Sentinels suspend their work for 30 s if a loaded machine stalls them.
@@ -23,23 +23,28 @@ impl Group {
     /// The name under which the Sentinels monitor the group.
     pub const NAME: &str = "locks";
 
-    /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after 1.5 s.
+    /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail
+    /// over after 1.5 s.
     ///
-    /// A Sentinel may first ping a new primary a second after the switch. With a limit of one second, it would depose it.
+    /// A Sentinel may first ping a new primary a second after the switch. With a limit of one
+    /// second, it would depose it.
     pub fn start(servers: usize, sentinels: usize) -> Self {
         Self::start_with(servers, sentinels, "1500", |_, builder| builder)
     }
 
-    /// Like [`start`](Self::start), for tests without a failover. Its Sentinels do not take a busy machine for a failure.
+    /// Like [`start`](Self::start), for tests without a failover. Its Sentinels do not take a busy
+    /// machine for a failure.
     pub fn stable(servers: usize, sentinels: usize) -> Self {
         Self::start_with(servers, sentinels, "30000", |_, builder| builder)
     }
 
-    /// Three pods of `network` with default settings. Each has a server and a Sentinel, which announce the pod's name.
+    /// Three pods of `network` with default settings. Each has a server and a Sentinel, which
+    /// announce the pod's name.
     pub fn in_pods(network: &Network) -> Self {
         let pods = ["pod-0", "pod-1", "pod-2"];
         pods.iter().for_each(|pod| network.plug_in(pod));
-        Self::start_with(3, 3, "5000", |index, builder| builder.host(pods[index])).restore_defaults()
+        Self::start_with(3, 3, "5000", |index, builder| builder.host(pods[index]))
+            .restore_defaults()
     }
 
     fn start_with(
@@ -82,7 +87,8 @@ impl Group {
         group
     }
 
-    /// Like [`start`](Self::start), with the servers' default settings, and Sentinels that detect a failure in 5 s.
+    /// Like [`start`](Self::start), with the servers' default settings, and Sentinels that detect a
+    /// failure in 5 s.
     pub fn with_defaults(servers: usize, sentinels: usize) -> Self {
         Self::start_with(servers, sentinels, "5000", |_, builder| builder).restore_defaults()
     }
@@ -95,7 +101,8 @@ impl Group {
         self
     }
 
-    /// Waits until every server reports this uptime. A client cannot tell a younger replica from one that has restarted.
+    /// Waits until every server reports this uptime. A client cannot tell a younger replica from
+    /// one that has restarted.
     pub fn until_uptime(&self, uptime: Duration) {
         eventually_blocking(SETTLE_TIMEOUT, "the servers are old enough", || {
             self.iter().all(|server| server.uptime() >= uptime)
@@ -118,14 +125,10 @@ impl Group {
     }
 
     fn member() -> ServerBuilder {
-        Server::builder().just_started().args(["--user", PEER, "on", ">peer", "~*", "&*", "+@all"]).args([
-            "--masteruser",
-            PEER,
-            "--masterauth",
-            PEER,
-            "--repl-diskless-sync-delay",
-            "0",
-        ])
+        Server::builder()
+            .just_started()
+            .args(["--user", PEER, "on", ">peer", "~*", "&*", "+@all"])
+            .args(["--masteruser", PEER, "--masterauth", PEER, "--repl-diskless-sync-delay", "0"])
     }
 
     /// The Sentinels.
@@ -133,9 +136,11 @@ impl Group {
         &self.sentinels
     }
 
-    /// The group's address, with all Sentinels. It has a query, so that `&option=…` can be appended.
+    /// The group's address, with all Sentinels. It has a query, so that `&option=…` can be
+    /// appended.
     pub fn url(&self) -> String {
-        let seeds: Vec<_> = self.sentinels.iter().map(|it| format!("{}:{}", it.host(), it.port())).collect();
+        let seeds: Vec<_> =
+            self.sentinels.iter().map(|it| format!("{}:{}", it.host(), it.port())).collect();
         format!("redis+sentinel://{}/{}?addr={}", seeds[0], Self::NAME, seeds.join("&addr="))
     }
 
@@ -146,14 +151,17 @@ impl Group {
         self.iter().position(|server| server.port() == port).expect("a server of the group")
     }
 
-    /// Asks the first Sentinel for a failover. It refuses during another one, or without a suitable replica.
+    /// Asks the first Sentinel for a failover. It refuses during another one, or without a suitable
+    /// replica.
     pub fn try_fail_over(&self) -> bool {
         self.sentinels[0].try_command(&["SENTINEL", "FAILOVER", Self::NAME]).is_ok()
     }
 
     /// Starts a failover while the primary is healthy.
     pub fn fail_over(&self) {
-        eventually_blocking(SETTLE_TIMEOUT, "a Sentinel accepts the failover", || self.try_fail_over());
+        eventually_blocking(SETTLE_TIMEOUT, "a Sentinel accepts the failover", || {
+            self.try_fail_over()
+        });
     }
 
     /// Cuts a server off from its replicas and the Sentinels, but not from its clients.
@@ -168,7 +176,8 @@ impl Group {
         self[server].command(&["CLIENT", "KILL", "USER", PEER]);
     }
 
-    /// Makes all servers follow the primary that the Sentinels name, sooner than those would. Returns its index.
+    /// Makes all servers follow the primary that the Sentinels name, sooner than those would.
+    /// Returns its index.
     pub fn reunite(&self) -> usize {
         let mut primary = 0;
         eventually_blocking(SETTLE_TIMEOUT, "the group has one primary", || {
@@ -205,7 +214,9 @@ impl Server {
 
     /// Waits until it has this many [`synced_replicas`](Self::synced_replicas).
     pub fn until_replicas(&self, count: usize) {
-        eventually_blocking(SETTLE_TIMEOUT, "the replicas are in sync", || self.synced_replicas() == count);
+        eventually_blocking(SETTLE_TIMEOUT, "the replicas are in sync", || {
+            self.synced_replicas() == count
+        });
     }
 
     /// Takes a backup over the network, as a replica would, with `redis-cli --rdb`.
@@ -213,7 +224,11 @@ impl Server {
         let mut command = std::process::Command::new("redis-cli");
         command.args(["-p", &self.port().to_string(), "--rdb", "-"]);
         let output = command.output().expect("redis-cli runs");
-        assert!(output.stdout.len() > 40, "no snapshot: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.stdout.len() > 40,
+            "no snapshot: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 
     /// Whether it reports itself as a primary.
@@ -221,7 +236,8 @@ impl Server {
         self.info("replication", "role").as_deref() == Some("master")
     }
 
-    /// How many replicas have finished synchronising with it and acknowledged a write. It makes that write itself.
+    /// How many replicas have finished synchronising with it and acknowledged a write. It makes
+    /// that write itself.
     pub fn synced_replicas(&self) -> usize {
         self.command(&["PUBLISH", "harness", ""]);
         let lines = (0..8).map_while(|index| self.info("replication", &format!("slave{index}")));

@@ -6,8 +6,8 @@ use std::{env, io};
 /// Set to the test's name in the child process.
 const INSIDE: &str = "REDQUORUM_TEST_ALONE";
 
-/// Returns true in the test's own process. Otherwise reruns the test in one, panics if it fails there, and
-/// returns false.
+/// Returns true in the test's own process. Otherwise reruns the test in one, panics if it fails
+/// there, and returns false.
 ///
 /// `name` is the test's full path, including its modules.
 #[track_caller]

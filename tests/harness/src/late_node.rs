@@ -48,7 +48,9 @@ pub(crate) fn apply(servers: &mut [Server]) {
         "first:reply" => (0, true),
         "last:connect" => (servers.len() - 1, false),
         "last:reply" => (servers.len() - 1, true),
-        _ => panic!("{SWITCH} is {switch:?}; use first:connect, last:connect, first:reply or last:reply"),
+        _ => panic!(
+            "{SWITCH} is {switch:?}; use first:connect, last:connect, first:reply or last:reply"
+        ),
     };
 
     let proxy = servers[node].put_behind_proxy();

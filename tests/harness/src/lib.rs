@@ -1,11 +1,11 @@
 //! Real servers and fault injection for the integration tests.
 //!
-//! The harness deals in server processes, sockets and bytes. It knows nothing of locks except the marker, and
-//! does not use the library, so that a bug in the library cannot mask itself.
+//! The harness deals in server processes, sockets and bytes. It knows nothing of locks except the
+//! marker, and does not use the library, so that a bug in the library cannot mask itself.
 //!
-//! Calls need no runtime, and block for milliseconds; only forming or changing a [`Group`] or a [`Sharded`]
-//! cluster takes seconds. A [`Proxy`] runs on its own thread, so neither a busy test runtime nor paused tokio
-//! time affects its faults.
+//! Calls need no runtime, and block for milliseconds; only forming or changing a [`Group`] or a
+//! [`Sharded`] cluster takes seconds. A [`Proxy`] runs on its own thread, so neither a busy test
+//! runtime nor paused tokio time affects its faults.
 
 mod application_data;
 mod command_proxy;

@@ -15,9 +15,9 @@ pub struct LogCapture {
     is_full: bool,
 }
 
-/// With a single subscriber, `tracing` caches whether a callsite is enabled from the first thread that
-/// reaches it. If that is another test's thread without a subscriber, the callsite stays disabled for all
-/// threads. A permanent second subscriber prevents this.
+/// With a single subscriber, `tracing` caches whether a callsite is enabled from the first thread
+/// that reaches it. If that is another test's thread without a subscriber, the callsite stays
+/// disabled for all threads. A permanent second subscriber prevents this.
 static ANOTHER: LazyLock<Dispatch> =
     LazyLock::new(|| Dispatch::new(LogCapture { text: Arc::default(), is_full: false }));
 
@@ -79,8 +79,12 @@ impl Subscriber for LogCapture {
     }
 
     fn event(&self, event: &Event<'_>) {
-        assert!(!self.is_full || *event.metadata().level() > Level::WARN, "no space left on device");
-        let mut fields = Fields(format!("{} {}", event.metadata().level(), event.metadata().target()));
+        assert!(
+            !self.is_full || *event.metadata().level() > Level::WARN,
+            "no space left on device"
+        );
+        let mut fields =
+            Fields(format!("{} {}", event.metadata().level(), event.metadata().target()));
         event.record(&mut fields);
         self.note(fields.0);
     }

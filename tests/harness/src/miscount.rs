@@ -1,4 +1,5 @@
-//! A reply that is omitted or sent twice on a connection that carries on, as by a faulty server or proxy.
+//! A reply that is omitted or sent twice on a connection that carries on, as by a faulty server or
+//! proxy.
 
 use std::sync::Mutex;
 

@@ -1,4 +1,5 @@
-//! A DNS server that fails or stalls on demand. The C library of a [`Network`] asks it for the names that the hosts file lacks.
+//! A DNS server that fails or stalls on demand. The C library of a [`Network`] asks it for the
+//! names that the hosts file lacks.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -14,7 +15,8 @@ use crate::Network;
 /// With the longest timeout that the C library allows, a held query is not repeated during a test.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Through this socket, the module `resolve` would reach the machine's own resolver from any network.
+/// Through this socket, the module `resolve` would reach the machine's own resolver from any
+/// network.
 const RESOLVED_SOCKET: &str = "/run/systemd/resolve/io.systemd.Resolve";
 
 // The message format of RFC 1035, section 4.1.
@@ -55,7 +57,8 @@ struct State {
 }
 
 impl NameServer {
-    /// Starts it with no names. The network's namespaces keep its port and its settings from the rest of the system.
+    /// Starts it with no names. The network's namespaces keep its port and its settings from the
+    /// rest of the system.
     pub fn start(_: &Network) -> Self {
         if Path::new(RESOLVED_SOCKET).exists() {
             cover(RESOLVED_SOCKET);
@@ -88,14 +91,17 @@ impl NameServer {
 
     /// Makes the C library send its queries to this address, and wait this long for a reply.
     pub fn use_resolver(&self, address: Ipv4Addr, timeout: Duration) {
-        let text =
-            format!("nameserver {address}\nsearch .\noptions timeout:{} attempts:1\n", timeout.as_secs());
+        let text = format!(
+            "nameserver {address}\nsearch .\noptions timeout:{} attempts:1\n",
+            timeout.as_secs()
+        );
         std::fs::write(&self.resolv_conf, text).expect("write the settings");
     }
 
     /// Sets the `hosts:` line of `nsswitch.conf`. Call it before the first lookup.
     pub fn use_sources(&self, sources: &str) {
-        std::fs::write(&self.nsswitch_conf, format!("hosts: {sources}\n")).expect("write the settings");
+        std::fs::write(&self.nsswitch_conf, format!("hosts: {sources}\n"))
+            .expect("write the settings");
     }
 
     /// Makes `name` resolve to this address.
@@ -139,7 +145,8 @@ impl State {
         }
         let (name, name_end) = name_in(&query);
         let wants_ipv4 = query[name_end..].starts_with(&TYPE_A);
-        // The reply repeats the query's ID and question, with the flags of a recursive server's response.
+        // The reply repeats the query's ID and question, with the flags of a recursive server's
+        // response.
         let mut reply = query[..name_end + 4].to_vec();
         reply[2..HEADER_LEN].copy_from_slice(&[0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0]);
         match self.names.get(&name) {
@@ -156,13 +163,15 @@ impl State {
                 self.denials += u64::from(wants_ipv4);
             }
             Some(address) if wants_ipv4 => {
-                // One record: a pointer to the question's name, type A, class IN, a TTL of 0, and four bytes of data.
+                // One record: a pointer to the question's name, type A, class IN, a TTL of 0, and
+                // four bytes of data.
                 reply[7] = 1;
                 reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
                 reply.extend(address.octets());
             }
             Some(_) => {
-                // No address, and the root's SOA record, by which a cache may remember that for an hour (RFC 2308).
+                // No address, and the root's SOA record, by which a cache may remember that for an
+                // hour (RFC 2308).
                 reply[9] = 1;
                 reply.extend([0, 0, 6, 0, 1, 0, 0, 0x0e, 0x10, 0, 22, 0, 0]);
                 reply.extend([3_600_u32; 5].into_iter().flat_map(u32::to_be_bytes));

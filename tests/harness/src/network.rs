@@ -1,5 +1,5 @@
-//! A private network for one test, in which hosts get new addresses or drop packets. Needs Linux, `unshare` and `ip`,
-//! and `nft` for random loss.
+//! A private network for one test, in which hosts get new addresses or drop packets. Needs Linux,
+//! `unshare` and `ip`, and `nft` for random loss.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -15,8 +15,8 @@ use crate::isolation::{assert_passed, rerun};
 /// Set inside the namespace, to the path of its hosts file.
 const INSIDE: &str = "REDQUORUM_TEST_HOSTS";
 
-/// Covers the system's hosts file with `$0`, and routes the documentation subnet to a link on which nobody replies. A host is
-/// reachable while a more specific route makes its address local.
+/// Covers the system's hosts file with `$0`, and routes the documentation subnet to a link on which
+/// nobody replies. A host is reachable while a more specific route makes its address local.
 const SET_UP: &str = r#"set -e
 mount --bind "$0" /etc/hosts
 ip link set lo up
@@ -27,7 +27,8 @@ ip route add 192.0.2.0/24 dev void src 192.0.2.1
 exec "$@"
 "#;
 
-/// The hosts file is overwritten at this size. Truncating it would let a concurrent lookup see no names.
+/// The hosts file is overwritten at this size. Truncating it would let a concurrent lookup see no
+/// names.
 const HOSTS_FILE_SIZE: usize = 2_048;
 
 /// The network and mount namespaces of the calling test, which its servers and clients share.
@@ -43,7 +44,8 @@ struct State {
 }
 
 impl Network {
-    /// Runs the calling test again inside new namespaces. That run gets the network, and this one `None` once it has passed.
+    /// Runs the calling test again inside new namespaces. That run gets the network, and this one
+    /// `None` once it has passed.
     #[track_caller]
     pub fn enter() -> Option<Self> {
         Self::enter_with(&[])
@@ -85,24 +87,29 @@ impl Network {
         Some(Self { hosts_file: env::var_os(INSIDE)?.into(), state: Mutex::default() })
     }
 
-    /// Drops this share of the TCP packets to and from a port, at random, until the result is dropped.
+    /// Drops this share of the TCP packets to and from a port, at random, until the result is
+    /// dropped.
     pub fn lose_packets(&self, port: u16, percent: u32) -> Result<PacketLoss, String> {
-        let matches =
-            ["dport", "sport"].map(|side| format!("tcp {side} {port} numgen random mod 100 lt {percent}"));
+        let matches = ["dport", "sport"]
+            .map(|side| format!("tcp {side} {port} numgen random mod 100 lt {percent}"));
         PacketLoss::start(format!("inet loss{port}"), &matches)
     }
 
-    /// Drops all TCP packets to and from a port at one address, until the result is dropped. The server's other addresses stay
-    /// reachable.
+    /// Drops all TCP packets to and from a port at one address, until the result is dropped. The
+    /// server's other addresses stay reachable.
     pub fn block(&self, address: Ipv4Addr, port: u16) -> Result<PacketLoss, String> {
-        let matches =
-            [format!("ip daddr {address} tcp dport {port}"), format!("ip saddr {address} tcp sport {port}")];
+        let matches = [
+            format!("ip daddr {address} tcp dport {port}"),
+            format!("ip saddr {address} tcp sport {port}"),
+        ];
         PacketLoss::start(format!("inet block{port}"), &matches)
     }
 
-    /// Drops the TCP packets to and from a port that are longer than `mtu`, as a VPN does if path MTU discovery is blocked.
+    /// Drops the TCP packets to and from a port that are longer than `mtu`, as a VPN does if path
+    /// MTU discovery is blocked.
     pub fn drop_large_packets(&self, port: u16, mtu: u16) -> Result<PacketLoss, String> {
-        let matches = ["dport", "sport"].map(|side| format!("tcp {side} {port} meta length gt {mtu}"));
+        let matches =
+            ["dport", "sport"].map(|side| format!("tcp {side} {port} meta length gt {mtu}"));
         PacketLoss::start(format!("inet large{port}"), &matches)
     }
 
@@ -110,8 +117,10 @@ impl Network {
     pub fn resolve(&self, name: &str, addresses: &[Ipv4Addr]) {
         let mut state = self.state.lock().expect("no panic");
         state.names.insert(name.to_owned(), addresses.to_vec());
-        let lines =
-            state.names.iter().flat_map(|(name, ips)| ips.iter().map(move |ip| format!("{ip} {name}\n")));
+        let lines = state
+            .names
+            .iter()
+            .flat_map(|(name, ips)| ips.iter().map(move |ip| format!("{ip} {name}\n")));
         let text = format!("{:HOSTS_FILE_SIZE$}\n", lines.collect::<String>());
         let file = File::options().write(true).open(&self.hosts_file);
         file.and_then(|file| file.write_all_at(text.as_bytes(), 0)).expect("write the host names");
@@ -128,7 +137,8 @@ impl Network {
         self.resolve(name, &[address]);
     }
 
-    /// Drops all packets to and from the address of `name`, which still resolves to it. No connection is closed or refused.
+    /// Drops all packets to and from the address of `name`, which still resolves to it. No
+    /// connection is closed or refused.
     pub fn unplug(&self, name: &str) {
         let address = self.state.lock().expect("no panic").names[name][0];
         change_local_route("delete", address);
@@ -179,5 +189,8 @@ fn this_program_inside(hosts_file: &Path) -> Command {
 
 fn change_local_route(verb: &str, address: Ipv4Addr) {
     let route = format!("route {verb} local {address} dev lo src 192.0.2.1");
-    assert!(Command::new("ip").args(route.split(' ')).status().expect("ip runs").success(), "ip {route}");
+    assert!(
+        Command::new("ip").args(route.split(' ')).status().expect("ip runs").success(),
+        "ip {route}"
+    );
 }

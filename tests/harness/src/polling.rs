@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 /// Paces the checks of one wait, on tokio's clock. For waits that [`eventually`] cannot express.
 ///
-/// The pauses grow, so that a short wait ends promptly and a long one leaves the processors to other tests. The last check
-/// comes after the deadline, so a pause of the machine does not fail a condition that became true meanwhile.
+/// The pauses grow, so that a short wait ends promptly and a long one leaves the processors to
+/// other tests. The last check comes after the deadline, so a pause of the machine does not fail a
+/// condition that became true meanwhile.
 pub struct Poller {
     started: Instant,
     within: Duration,
@@ -51,7 +52,8 @@ impl Poller {
     }
 
     fn pause(&self) -> Duration {
-        let pause = (self.elapsed() / 20).clamp(Duration::from_millis(4), Duration::from_millis(40));
+        let pause =
+            (self.elapsed() / 20).clamp(Duration::from_millis(4), Duration::from_millis(40));
         pause.min(self.within.saturating_sub(self.elapsed()))
     }
 }
@@ -70,7 +72,8 @@ pub fn eventually_blocking(within: Duration, what: &str, condition: impl FnMut()
     assert!(Poller::new(within).block_until(condition), "not within {within:?}: {what}");
 }
 
-/// Runs `work` in a thread of its own. Panics with `what` if it panics, or does not end within 20 s.
+/// Runs `work` in a thread of its own. Panics with `what` if it panics, or does not end within
+/// 20 s.
 #[track_caller]
 pub fn ends(what: &str, work: impl FnOnce() + Send + 'static) {
     let thread = thread::spawn(work);

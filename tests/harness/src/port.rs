@@ -1,8 +1,9 @@
 //! A loopback TCP port that stays reserved even while nothing listens on it.
 //!
-//! Tests run in parallel. If a test found a free port by binding port 0 and closing the socket, the kernel
-//! could give the port to another test before the server starts, or while it is down on purpose. So the
-//! socket stays bound for as long as the port is used. It does not listen, so connections are refused.
+//! Tests run in parallel. If a test found a free port by binding port 0 and closing the socket, the
+//! kernel could give the port to another test before the server starts, or while it is down on
+//! purpose. So the socket stays bound for as long as the port is used. It does not listen, so
+//! connections are refused.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -22,8 +23,8 @@ impl Port {
         let socket = bind(0)?;
         let number = socket.local_addr()?.port();
 
-        // Linux lets a listener bind a port that is already bound with SO_REUSEADDR, unless another socket
-        // listens on it. Other systems do not, so the port is not reserved there.
+        // Linux lets a listener bind a port that is already bound with SO_REUSEADDR, unless another
+        // socket listens on it. Other systems do not, so the port is not reserved there.
         let _reservation = cfg!(target_os = "linux").then_some(socket);
 
         Ok(Self { number, _reservation })
@@ -52,9 +53,9 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        // Closing is not enough: a child that another thread forks holds a copy of the descriptor until it
-        // calls exec, and keeps the socket listening. On systems that cannot shut down a listener, the call
-        // fails and only the close remains.
+        // Closing is not enough: a child that another thread forks holds a copy of the descriptor
+        // until it calls exec, and keeps the socket listening. On systems that cannot shut down a
+        // listener, the call fails and only the close remains.
         let _ = shutdown(&self.0, Shutdown::Both);
     }
 }

@@ -1,7 +1,7 @@
 //! A TCP proxy that injects network faults in front of one server.
 //!
-//! It forwards opaque bytes, and parses reply boundaries ([`ReplyFramer`]) only to count replies. So
-//! everything except `drop_next_replies`, `miscount` and `replace_replies` also works with TLS.
+//! It forwards opaque bytes, and parses reply boundaries ([`ReplyFramer`]) only to count replies.
+//! So everything except `drop_next_replies`, `miscount` and `replace_replies` also works with TLS.
 //!
 //! **Only `miscount`, `replace_replies` and `move_connections_to` produce a stream that a real
 //! network could not produce.** Otherwise a connection that has lost bytes is reset instead of
@@ -29,10 +29,12 @@ use crate::miscount::{Miscount, Miscounter, PlannedMiscount};
 use crate::port::{Listener, Port};
 use crate::replies::ReplyFramer;
 
-/// Maximum of queued chunks (up to 64 KiB each) per connection and direction, at which reading pauses.
+/// Maximum of queued chunks (up to 64 KiB each) per connection and direction, at which reading
+/// pauses.
 const QUEUE_BOUND: usize = 1024;
 
-/// A throttled connection reads the bytes of this much time at once. It is well above the resolution of timers.
+/// A throttled connection reads the bytes of this much time at once. It is well above the
+/// resolution of timers.
 const THROTTLE_SLICE: Duration = Duration::from_millis(4);
 
 /// How the proxy treats incoming bytes in one direction.
@@ -40,28 +42,29 @@ const THROTTLE_SLICE: Duration = Duration::from_millis(4);
 pub enum Mode {
     /// Forwards them at once.
     Pass,
-    /// Forwards them after this delay, without limiting bandwidth. Queued bytes are delivered even if the
-    /// sender closes meanwhile.
+    /// Forwards them after this delay, without limiting bandwidth. Queued bytes are delivered even
+    /// if the sender closes meanwhile.
     Delay(Duration),
     /// Like `Delay`, with a random variation of up to 30 %.
     Jitter(Duration),
-    /// Reads at most this many bytes a second from each connection. The rest waits in the sender's socket.
+    /// Reads at most this many bytes a second from each connection. The rest waits in the sender's
+    /// socket.
     Throttle(u32),
     /// Forwards each byte in a write of its own.
     ByteByByte,
-    /// Discards them. A connection that has lost bytes is reset when a later byte would be forwarded. A close
-    /// is still forwarded.
+    /// Discards them. A connection that has lost bytes is reset when a later byte would be
+    /// forwarded. A close is still forwarded.
     Drop,
-    /// Holds back bytes and closes until the mode changes, then delivers them even if the sender is gone,
-    /// like TCP retransmissions.
+    /// Holds back bytes and closes until the mode changes, then delivers them even if the sender is
+    /// gone, like TCP retransmissions.
     Hold,
 }
 
 /// A fault-injecting proxy on its own port. Initially it forwards everything.
 ///
-/// It runs on its own thread, so its methods are synchronous and need no runtime. Each change applies to the
-/// first byte or connection after the call returns. Dropping the proxy closes its port and resets its
-/// connections.
+/// It runs on its own thread, so its methods are synchronous and need no runtime. Each change
+/// applies to the first byte or connection after the call returns. Dropping the proxy closes its
+/// port and resets its connections.
 pub struct Proxy {
     port: u16,
     url: String,
@@ -127,7 +130,14 @@ impl Proxy {
                 runtime.expect("a runtime for the proxy").block_on(front.serve(orders_taken));
             })
             .expect("start the proxy's thread");
-        let proxy = Self { port, url: url(port), modes, orders: Some(orders), shared, thread: Some(thread) };
+        let proxy = Self {
+            port,
+            url: url(port),
+            modes,
+            orders: Some(orders),
+            shared,
+            thread: Some(thread),
+        };
         proxy.accept();
         proxy
     }
@@ -155,13 +165,14 @@ impl Proxy {
         self.modes.send_modify(|modes| modes.replies = mode);
     }
 
-    /// Accepts connections and keeps them open, but forwards nothing either way, closes included. The
-    /// server does not learn of connections made meanwhile.
+    /// Accepts connections and keeps them open, but forwards nothing either way, closes included.
+    /// The server does not learn of connections made meanwhile.
     pub fn black_hole(&self) {
         self.modes.send_modify(|modes| (modes.requests, modes.replies) = (Mode::Hold, Mode::Hold));
     }
 
-    /// Applies [`Mode::Hold`] to the connections that are open now, but not to later ones, until [`pass`](Self::pass).
+    /// Applies [`Mode::Hold`] to the connections that are open now, but not to later ones, until
+    /// [`pass`](Self::pass).
     pub fn hold_open_connections(&self) {
         self.modes.send_modify(|modes| modes.held_connections = self.shared.accepted.load(Relaxed));
     }
@@ -175,15 +186,16 @@ impl Proxy {
         self.accept();
     }
 
-    /// Drops the next `n` complete replies, counted over all connections. A connection that lost one stays
-    /// open and silent, and is reset when a later reply would be forwarded on it.
+    /// Drops the next `n` complete replies, counted over all connections. A connection that lost
+    /// one stays open and silent, and is reset when a later reply would be forwarded on it.
     ///
     /// RESP3 pushes do not count as replies. RESP2 pub/sub messages do, since they look the same.
     pub fn drop_next_replies(&self, n: u64) {
         self.shared.losses.store(n, Relaxed);
     }
 
-    /// Omits or repeats one reply after `after` others, counted over all connections. The connection carries on.
+    /// Omits or repeats one reply after `after` others, counted over all connections. The
+    /// connection carries on.
     pub fn miscount(&self, miscount: Miscount, after: u64) {
         self.shared.miscount.plan(miscount, after);
     }
@@ -193,8 +205,9 @@ impl Proxy {
         self.shared.miscount.is_pending()
     }
 
-    /// Lets `replacer` choose the bytes that the client gets in place of each reply or push; `None` forwards the real one. It
-    /// is given the number of those that came before on the same connection.
+    /// Lets `replacer` choose the bytes that the client gets in place of each reply or push; `None`
+    /// forwards the real one. It is given the number of those that came before on the same
+    /// connection.
     pub fn replace_replies(&self, replacer: impl FnMut(u64) -> Option<Vec<u8>> + Send + 'static) {
         *self.shared.replacer.lock().expect("no panic") = Some(Box::new(replacer));
     }
@@ -221,13 +234,14 @@ impl Proxy {
         self.order(Order::Accept);
     }
 
-    /// Routes new connections to another server, like a virtual address that has moved. Open ones stay with
-    /// the old server; see [`reset`](Self::reset).
+    /// Routes new connections to another server, like a virtual address that has moved. Open ones
+    /// stay with the old server; see [`reset`](Self::reset).
     pub fn leads_to(&self, server: &Server) {
         self.leads_to_after(0, server);
     }
 
-    /// Like [`leads_to`](Self::leads_to), but this many more connections still reach the present server.
+    /// Like [`leads_to`](Self::leads_to), but this many more connections still reach the present
+    /// server.
     pub fn leads_to_after(&self, connections: u64, server: &Server) {
         let Shared { upstream, former_upstream, former_connections, .. } = &*self.shared;
         former_upstream.store(upstream.load(Relaxed), Relaxed);
@@ -235,8 +249,8 @@ impl Proxy {
         upstream.store(server.port(), Relaxed);
     }
 
-    /// Like [`leads_to`](Self::leads_to), but open connections move too, without their clients noticing.
-    /// Bytes in flight are lost.
+    /// Like [`leads_to`](Self::leads_to), but open connections move too, without their clients
+    /// noticing. Bytes in flight are lost.
     pub fn move_connections_to(&self, server: &Server) {
         self.leads_to(server);
         self.modes.send_modify(|modes| modes.moves += 1);
@@ -453,7 +467,8 @@ impl Connection {
         }
 
         let Shared { upstream, former_upstream, former_connections, .. } = &*self.shared;
-        let is_former = former_connections.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        let is_former =
+            former_connections.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
         let port = if is_former { former_upstream } else { upstream };
         port.load(Relaxed)
     }
@@ -466,9 +481,13 @@ impl Connection {
         self.client.set_nodelay(true)?;
         let (from_client, to_client) = self.client.split();
         let (from_server, to_server) = server.split();
-        let requests = Pump::new(self.number, Direction::Requests, self.modes.clone(), &self.shared);
+        let requests =
+            Pump::new(self.number, Direction::Requests, self.modes.clone(), &self.shared);
         let replies = Pump::new(self.number, Direction::Replies, self.modes.clone(), &self.shared);
-        tokio::try_join!(requests.run(from_client, to_server), replies.run(from_server, to_client))?;
+        tokio::try_join!(
+            requests.run(from_client, to_server),
+            replies.run(from_server, to_client)
+        )?;
         Ok(())
     }
 }
@@ -512,7 +531,12 @@ struct Pump<'a> {
 }
 
 impl<'a> Pump<'a> {
-    fn new(connection: u64, direction: Direction, modes: watch::Receiver<Modes>, shared: &'a Shared) -> Self {
+    fn new(
+        connection: u64,
+        direction: Direction,
+        modes: watch::Receiver<Modes>,
+        shared: &'a Shared,
+    ) -> Self {
         let framer = ReplyFramer::default();
         Self {
             connection,
@@ -529,8 +553,8 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// Forwards bytes until the sender has closed and the queue is empty, then shuts down the write side. An
-    /// error means that the connection must be reset.
+    /// Forwards bytes until the sender has closed and the queue is empty, then shuts down the write
+    /// side. An error means that the connection must be reset.
     async fn run(mut self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
         let mut buffer = vec![0; 64 * 1024];
         let (mut reading, mut writing) = (true, true);
@@ -549,7 +573,9 @@ impl<'a> Pump<'a> {
                 return Ok(());
             }
             let size = match self.mode() {
-                Mode::Throttle(rate) => ((THROTTLE_SLICE * rate).as_secs() as usize).clamp(1, buffer.len()),
+                Mode::Throttle(rate) => {
+                    ((THROTTLE_SLICE * rate).as_secs() as usize).clamp(1, buffer.len())
+                }
                 Mode::ByteByByte => 1,
                 _ => buffer.len(),
             };
@@ -557,7 +583,11 @@ impl<'a> Pump<'a> {
             let read = async {
                 at(Some(read_from)).await;
                 // Held bytes stay in the socket.
-                if held { from.peek(&mut buffer[..1]).await } else { from.read(&mut buffer[..size]).await }
+                if held {
+                    from.peek(&mut buffer[..1]).await
+                } else {
+                    from.read(&mut buffer[..size]).await
+                }
             };
             tokio::select! {
                 changed = self.modes.changed() => {
@@ -576,10 +606,11 @@ impl<'a> Pump<'a> {
                 () = at(due), if !held => {
                     let (_, bytes) = self.queue.pop_front().expect("something was due");
                     if writing {
-                        // Count before writing, so that the counter includes all bytes that a client has
-                        // read.
+                        // Count before writing, so that the counter includes all bytes that a
+                        // client has read.
                         self.counter().forwarded.fetch_add(bytes.len() as u64, Relaxed);
-                        // Keep reading after the receiver is gone, to notice when the sender closes.
+                        // Keep reading after the receiver is gone, to notice when the sender
+                        // closes.
                         writing = to.write_all(&bytes).await.is_ok();
                     }
                 }
@@ -593,7 +624,8 @@ impl<'a> Pump<'a> {
         match self.direction {
             Direction::Requests => {
                 if let Mode::Delay(delay) = self.modes.borrow().replies {
-                    let mut began = self.shared.round_began.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut began =
+                        self.shared.round_began.lock().unwrap_or_else(PoisonError::into_inner);
                     if began.is_none_or(|began| began.elapsed() >= delay) {
                         *began = Some(Instant::now());
                         self.shared.round_trips.fetch_add(1, Relaxed);
@@ -614,8 +646,8 @@ impl<'a> Pump<'a> {
         while let Some(&first) = bytes.first() {
             if self.framer.between_replies() {
                 let count_down = |left: u64| left.checked_sub(1);
-                self.swallowing =
-                    first != b'>' && self.shared.losses.fetch_update(Relaxed, Relaxed, count_down).is_ok();
+                self.swallowing = first != b'>'
+                    && self.shared.losses.fetch_update(Relaxed, Relaxed, count_down).is_ok();
                 if self.swallowing {
                     // Forward the bytes that precede the dropped reply first.
                     self.admit(&std::mem::take(&mut passing))?;

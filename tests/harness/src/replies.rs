@@ -1,7 +1,7 @@
 //! Finds reply boundaries in a RESP2 or RESP3 byte stream.
 //!
-//! It parses just enough to find the end of each top-level reply. Invalid input never makes it panic or
-//! stall: an unknown type counts as one line.
+//! It parses just enough to find the end of each top-level reply. Invalid input never makes it
+//! panic or stall: an unknown type counts as one line.
 
 /// Finds the ends of top-level replies in a byte stream that arrives in arbitrary pieces, from
 /// the beginning of the stream on.
@@ -50,7 +50,8 @@ impl ReplyFramer {
     }
 
     fn advance_line(&mut self, bytes: &[u8]) -> usize {
-        // Numbers fit in the first 32 bytes. The rest of a long line, such as an error, is not needed.
+        // Numbers fit in the first 32 bytes. The rest of a long line, such as an error, is not
+        // needed.
         let keep = |line: &mut Vec<u8>, part: &[u8]| {
             let room = 32_usize.saturating_sub(line.len());
             line.extend_from_slice(&part[..part.len().min(room)]);

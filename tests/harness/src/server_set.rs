@@ -17,8 +17,8 @@ impl ServerSet {
         Self::start_with(n, |_| Server::builder())
     }
 
-    /// Starts `n` servers that have served clients with this prefix too. Otherwise such a client waits for a restart delay
-    /// if a busy machine keeps it from probing all nodes within a second.
+    /// Starts `n` servers that have served clients with this prefix too. Otherwise such a client
+    /// waits for a restart delay if a busy machine keeps it from probing all nodes within a second.
     pub fn with_prefix(n: usize, prefix: &str) -> Self {
         let cluster = Self::start(n);
         cluster.iter().for_each(|server| server.set_old_marker(prefix));
@@ -46,7 +46,8 @@ impl ServerSet {
                     scope.spawn(move || builder.start())
                 })
                 .collect();
-            // Join all threads before propagating a panic, so that the servers that did start are dropped.
+            // Join all threads before propagating a panic, so that the servers that did start are
+            // dropped.
             let ended: Vec<_> = starting.into_iter().map(thread::ScopedJoinHandle::join).collect();
             ended
                 .into_iter()
@@ -85,7 +86,10 @@ impl ServerSet {
 
     /// The value of `key` on each server, in order. `None` also for a server that is down.
     pub fn values(&self, key: &str) -> Vec<Option<String>> {
-        self.servers.iter().map(|server| server.is_running().then(|| server.get(key)).flatten()).collect()
+        self.servers
+            .iter()
+            .map(|server| server.is_running().then(|| server.get(key)).flatten())
+            .collect()
     }
 
     /// Waits until every server holds `key`. Panics if that takes longer than `within`.

@@ -5,8 +5,8 @@ use std::ops::Deref;
 use crate::group::SETTLE_TIMEOUT;
 use crate::{Port, Server, ServerBuilder, ServerSet, eventually_blocking, skip_version};
 
-/// Servers 0 to 2 are a shard that owns only the slot of [`Sharded::PREFIX`], with 0 as its primary. Server 3 owns all other
-/// slots. Derefs to a slice of [`Server`].
+/// Servers 0 to 2 are a shard that owns only the slot of [`Sharded::PREFIX`], with 0 as its
+/// primary. Server 3 owns all other slots. Derefs to a slice of [`Server`].
 pub struct Sharded {
     servers: Vec<Server>,
     bus_ports: Vec<Port>,
@@ -40,7 +40,13 @@ impl Sharded {
         }
         for (index, server) in servers.iter().enumerate() {
             for (other, peer) in servers.iter().enumerate().skip(index + 1) {
-                server.command(&["CLUSTER", "MEET", "127.0.0.1", &peer.port().to_string(), &bus(other)]);
+                server.command(&[
+                    "CLUSTER",
+                    "MEET",
+                    "127.0.0.1",
+                    &peer.port().to_string(),
+                    &bus(other),
+                ]);
             }
         }
         let primary = id(&servers[0]);
@@ -59,13 +65,15 @@ impl Sharded {
         format!("redis+cluster://127.0.0.1:{}", self[3].port())
     }
 
-    /// Makes a replica its shard's primary with `CLUSTER FAILOVER`, and waits until the others follow it.
+    /// Makes a replica its shard's primary with `CLUSTER FAILOVER`, and waits until the others
+    /// follow it.
     pub fn fail_over(&self, replica: usize) {
         self[replica].command(&["CLUSTER", "FAILOVER"]);
         self.settle(replica);
     }
 
-    /// Adds servers without slots as replicas of `primary`, as scaling in does with the servers of an emptied shard.
+    /// Adds servers without slots as replicas of `primary`, as scaling in does with the servers of
+    /// an emptied shard.
     pub fn absorb(&mut self, servers: usize, primary: usize) {
         let first = self.len();
         for _ in 0..servers {
@@ -90,13 +98,23 @@ impl Sharded {
         }
     }
 
-    /// Moves the slot's keys from one primary to another, one at a time, and leaves the migration unfinished.
+    /// Moves the slot's keys from one primary to another, one at a time, and leaves the migration
+    /// unfinished.
     pub fn begin_migration(&self, from: usize, to: usize) {
         let (source, target, slot) = (&self[from], &self[to], slot(&self[from]).to_string());
         target.command(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &id(source)]);
         source.command(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &id(target)]);
-        while let Some(key) = ask::<Vec<String>>(source, &["CLUSTER", "GETKEYSINSLOT", &slot, "1"]).pop() {
-            source.command(&["MIGRATE", "127.0.0.1", &target.port().to_string(), &key, "0", "5000"]);
+        while let Some(key) =
+            ask::<Vec<String>>(source, &["CLUSTER", "GETKEYSINSLOT", &slot, "1"]).pop()
+        {
+            source.command(&[
+                "MIGRATE",
+                "127.0.0.1",
+                &target.port().to_string(),
+                &key,
+                "0",
+                "5000",
+            ]);
         }
     }
 
@@ -114,7 +132,8 @@ impl Sharded {
         let primary_id = id(&self[primary]);
         let follows = format!("slave {primary_id}");
         eventually_blocking(SETTLE_TIMEOUT, "the cluster agrees on the primary", || {
-            // In Redis 8.8, a replica that hears of a failover from the demoted primary first keeps following that server.
+            // In Redis 8.8, a replica that hears of a failover from the demoted primary first keeps
+            // following that server.
             for server in self.iter().filter(|server| follows_a_replica(server)) {
                 let _ = server.try_command(&["CLUSTER", "REPLICATE", &primary_id]);
             }
@@ -161,7 +180,10 @@ fn follows_a_replica(server: &Server) -> bool {
     let nodes: String = ask(server, &["CLUSTER", "NODES"]);
     // A line has a node's ID, its address, its flags and the ID of its primary.
     let lines: Vec<Vec<&str>> = nodes.lines().map(|line| line.split(' ').collect()).collect();
-    let own = lines.iter().find(|fields| fields[2].contains("myself")).expect("a line for the server itself");
+    let own = lines
+        .iter()
+        .find(|fields| fields[2].contains("myself"))
+        .expect("a line for the server itself");
     lines.iter().any(|fields| fields[0] == own[3] && fields[2].contains("slave"))
 }
 

@@ -6,7 +6,8 @@ use std::io::{Write, stderr};
 
 /// Reports the calling test as skipped: `return skip("needs tmux");`.
 ///
-/// The report goes to standard error, and to the file named by `REDQUORUM_SKIP_LOG`, which `make test` prints in its summary.
+/// The report goes to standard error, and to the file named by `REDQUORUM_SKIP_LOG`, which
+/// `make test` prints in its summary.
 ///
 /// # Panics
 ///
@@ -17,8 +18,8 @@ pub fn skip(reason: &str) {
     report(reason);
 }
 
-/// Like [`skip`], for a feature that the server's version lacks. The matrix runs old versions on purpose, so there this
-/// never fails.
+/// Like [`skip`], for a feature that the server's version lacks. The matrix runs old versions on
+/// purpose, so there this never fails.
 #[track_caller]
 pub fn skip_version(reason: &str) {
     match env::var("NEXTEST_PROFILE").as_deref() {

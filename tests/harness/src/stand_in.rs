@@ -1,6 +1,8 @@
-//! Stand-ins for hosted and compatible servers: a real server behind a proxy that rewrites commands.
+//! Stand-ins for hosted and compatible servers: a real server behind a proxy that rewrites
+//! commands.
 //!
-//! A stand-in shows what the client does with such replies. It does not show that a service gives them.
+//! A stand-in shows what the client does with such replies. It does not show that a service gives
+//! them.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -15,7 +17,8 @@ use crate::{Server, command_proxy};
 pub enum Quirk {
     /// The command is unknown.
     Lacks(&'static str),
-    /// Each command that has one of these words, as its name or as an argument, gets this error reply.
+    /// Each command that has one of these words, as its name or as an argument, gets this error
+    /// reply.
     Rejects(&'static [&'static str], &'static str),
     /// Every command gets this error reply.
     RejectsAll(&'static str),
@@ -37,7 +40,8 @@ pub enum Quirk {
     ScriptsNeedKeys,
     /// `TIME` replies with integers, in scripts too.
     IntegerTime,
-    /// The script that scans may not read the keys that it finds, because they were not passed to it.
+    /// The script that scans may not read the keys that it finds, because they were not passed to
+    /// it.
     DeclaredKeysOnly,
 }
 
@@ -53,14 +57,16 @@ pub struct StandIn {
 impl StandIn {
     /// Starts a server and its proxy.
     pub fn start(profile: &'static [Quirk]) -> Self {
-        let (server, stopped) = (Server::builder().just_started().start(), Arc::<AtomicBool>::default());
+        let (server, stopped) =
+            (Server::builder().just_started().start(), Arc::<AtomicBool>::default());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("listen");
         let port = listener.local_addr().expect("an address").port();
         let (upstream, stop) = (server.port(), stopped.clone());
         let profile = Arc::new(Mutex::new(profile));
         let shared = profile.clone();
         thread::spawn(move || {
-            for client in listener.incoming().flatten().take_while(|_| !stop.load(Ordering::SeqCst)) {
+            for client in listener.incoming().flatten().take_while(|_| !stop.load(Ordering::SeqCst))
+            {
                 let profile = shared.clone();
                 thread::spawn(move || relay(&client, upstream, &profile));
             }
@@ -127,7 +133,9 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
             (Quirk::Reports(field, value), "INFO") => {
                 edits += &format!(r":gsub('\n{field}:[^\r]*', '\n{field}:{value}')");
             }
-            (Quirk::Time(seconds), "TIME") => *command = eval(format!("return {{'{seconds}', '0'}}")),
+            (Quirk::Time(seconds), "TIME") => {
+                *command = eval(format!("return {{'{seconds}', '0'}}"))
+            }
             (Quirk::PingNamesServer, "PING") if command.len() == 2 => {
                 *command = reject(&format!("ERR backend server '{}' not found", command[1]));
             }
@@ -145,7 +153,8 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
                 }
             }
             (Quirk::DeclaredKeysOnly, "EVAL") if command[1].contains("'SCAN'") => {
-                let refusal = "function() return { err = 'ERR script tried accessing undeclared key' } end";
+                let refusal =
+                    "function() return { err = 'ERR script tried accessing undeclared key' } end";
                 command[1] = command[1].replace("redis.pcall", refusal);
             }
             _ => {}

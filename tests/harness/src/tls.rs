@@ -35,7 +35,9 @@ impl Tls {
 
         let key = KeyPair::generate()?;
         let names = match kind {
-            Certificate::Good | Certificate::Expired => vec!["localhost".to_owned(), "127.0.0.1".to_owned()],
+            Certificate::Good | Certificate::Expired => {
+                vec!["localhost".to_owned(), "127.0.0.1".to_owned()]
+            }
             Certificate::NameOnly => vec!["localhost".to_owned()],
             Certificate::OtherName => vec!["elsewhere.example".to_owned()],
         };
@@ -47,7 +49,8 @@ impl Tls {
 
         let write = |name: &str, pem: String| {
             let path = dir.join(name);
-            fs::write(&path, pem).unwrap_or_else(|error| panic!("write {}: {error}", path.display()));
+            fs::write(&path, pem)
+                .unwrap_or_else(|error| panic!("write {}: {error}", path.display()));
             path
         };
         Ok(Self {

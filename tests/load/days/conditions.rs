@@ -9,7 +9,8 @@ use super::score::Conditions;
 /// Timers are no finer than this, however near the nodes are.
 const SHORTEST_ROUND_TRIP: Duration = ms(4);
 
-/// A longer step in the round trip makes polls time out, so that their queue moves as after a fault.
+/// A longer step in the round trip makes polls time out, so that their queue moves as after a
+/// fault.
 pub const REPLY_TIMEOUT: Duration = ms(200);
 
 pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
@@ -29,7 +30,8 @@ impl History {
         }
     }
 
-    /// The worst conditions in this time. A fault counts until the keys that it may have left have expired.
+    /// The worst conditions in this time. A fault counts until the keys that it may have left have
+    /// expired.
     pub fn conditions_in(&self, span: &Range<Time>) -> Conditions {
         let recently = span.start.saturating_sub(TTL + SECOND)..span.end;
         let faults = || self.faults.iter().filter(|fault| overlap(&fault.during, &recently));
@@ -61,7 +63,9 @@ impl History {
 
     /// Whether the fault leaves one client with some nodes, but no majority.
     pub fn cuts_a_client_off(&self, fault: &Fault) -> bool {
-        fault.client.is_some() && self.is_majority(fault.nodes.len()) && fault.nodes.len() < self.nodes
+        fault.client.is_some()
+            && self.is_majority(fault.nodes.len())
+            && fault.nodes.len() < self.nodes
     }
 
     pub fn faults_for(&self, client: usize) -> impl Iterator<Item = &Fault> {
@@ -70,7 +74,9 @@ impl History {
 
     /// The times in which this client had no majority that could vote.
     pub fn outages(&self, client: usize) -> impl Iterator<Item = Range<Time>> {
-        self.faults_for(client).filter(|fault| self.is_majority(fault.nodes.len())).map(Fault::without_vote)
+        self.faults_for(client)
+            .filter(|fault| self.is_majority(fault.nodes.len()))
+            .map(Fault::without_vote)
     }
 
     pub fn has_outage(&self, client: usize, span: &Range<Time>) -> bool {

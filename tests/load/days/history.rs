@@ -148,7 +148,8 @@ pub struct StoredKey {
     pub client: Option<usize>,
     /// For a reservation: when its waiter had last polled this node.
     pub polled: Option<Time>,
-    /// When its client first wrote it here. That is [`NEVER`] for a reservation that was not claimed.
+    /// When its client first wrote it here. That is [`NEVER`] for a reservation that was not
+    /// claimed.
     pub claimed: Time,
     /// When any node first executed a release of this value, or [`NEVER`].
     pub released: Time,
@@ -203,7 +204,8 @@ pub struct History {
     /// When round trips took longer, and by how much at most.
     pub slow_spell: Option<(Range<Time>, Duration)>,
     pub faults: Vec<Fault>,
-    /// If all clients are busy enough to notice stalls: the time from which no queue may be on a node that keeps stalling.
+    /// If all clients are busy enough to notice stalls: the time from which no queue may be on a
+    /// node that keeps stalling.
     pub queues_moved_by: Option<Time>,
     pub kill: Option<Kill>,
     pub closes: Vec<Close>,
@@ -235,7 +237,9 @@ impl Target {
     pub fn names(&self) -> &[String] {
         match self {
             Self::Keys(names) => names,
-            Self::Permit { name, .. } | Self::Read(name) | Self::Write(name) => std::slice::from_ref(name),
+            Self::Permit { name, .. } | Self::Read(name) | Self::Write(name) => {
+                std::slice::from_ref(name)
+            }
         }
     }
 
@@ -273,7 +277,8 @@ impl Call {
     }
 
     pub fn has_left_parts(&self) -> bool {
-        self.hold().is_some_and(|hold| matches!(hold.resumed, Some(Resumed::Unknown | Resumed::Refused)))
+        self.hold()
+            .is_some_and(|hold| matches!(hold.resumed, Some(Resumed::Unknown | Resumed::Refused)))
     }
 
     pub fn span(&self) -> Range<Time> {

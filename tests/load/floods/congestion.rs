@@ -8,8 +8,13 @@ use tokio::task::JoinSet;
 use super::traffic::{SUPPORTED_SPACING, cycle, job, offer, scatter, work};
 use super::*;
 
-/// What 200 calls a second get if, after 2 s, each node's delay changes every 200 ms to that for a random number.
-async fn served_with_delays(clients: usize, seconds: u32, delay: impl Fn(u64) -> Duration) -> Vec<u32> {
+/// What 200 calls a second get if, after 2 s, each node's delay changes every 200 ms to that for a
+/// random number.
+async fn served_with_delays(
+    clients: usize,
+    seconds: u32,
+    delay: impl Fn(u64) -> Duration,
+) -> Vec<u32> {
     let (cluster, redlocks) = nodes(clients, ms(1), Duration::ZERO).await;
     let load = offer(200, seconds, |key| {
         cycle(redlocks[scatter(key) % clients].lock(format!("k{key}")), 3 * SECOND)
@@ -34,7 +39,10 @@ fn mean(served: &[u32]) -> u32 {
 async fn nodes_that_become_distant_keep_their_rate() {
     for (clients, delay) in [(1, 180), (1, 800), (10, 500)] {
         let served = served_with_delays(clients, 14, |_| ms(delay)).await;
-        assert!(mean(&served[4..7]) >= 120 && mean(&served[9..]) >= 195, "{served:?} at {delay} ms");
+        assert!(
+            mean(&served[4..7]) >= 120 && mean(&served[9..]) >= 195,
+            "{served:?} at {delay} ms"
+        );
     }
 }
 
@@ -58,7 +66,8 @@ async fn a_busy_fleet_survives_more_load_and_less_capacity() {
     for (earlier_rate, rate) in [(1_800, 4_000), (3_600, 3_600), (9_000, 9_000)] {
         let (cluster, clients) = nodes(20, ms(1), Duration::ZERO).await;
         let held = clients[0].lock("held").keep_alive().await.unwrap();
-        let call = |name, key| cycle(clients[scatter(key) % 20].lock(format!("{name}{key}")), ms(500));
+        let call =
+            |name, key| cycle(clients[scatter(key) % 20].lock(format!("{name}{key}")), ms(500));
         offer(earlier_rate, 3, |key| call('a', key)).await;
 
         cluster.nodes().iter().for_each(|node| node.space_requests(SUPPORTED_SPACING));
@@ -67,7 +76,8 @@ async fn a_busy_fleet_survives_more_load_and_less_capacity() {
     }
 }
 
-/// No client has more attempts in flight than its minimum. Such nodes are far weaker than the supported ones.
+/// No client has more attempts in flight than its minimum. Such nodes are far weaker than the
+/// supported ones.
 #[tokio::test(start_paused = true)]
 async fn a_fleet_on_very_weak_nodes_reports_its_losses_and_recovers() {
     let (cluster, clients) = nodes(20, ms(1), ms(5)).await;
@@ -75,7 +85,9 @@ async fn a_fleet_on_very_weak_nodes_reports_its_losses_and_recovers() {
     let call = |name, key| cycle(clients[scatter(key) % 20].lock(format!("{name}{key}")), ms(500));
     let watch = async {
         while held.is_valid() {
-            assert!(cluster.nodes().iter().filter(|node| node.holder("held").is_some()).count() >= 2);
+            assert!(
+                cluster.nodes().iter().filter(|node| node.holder("held").is_some()).count() >= 2
+            );
             sleep(ms(10)).await;
         }
         std::future::pending().await
@@ -85,7 +97,8 @@ async fn a_fleet_on_very_weak_nodes_reports_its_losses_and_recovers() {
         offer(50, 20, |key| call('b', key)).await
     };
 
-    let served: Vec<u32> = tokio::select! { biased; served = load => served, never = watch => never };
+    let served: Vec<u32> =
+        tokio::select! { biased; served = load => served, never = watch => never };
 
     assert!(mean(&served[15..]) >= 49, "{served:?}");
 }
@@ -142,7 +155,10 @@ async fn the_polls_for_many_keys_leave_room_for_renewals() {
     let held = clients[0].lock("held").keep_alive().await.unwrap();
     let mut waiters = JoinSet::new();
     for key in 0..900 {
-        cluster.nodes().iter().for_each(|node| node.put(format!("k{key}"), &[b'A'; 32], Some(100 * TTL)));
+        cluster
+            .nodes()
+            .iter()
+            .for_each(|node| node.put(format!("k{key}"), &[b'A'; 32], Some(100 * TTL)));
         waiters.spawn(clients[0].lock(format!("k{key}")).wait(100 * TTL).into_future());
         sleep(ms(1)).await;
     }
@@ -159,7 +175,10 @@ async fn patient_waiters_do_not_saturate_their_queue_node() {
     let hot = offer(3_000, 8, |call| work(clients[scatter(call) % 10].lock("k"), 100 * TTL));
     let others = offer(10, 8, |key| cycle(clients[key % 10].lock(format!("k{key}")), ms(500)));
     let (hot, others) = tokio::join!(hot, others);
-    assert!(held.is_valid() && mean(&hot[3..]) >= 30 && mean(&others[3..]) >= 9, "{hot:?} and {others:?}");
+    assert!(
+        held.is_valid() && mean(&hot[3..]) >= 30 && mean(&others[3..]) >= 9,
+        "{hot:?} and {others:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,7 +193,9 @@ async fn waiters_keep_their_order_and_are_counted_after_the_nodes_have_moved_awa
     for number in 0..200 {
         let order = order.clone();
         let request = clients[scatter(number) % 10 / 4].lock("k").into_future();
-        waiters.spawn(request.map(move |guard| order.lock().unwrap().push(guard.map(|_| number).ok())));
+        waiters.spawn(
+            request.map(move |guard| order.lock().unwrap().push(guard.map(|_| number).ok())),
+        );
         sleep(ms(70)).await;
     }
     assert_eq!(clients[0].inspect("k").await.unwrap().waiting(), 200);

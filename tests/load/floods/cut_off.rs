@@ -38,7 +38,8 @@ impl Scene {
     }
 }
 
-/// Each attempt would occupy the node for a round trip, and another client may need that node for its quorum.
+/// Each attempt would occupy the node for a round trip, and another client may need that node for
+/// its quorum.
 async fn waiters_without_a_quorum_send_nothing_until_it_returns<G: Guard>(make: Make<G>) {
     for (reached, link) in (0..3).flat_map(|node| [(node, Link::Silent), (node, Link::Reset)]) {
         let scene = Scene::start().await;
@@ -51,7 +52,11 @@ async fn waiters_without_a_quorum_send_nothing_until_it_returns<G: Guard>(make: 
 
         let executed = scene.cluster.node(reached).executed();
         sleep(5 * SECOND).await;
-        assert_eq!(scene.cluster.node(reached).executed(), executed, "{link:?} but for node {reached}");
+        assert_eq!(
+            scene.cluster.node(reached).executed(),
+            executed,
+            "{link:?} but for node {reached}"
+        );
 
         scene.set_links_except(reached, Link::Open);
         let (guards, took) = timed(futures::future::try_join(queued, retrying)).await;
@@ -93,7 +98,10 @@ async fn every_end_of_a_wait_without_a_quorum_leaves_nothing_behind<G: Guard>(ma
                 Ending::Close => {
                     scene.cut_off.close(SECOND).await;
                     for (result, took) in calls.join_all().await {
-                        assert!(matches!(result, Err(AcquireError::Closed)) && took < 2 * TTL, "{result:?}");
+                        assert!(
+                            matches!(result, Err(AcquireError::Closed)) && took < 2 * TTL,
+                            "{result:?}"
+                        );
                     }
                 }
             }
@@ -184,7 +192,8 @@ async fn a_waiter_without_a_quorum_moves_with_its_client_to_nodes_that_it_reache
     sleep(RTT).await;
     let standby = waiting(redlock.election("k").campaign("me")).await;
 
-    let (changed, took) = timed(futures::future::join(redlock.change_nodes(old, []), standby)).await;
+    let (changed, took) =
+        timed(futures::future::join(redlock.change_nodes(old, []), standby)).await;
 
     assert!(matches!(changed, (Ok(()), Ok(_))) && took < SECOND, "{changed:?} after {took:?}");
 }

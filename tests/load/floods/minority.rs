@@ -29,7 +29,8 @@ const KEYS: [&str; 6] = ["k", "a", "z", "k:slot:0", "k:slot:1", "{k}:redquorum:g
 async fn start_delayed<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
     let cluster = MemoryCluster::new(nodes);
     cluster.nodes().iter().for_each(|node| node.set_age(10 * TTL));
-    let clients = try_join_all((0..N).map(|_| cluster.builder().restart_delay(TTL).build())).await.unwrap();
+    let clients =
+        try_join_all((0..N).map(|_| cluster.builder().restart_delay(TTL).build())).await.unwrap();
     (cluster, clients.try_into().unwrap())
 }
 
@@ -83,7 +84,8 @@ async fn a_renewed_lock_on_a_bare_quorum_soon_survives_an_empty_restart<G: Guard
     assert!(guard.is_valid(), "{}", guard.lost().await);
 }
 
-/// Other libraries have no restart delay, so the node that lost the key gives them a majority at once.
+/// Other libraries have no restart delay, so the node that lost the key gives them a majority at
+/// once.
 async fn a_lock_that_a_rival_without_restart_delay_has_won_is_lost<G: Guard>(make: Make<G>) {
     let (cluster, [redlock]) = start_delayed(5).await;
     let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
@@ -97,7 +99,9 @@ async fn a_lock_that_a_rival_without_restart_delay_has_won_is_lost<G: Guard>(mak
     assert!(guard.release().await.is_err());
 }
 
-async fn a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes<G: Guard>(make: Make<G>) {
+async fn a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes<G: Guard>(
+    make: Make<G>,
+) {
     for extends in [false, true] {
         let (cluster, [redlock]) = start_delayed(5).await;
         let mut guard = on_a_bare_quorum(&cluster, make(&redlock).without_keep_alive()).await;
@@ -115,7 +119,9 @@ async fn a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nod
 }
 
 /// The rivals' failing attempts occupy the two other nodes nearly all the time.
-async fn a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause<G: Guard>(make: Make<G>) {
+async fn a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause<G: Guard>(
+    make: Make<G>,
+) {
     let (cluster, [redlock, rival]) = start_delayed(5).await;
     let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
     cluster.nodes().iter().for_each(|node| node.delay(2 * RTT));
@@ -136,7 +142,8 @@ async fn a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause
     assert!(rivals.try_join_next().is_none());
 }
 
-/// Each failing attempt occupies the node for a round trip. A holder that retried in step with them would meet one every time.
+/// Each failing attempt occupies the node for a round trip. A holder that retried in step with them
+/// would meet one every time.
 async fn a_key_is_restored_beside_a_rival_on_a_timer<G: Guard>(make: Make<G>) {
     for (round_trip, period) in [(ms(40), ms(100)), (ms(100), ms(200)), (ms(250), ms(500))] {
         for phase in 0..10 {
@@ -149,7 +156,10 @@ async fn a_key_is_restored_beside_a_rival_on_a_timer<G: Guard>(make: Make<G>) {
 
             let (began, mut attempts) = (Instant::now(), JoinSet::new());
             while cluster.node(2).holder(&key) != cluster.node(0).holder(&key) {
-                assert!(began.elapsed() < 2 * TTL, "not restored at a round trip of {round_trip:?}");
+                assert!(
+                    began.elapsed() < 2 * TTL,
+                    "not restored at a round trip of {round_trip:?}"
+                );
                 attempts.spawn(rival.lock(&key).wait(Duration::ZERO).into_future());
                 sleep(period).await;
             }
@@ -270,7 +280,9 @@ async fn a_renewed_lock_survives_a_rolling_restart_beside_rivals<G: Guard>(make:
                 loop {
                     let is_refused = match &key[..] {
                         _ if is_shared => rival.rw_lock("k").write().wait(wait).await.is_err(),
-                        [.., b'0' | b'1'] => rival.semaphore("k", 2).acquire().wait(wait).await.is_err(),
+                        [.., b'0' | b'1'] => {
+                            rival.semaphore("k", 2).acquire().wait(wait).await.is_err()
+                        }
                         key => rival.lock(key).wait(wait).await.is_err(),
                     };
                     assert!(is_refused, "a rival got the lock, with a wait of {wait:?}");
@@ -288,7 +300,8 @@ async fn a_renewed_lock_survives_a_rolling_restart_beside_rivals<G: Guard>(make:
     }
 }
 
-/// The locks per second that eight clients complete on one key, with 8 ms of work and one node 100 ms away.
+/// The locks per second that eight clients complete on one key, with 8 ms of work and one node
+/// 100 ms away.
 async fn contended_rate(slow: usize) -> u32 {
     let (cluster, clients) = start_delayed::<8>(5).await;
     cluster.nodes().iter().for_each(|node| node.delay(ms(1)));

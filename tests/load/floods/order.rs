@@ -18,8 +18,13 @@ struct Order {
     overtakes: u32,
 }
 
-/// Offers patient calls for random keys, and checks that none overtakes another. Returns the rate of the last second.
-async fn rate_in_order<G: Guard>(rate: u32, keys: usize, request: impl Fn(String) -> LockRequest<G>) -> u32 {
+/// Offers patient calls for random keys, and checks that none overtakes another. Returns the rate
+/// of the last second.
+async fn rate_in_order<G: Guard>(
+    rate: u32,
+    keys: usize,
+    request: impl Fn(String) -> LockRequest<G>,
+) -> u32 {
     let order = Arc::new(Mutex::new(Order::default()));
     let call = |number| {
         let (key, order) = (scatter(number) % keys, order.clone());

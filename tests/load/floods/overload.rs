@@ -1,4 +1,5 @@
-//! More requests than the nodes or a key can serve. Load is offered at a fixed rate, by callers that give up.
+//! More requests than the nodes or a key can serve. Load is offered at a fixed rate, by callers
+//! that give up.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -22,7 +23,8 @@ async fn closed_loop<G: Guard>(
     callers: usize,
     request: impl Fn(usize) -> LockRequest<G> + Send + Sync + 'static,
 ) -> u32 {
-    let (request, served, mut tasks) = (Arc::new(request), Arc::new(AtomicU32::new(0)), JoinSet::new());
+    let (request, served, mut tasks) =
+        (Arc::new(request), Arc::new(AtomicU32::new(0)), JoinSet::new());
     for caller in 0..callers {
         let (request, served) = (request.clone(), served.clone());
         tasks.spawn(async move {
@@ -43,8 +45,8 @@ async fn closed_loop<G: Guard>(
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_single_attempts_on_free_keys_succeeds() {
     let (_cluster, [redlock]) = start().await;
-    let attempts =
-        (0..5_000).map(|key| tokio::spawn(cycle(redlock.lock(format!("k{key}")).without_waiting(), TTL)));
+    let attempts = (0..5_000)
+        .map(|key| tokio::spawn(cycle(redlock.lock(format!("k{key}")).without_waiting(), TTL)));
     let results = futures::future::try_join_all(attempts).await.unwrap();
     assert_eq!(results.iter().filter(|is_granted| !**is_granted).count(), 0);
 }
@@ -67,18 +69,22 @@ async fn a_burst_of_runs_costs_no_more_requests_than_one_after_the_other() {
 async fn free_keys_are_served_at_capacity_and_held_locks_stay_held() {
     for (rate, patience) in [(2_000, ms(500)), (6_000, 100 * TTL)] {
         let (_cluster, redlock) = weak_nodes().await;
-        let held =
-            (0..20).map(|key| redlock.lock(format!("held{key}")).ttl(2 * SECOND).keep_alive().into_future());
+        let held = (0..20).map(|key| {
+            redlock.lock(format!("held{key}")).ttl(2 * SECOND).keep_alive().into_future()
+        });
         let held = futures::future::try_join_all(held).await.unwrap();
 
         let served = offer(rate, 3, |key| cycle(redlock.lock(format!("k{key}")), patience)).await;
-        assert!(served[0] >= 700 && served[1..].iter().all(|count| *count >= 800), "{served:?} of {rate}");
+        assert!(
+            served[0] >= 700 && served[1..].iter().all(|count| *count >= 800),
+            "{served:?} of {rate}"
+        );
         assert!(held.iter().all(|guard| guard.is_valid()));
     }
 }
 
-/// Floods the weakest supported nodes with calls that are cancelled after `patience`. That must cost neither a held
-/// lock, nor for long the locks of a few ordinary callers.
+/// Floods the weakest supported nodes with calls that are cancelled after `patience`. That must
+/// cost neither a held lock, nor for long the locks of a few ordinary callers.
 async fn survives_a_flood<F>(patience: Duration, call: impl Fn(Redlock, String) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
@@ -86,15 +92,17 @@ where
     let (_cluster, clients) = nodes(1, ms(1), SUPPORTED_SPACING).await;
     let redlock = &clients[0];
     let held = redlock.lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
-    let flood =
-        offer(16_000, 3, |key| timeout(patience, call(redlock.clone(), format!("f{key}"))).map(|_| true));
+    let flood = offer(16_000, 3, |key| {
+        timeout(patience, call(redlock.clone(), format!("f{key}"))).map(|_| true)
+    });
     let others = offer(20, 3, |key| cycle(redlock.lock(format!("k{key}")), SECOND));
     let (_, served) = tokio::join!(flood, others);
     assert!(held.is_valid(), "lost beside callers that wait {patience:?}");
     assert!(served[2] >= 17, "{served:?} beside callers that wait {patience:?}");
 }
 
-/// Such callers come from a runtime that has fallen behind, or from deadlines that were mostly spent elsewhere.
+/// Such callers come from a runtime that has fallen behind, or from deadlines that were mostly
+/// spent elsewhere.
 #[tokio::test(start_paused = true)]
 async fn callers_that_cancel_before_the_reply_do_not_flood_the_nodes() {
     for patience in [ms(0), ms(2), ms(20)] {
@@ -135,7 +143,8 @@ async fn a_query_that_gets_no_turn_says_so_and_does_not_call_the_key_free() {
     let _leadership = redlock.election("e").campaign("me").await.unwrap();
     let ask = |election: redquorum::Election| async move { election.leader().await };
     let queries: JoinSet<_> = (0..10_000).map(|_| ask(redlock.election("e"))).collect();
-    let (answered, refused): (Vec<_>, Vec<_>) = queries.join_all().await.into_iter().partition(Result::is_ok);
+    let (answered, refused): (Vec<_>, Vec<_>) =
+        queries.join_all().await.into_iter().partition(Result::is_ok);
 
     assert!(answered.len() > 1_000 && answered.iter().all(|leader| matches!(leader, Ok(Some(_)))));
     assert!(!refused.is_empty());
@@ -148,7 +157,8 @@ async fn a_query_that_gets_no_turn_says_so_and_does_not_call_the_key_free() {
 async fn callers_that_cancel_before_the_reply_do_not_cap_a_distant_client() {
     let (_cluster, clients) = nodes(1, ms(100), Duration::ZERO).await;
     let patience = |key| if scatter(key).is_multiple_of(2) { ms(50) } else { SECOND };
-    let served = offer(2_000, 4, |key| cycle(clients[0].lock(format!("k{key}")), patience(key))).await;
+    let served =
+        offer(2_000, 4, |key| cycle(clients[0].lock(format!("k{key}")), patience(key))).await;
     assert!(served[1..].iter().all(|count| *count >= 900), "{served:?}");
 }
 
@@ -170,18 +180,24 @@ async fn inspect_and_success_wait_for_their_turn() {
     assert!(queries.join_all().await.iter().all(|is_found| *is_found));
 }
 
-/// The edge of the supported conditions: 2,000 locks a second on each node, and 100 for each client.
+/// The edge of the supported conditions: 2,000 locks a second on each node, and 100 for each
+/// client.
 #[tokio::test(start_paused = true)]
 async fn ten_times_the_capacity_costs_no_lock_and_little_of_the_rate() {
-    for (count, wait, patience) in [(1, TTL, ms(500)), (20, TTL, ms(500)), (20, ms(500), TTL), (20, TTL, TTL)]
+    for (count, wait, patience) in
+        [(1, TTL, ms(500)), (20, TTL, ms(500)), (20, ms(500), TTL), (20, TTL, TTL)]
     {
         let (_cluster, clients) = nodes(count, ms(1), SUPPORTED_SPACING).await;
         let held = clients[0].lock("held").keep_alive().await.unwrap();
-        let call =
-            |key: usize| cycle(clients[scatter(key) % count].lock(format!("k{key}")).wait(wait), patience);
+        let call = |key: usize| {
+            cycle(clients[scatter(key) % count].lock(format!("k{key}")).wait(wait), patience)
+        };
         let served = offer(20_000, 12, call).await;
         let rate = served[4..].iter().sum::<u32>() / 8;
-        assert!(held.is_valid() && rate >= 1_600, "{served:?} for {count} clients, {wait:?}, {patience:?}");
+        assert!(
+            held.is_valid() && rate >= 1_600,
+            "{served:?} for {count} clients, {wait:?}, {patience:?}"
+        );
     }
 }
 
@@ -194,7 +210,8 @@ async fn twice_the_capacity_wastes_little_on_callers_that_cancel_soon() {
     assert!(served[4..].iter().sum::<u32>() / 8 >= 1_940, "{served:?} of 2,000");
 }
 
-/// All clients return at once, each with a backlog and with cleanups for the attempts that were in flight.
+/// All clients return at once, each with a backlog and with cleanups for the attempts that were in
+/// flight.
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_fleet_keeps_its_locks_and_its_rate_through_an_outage() {
     for fail in [redquorum::testing::MemoryNode::crash, redquorum::testing::MemoryNode::hang] {
@@ -207,7 +224,9 @@ async fn an_overloaded_fleet_keeps_its_locks_and_its_rate_through_an_outage() {
             cluster.heal();
             cluster.nodes().iter().for_each(|node| node.space_requests(SUPPORTED_SPACING));
         };
-        let call = |key: usize| cycle(clients[scatter(key) % 20].lock(format!("k{key}")).wait(SECOND), TTL);
+        let call = |key: usize| {
+            cycle(clients[scatter(key) % 20].lock(format!("k{key}")).wait(SECOND), TTL)
+        };
         let ((), served) = tokio::join!(outage, offer(8_000, 20, call));
         assert!(served[9] >= 1_000, "no recovery within 3 s: {served:?}");
         assert!(held.is_valid() && served[12..].iter().sum::<u32>() / 8 >= 1_600, "{served:?}");
@@ -283,7 +302,9 @@ async fn the_limit_does_not_cap_a_distant_client() {
 async fn lagging<T>(lag: Duration, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     loop {
-        if let Poll::Ready(output) = std::future::poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
+        if let Poll::Ready(output) =
+            std::future::poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await
+        {
             return output;
         }
         let mut polls = [Poll::Pending].into_iter();
@@ -295,7 +316,9 @@ async fn lagging<T>(lag: Duration, future: impl Future<Output = T>) -> T {
 #[tokio::test(start_paused = true)]
 async fn a_busy_runtime_is_not_mistaken_for_saturated_nodes() {
     let (_cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
-    let call = |key| lagging(ms(scatter(key) as u64 % 100), cycle(clients[0].lock(format!("k{key}")), TTL));
+    let call = |key| {
+        lagging(ms(scatter(key) as u64 % 100), cycle(clients[0].lock(format!("k{key}")), TTL))
+    };
     let served = offer(2_000, 3, call).await;
     assert!(served[1..].iter().all(|count| *count >= 1_900), "{served:?}");
 }
@@ -312,7 +335,10 @@ async fn a_wait_in_the_backlog_ends_on_time_or_with_the_client() {
 
     redlock.close(Duration::ZERO).await;
     for (result, took) in futures::future::try_join_all(patient).await.unwrap().split_off(1_000) {
-        assert!(matches!(result, Err(AcquireError::Closed)) && took < ms(40), "{result:?} after {took:?}");
+        assert!(
+            matches!(result, Err(AcquireError::Closed)) && took < ms(40),
+            "{result:?} after {took:?}"
+        );
     }
 }
 
@@ -338,7 +364,8 @@ async fn requests_in_the_backlog_follow_a_node_change() {
     let (old, new) = cluster.nodes().split_at(3);
     let redlock = Redlock::builder().nodes(old).without_restart_delay().build().await.unwrap();
     old.iter().for_each(|node| node.space_requests(Duration::from_micros(500)));
-    let calls: JoinSet<_> = (0..2_000).map(|key| cycle(redlock.lock(format!("k{key}")), TTL)).collect();
+    let calls: JoinSet<_> =
+        (0..2_000).map(|key| cycle(redlock.lock(format!("k{key}")), TTL)).collect();
     sleep(ms(10)).await;
 
     redlock.change_nodes(old, new).await.unwrap();
@@ -350,9 +377,11 @@ async fn requests_in_the_backlog_follow_a_node_change() {
 async fn a_request_that_runs_out_of_time_in_the_client_says_so() {
     for waits in [false, true] {
         let (_cluster, redlock) = weak_nodes().await;
-        let shape =
-            |request: LockRequest| if waits { request.wait(ms(300)) } else { request.without_waiting() };
-        let calls = (0..7_000).map(|key| tokio::spawn(shape(redlock.lock(format!("k{key}"))).into_future()));
+        let shape = |request: LockRequest| {
+            if waits { request.wait(ms(300)) } else { request.without_waiting() }
+        };
+        let calls = (0..7_000)
+            .map(|key| tokio::spawn(shape(redlock.lock(format!("k{key}"))).into_future()));
         let results = futures::future::try_join_all(calls).await.unwrap();
         let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
         assert!(errors.len() > 1_000, "{}", errors.len());
@@ -364,14 +393,16 @@ async fn a_request_that_runs_out_of_time_in_the_client_says_so() {
     }
 }
 
-/// The percentages of its capacity that a hot key serves if callers give up after 200 ms: by `wait`, and by a timeout.
+/// The percentages of its capacity that a hot key serves if callers give up after 200 ms: by
+/// `wait`, and by a timeout.
 async fn hot_key_percentages<G: Guard>(request: impl Fn(usize) -> LockRequest<G>) -> [u32; 2] {
     let served = async |rate, wait, patience| -> u32 {
         sleep(SECOND).await;
         offer(rate, 4, |call| work(request(call).wait(wait), patience)).await[1..].iter().sum()
     };
     let overloaded = [served(400, ms(200), TTL).await, served(400, TTL, ms(200)).await];
-    // Last, because a client that is new to the key can slip in between two turns, which no steady load does.
+    // Last, because a client that is new to the key can slip in between two turns, which no steady
+    // load does.
     let capacity = served(100, TTL, TTL).await;
     overloaded.map(|count| 100 * count / capacity)
 }
@@ -395,7 +426,8 @@ async fn a_hot_key_is_served_when_each_client_has_one_caller<G: Guard>(make: Mak
 #[tokio::test(start_paused = true)]
 async fn a_hot_key_is_served_when_each_request_has_another_ttl() {
     let (_cluster, clients) = nodes(3, RTT, Duration::ZERO).await;
-    let served = hot_key_percentages(|call| clients[call % 3].lock("k").ttl(TTL - ms(call as u64))).await;
+    let served =
+        hot_key_percentages(|call| clients[call % 3].lock("k").ttl(TTL - ms(call as u64))).await;
     assert!(served.iter().all(|percent| *percent >= 90), "{served:?}");
 }
 
@@ -439,7 +471,8 @@ async fn patient_waiters_are_served_in_order_among_callers_that_give_up() {
     assert_eq!(*order.lock().unwrap(), (0..10).map(|call| (90 * call, true)).collect::<Vec<_>>());
 }
 
-/// Nor does a donated turn pass from one newcomer to the next, if all of them give up before they can use it.
+/// Nor does a donated turn pass from one newcomer to the next, if all of them give up before they
+/// can use it.
 #[tokio::test(start_paused = true)]
 async fn donated_turns_starve_no_patient_waiter() {
     let (_cluster, clients) = nodes(100, RTT, Duration::ZERO).await;
@@ -453,7 +486,9 @@ async fn donated_turns_starve_no_patient_waiter() {
 }
 
 /// Waits that differ end at any moment, also just when their place has news or a claim under way.
-async fn callers_with_different_waits_end_in_time_and_leave_no_place_asleep<G: Guard>(make: Make<G>) {
+async fn callers_with_different_waits_end_in_time_and_leave_no_place_asleep<G: Guard>(
+    make: Make<G>,
+) {
     let (_cluster, clients) = nodes(2, RTT, Duration::ZERO).await;
     let mut calls = JoinSet::new();
     for call in 0..1_600 {
@@ -464,7 +499,10 @@ async fn callers_with_different_waits_end_in_time_and_leave_no_place_asleep<G: G
             let (guard, took) = timed(request).await;
             sleep(ms(10)).await;
             assert!(guard.is_ok() || !is_patient, "call {call}: {:?}", guard.err());
-            assert!(took < if is_patient { ms(1_500) } else { wait + 10 * RTT }, "call {call}: {took:?}");
+            assert!(
+                took < if is_patient { ms(1_500) } else { wait + 10 * RTT },
+                "call {call}: {took:?}"
+            );
         });
         // With pauses, in which nobody else would wake a place.
         sleep(if call % 80 == 79 { 2 * SECOND } else { ms(2) }).await;
@@ -477,8 +515,8 @@ async fn a_restart_delay_is_not_reported_as_overload() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().restart_delay(TTL).build().await.unwrap();
     cluster.nodes().iter().for_each(|node| node.delay(ms(900)));
-    let attempts =
-        (0..6_000).map(|key| tokio::spawn(redlock.lock(format!("k{key}")).without_waiting().into_future()));
+    let attempts = (0..6_000)
+        .map(|key| tokio::spawn(redlock.lock(format!("k{key}")).without_waiting().into_future()));
     for result in futures::future::try_join_all(attempts).await.unwrap() {
         assert!(matches!(result, Err(AcquireError::NodesTooYoung { .. })), "{result:?}");
     }

@@ -1,4 +1,5 @@
-//! Every way to cut links between three clients and their nodes. Each client that keeps a quorum must be served.
+//! Every way to cut links between three clients and their nodes. Each client that keeps a quorum
+//! must be served.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,8 @@ const BEFORE_CUT: Duration = ms(2_000);
 const SETTLING: Duration = ms(13_000);
 const MEASURED: Duration = ms(5_000);
 
-/// The p99 of a short run is its longest wait. If that is over the limit, this much is added to the sample.
+/// The p99 of a short run is its longest wait. If that is over the limit, this much is added to the
+/// sample.
 const MEASURED_FURTHER: Duration = ms(100_000);
 const MAX_P99: Duration = SECOND;
 
@@ -41,19 +43,23 @@ impl Partition {
     /// All in which some client has a quorum, up to a renaming of clients and nodes.
     fn all(nodes: usize) -> BTreeSet<Self> {
         let from_bits = |bits: usize| {
-            let links =
-                |node: usize| std::array::from_fn(|client| bits & (1 << (CLIENTS * node + client)) != 0);
+            let links = |node: usize| {
+                std::array::from_fn(|client| bits & (1 << (CLIENTS * node + client)) != 0)
+            };
             Self((0..nodes).map(links).collect())
         };
         (0..1 << (CLIENTS * nodes))
             .map(from_bits)
             .filter(|partition| (0..CLIENTS).any(|client| partition.has_quorum(client)))
-            .map(|partition| CLIENT_ORDERS.iter().map(|order| partition.renamed(order)).min().unwrap())
+            .map(|partition| {
+                CLIENT_ORDERS.iter().map(|order| partition.renamed(order)).min().unwrap()
+            })
             .collect()
     }
 
     fn renamed(&self, order: &[usize; CLIENTS]) -> Self {
-        let mut nodes: Vec<_> = self.0.iter().map(|links| order.map(|client| links[client])).collect();
+        let mut nodes: Vec<_> =
+            self.0.iter().map(|links| order.map(|client| links[client])).collect();
         nodes.sort();
         Self(nodes)
     }
@@ -94,7 +100,9 @@ impl Primitive {
         match self {
             Self::Lock => work(redlock.lock(key)).await,
             Self::Fenced => work(redlock.lock(key).fenced()).await,
-            Self::SeveralKeys => work(redlock.lock_all([format!("{key}a"), format!("{key}b")])).await,
+            Self::SeveralKeys => {
+                work(redlock.lock_all([format!("{key}a"), format!("{key}b")])).await
+            }
             Self::Semaphore => work(redlock.semaphore(key, 2).acquire()).await,
             Self::ReadWrite if random.is_multiple_of(2) => work(redlock.rw_lock(key).read()).await,
             Self::ReadWrite => work(redlock.rw_lock(key).write()).await,
@@ -128,7 +136,11 @@ impl Fleet {
         while began.elapsed() < time {
             let client = self.random.random_range(0..CLIENTS);
             let key = format!("k{}", self.random.random_range(0..KEYS));
-            calls[client].spawn(self.primitive.call(self.clients[client].clone(), key, self.random.random()));
+            calls[client].spawn(self.primitive.call(
+                self.clients[client].clone(),
+                key,
+                self.random.random(),
+            ));
             sleep(ms(self.random.random_range(0..=MAX_GAP_MS))).await;
         }
         calls
@@ -139,7 +151,12 @@ impl Fleet {
     }
 }
 
-async fn check(primitive: Primitive, partition: &Partition, cut: Link, seed: u64) -> Result<(), String> {
+async fn check(
+    primitive: Primitive,
+    partition: &Partition,
+    cut: Link,
+    seed: u64,
+) -> Result<(), String> {
     let cluster = MemoryCluster::with_seed(partition.0.len(), seed);
     cluster.nodes().iter().for_each(|node| node.set_age(100 * TTL));
     let mut fleet = Fleet { clients: Vec::new(), primitive, random: StdRng::seed_from_u64(seed) };
@@ -166,14 +183,16 @@ async fn check(primitive: Primitive, partition: &Partition, cut: Link, seed: u64
     }
 
     for (client, calls) in measured.into_iter().enumerate() {
-        let verdict = if partition.has_quorum(client) { is_served(calls) } else { reports_no_quorum(calls) };
+        let verdict =
+            if partition.has_quorum(client) { is_served(calls) } else { reports_no_quorum(calls) };
         verdict.map_err(|fault| format!("client {client}: {fault}"))?;
     }
     Ok(())
 }
 
 fn is_served(calls: Vec<Waited>) -> Result<(), String> {
-    let mut waits = calls.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+    let mut waits =
+        calls.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
     waits.sort();
     let p99 = waits[waits.len() - 1 - waits.len() / 100];
     if p99 <= MAX_P99 { Ok(()) } else { Err(format!("a p99 wait of {p99:?}")) }
@@ -182,7 +201,8 @@ fn is_served(calls: Vec<Waited>) -> Result<(), String> {
 fn reports_no_quorum(calls: Vec<Waited>) -> Result<(), String> {
     for call in calls {
         match call {
-            Err(AcquireError::TimedOut { last, .. }) if matches!(*last, AcquireError::NoQuorum { .. }) => {}
+            Err(AcquireError::TimedOut { last, .. })
+                if matches!(*last, AcquireError::NoQuorum { .. }) => {}
             other => return Err(format!("{other:?} without a quorum")),
         }
     }
@@ -193,15 +213,27 @@ fn check_all(primitive: Primitive, partitions: &BTreeSet<Partition>) {
     let mut faults = Vec::new();
     for (seed, partition) in (0..).zip(partitions) {
         for cut in [Link::Silent, Link::Reset] {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .start_paused(true)
+                .build();
             if let Err(fault) = runtime.unwrap().block_on(check(primitive, partition, cut, seed)) {
-                let reached: Vec<_> = (0..CLIENTS).map(|client| partition.reached_by(client)).collect();
-                faults.push(format!("{cut:?}, reaching {reached:?} of {}: {fault}", partition.0.len()));
+                let reached: Vec<_> =
+                    (0..CLIENTS).map(|client| partition.reached_by(client)).collect();
+                faults.push(format!(
+                    "{cut:?}, reaching {reached:?} of {}: {fault}",
+                    partition.0.len()
+                ));
             }
         }
     }
-    assert!(faults.is_empty(), "{} of {} failed:\n{}", faults.len(), 2 * partitions.len(), faults.join("\n"));
+    assert!(
+        faults.is_empty(),
+        "{} of {} failed:\n{}",
+        faults.len(),
+        2 * partitions.len(),
+        faults.join("\n")
+    );
 }
 
 #[test]

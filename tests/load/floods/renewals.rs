@@ -14,7 +14,8 @@ async fn acquire_many_renewed(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
     guards
 }
 
-/// Work that stops when it is told frees its lock, also with more locks than a node takes requests at once.
+/// Work that stops when it is told frees its lock, also with more locks than a node takes requests
+/// at once.
 #[tokio::test(start_paused = true)]
 async fn close_releases_ten_thousand_renewed_locks() {
     let cluster = MemoryCluster::new(3);
@@ -32,8 +33,8 @@ async fn close_releases_ten_thousand_renewed_locks() {
     assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
 }
 
-/// Ten thousand auto-renewed locks reach a node in groups of ten or more, which its pipeline can batch, even if all
-/// were acquired at once. None is lost.
+/// Ten thousand auto-renewed locks reach a node in groups of ten or more, which its pipeline can
+/// batch, even if all were acquired at once. None is lost.
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_renewed_locks_batch_their_requests() {
     const LOCKS: u64 = 10_000;
@@ -60,7 +61,8 @@ async fn ten_thousand_renewed_locks_batch_their_requests() {
 async fn a_backlog_of_extensions_does_not_block_releases() {
     let cluster = MemoryCluster::new(3);
     let seconds = Duration::from_secs;
-    let redlock = cluster.builder().ttl(seconds(30)).reply_timeout(seconds(9)).build().await.unwrap();
+    let redlock =
+        cluster.builder().ttl(seconds(30)).reply_timeout(seconds(9)).build().await.unwrap();
     let mut guards = acquire_many_renewed(&redlock, 5_000).await;
     // All are due between the seventh second and the tenth.
     cluster.nodes().iter().for_each(|node| node.delay(seconds(3)));
@@ -68,5 +70,9 @@ async fn a_backlog_of_extensions_does_not_block_releases() {
 
     let released = join_all(guards.drain(..200).map(LockGuard::release)).await;
 
-    assert!(released.iter().all(Result::is_ok), "{:?}", released.iter().find(|released| released.is_err()));
+    assert!(
+        released.iter().all(Result::is_ok),
+        "{:?}",
+        released.iter().find(|released| released.is_err())
+    );
 }

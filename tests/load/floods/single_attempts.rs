@@ -1,4 +1,5 @@
-//! A request without waiting behaves like `try_lock` on a fair mutex, also if the nodes are in three zones.
+//! A request without waiting behaves like `try_lock` on a fair mutex, also if the nodes are in
+//! three zones.
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -31,7 +32,8 @@ async fn zones(nodes: usize, clients: usize) -> (MemoryCluster, Vec<Redlock>) {
     (cluster, built)
 }
 
-/// All clients try within half the distance. Returns how many won, and requires that the others read "held" in time.
+/// All clients try within half the distance. Returns how many won, and requires that the others
+/// read "held" in time.
 async fn tick<G: Guard>(
     number: usize,
     clients: &[Redlock],
@@ -62,7 +64,10 @@ enum FirstNode {
     Restarted,
 }
 
-async fn somebody_wins<G: Guard>(permits: usize, make: impl Fn(&Redlock, String) -> LockRequest<G>) {
+async fn somebody_wins<G: Guard>(
+    permits: usize,
+    make: impl Fn(&Redlock, String) -> LockRequest<G>,
+) {
     for (nodes, clients) in
         [(3, 3), (5, 3), (3, 9), (5, 9)].into_iter().filter(|(_, clients)| *clients > permits)
     {
@@ -76,7 +81,8 @@ async fn somebody_wins<G: Guard>(permits: usize, make: impl Fn(&Redlock, String)
                     _ => {}
                 }
                 // Several names, so that each node is the best for some.
-                let winners = tick(number, &clients, |client| make(client, format!("k{}", number % 7))).await;
+                let winners =
+                    tick(number, &clients, |client| make(client, format!("k{}", number % 7))).await;
                 assert!(winners <= permits);
                 missed += usize::from(winners < permits);
             }
@@ -103,7 +109,8 @@ async fn somebody_wins_a_write_lock_on_a_common_tick() {
 
 #[tokio::test(start_paused = true)]
 async fn somebody_wins_several_keys_on_a_common_tick() {
-    somebody_wins(1, |client, name| client.lock_all([format!("{name}a"), format!("{name}b")])).await;
+    somebody_wins(1, |client, name| client.lock_all([format!("{name}a"), format!("{name}b")]))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,7 +132,10 @@ async fn a_looping_worker_starves_no_waiter<G: Guard>(make: Make<G>) {
         for round in 0..20 {
             sleep(ms(500 + 7 * round)).await;
             let (guard, took) = timed(make(&clients[1]).wait(30 * SECOND)).await;
-            assert!(guard.is_ok() && took <= 4 * (ms(50) + 3 * distance), "{guard:?} after {took:?}");
+            assert!(
+                guard.is_ok() && took <= 4 * (ms(50) + 3 * distance),
+                "{guard:?} after {took:?}"
+            );
         }
     }
 }
@@ -250,7 +260,8 @@ async fn a_short_wait_that_comes_from_the_queue_settles_a_split_vote_too() {
         drop(guard);
         sleep(2 * SECOND).await;
 
-        let (short, single) = tokio::join!(clients[0].lock(key).wait(ms(1)), clients[1].try_acquire(key));
+        let (short, single) =
+            tokio::join!(clients[0].lock(key).wait(ms(1)), clients[1].try_acquire(key));
 
         assert_ne!(short.is_ok(), single.is_ok(), "{key}: {short:?}, {single:?}");
     }
@@ -303,7 +314,11 @@ async fn somebody_wins_a_tick_of_short_waits_after_all_have_queued() {
         });
         let results = join_all(attempts).await;
 
-        assert_eq!(results.iter().flatten().count(), 1, "{key} with a wait of {wait} ms: {results:?}");
+        assert_eq!(
+            results.iter().flatten().count(),
+            1,
+            "{key} with a wait of {wait} ms: {results:?}"
+        );
     }
 }
 
@@ -314,7 +329,8 @@ async fn a_near_worker_that_tries_in_a_loop_starves_no_distant_waiter() {
         let (cluster, mut clients) = nodes(1, ms(1), Duration::ZERO).await;
         let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
         routes.iter().for_each(|route| route.set_distance(distance));
-        let distant = Redlock::builder().nodes(&routes).without_restart_delay().build().await.unwrap();
+        let distant =
+            Redlock::builder().nodes(&routes).without_restart_delay().build().await.unwrap();
         distant.inspect("first").await.unwrap();
         let (worker, mut task) = (clients.remove(0), JoinSet::new());
         task.spawn(async move {

@@ -1,4 +1,5 @@
-//! Free keys on nodes that are slow for another reason than this client's load. No request may fail.
+//! Free keys on nodes that are slow for another reason than this client's load. No request may
+//! fail.
 
 use tokio::task::JoinSet;
 
@@ -69,7 +70,8 @@ async fn a_busy_client_keeps_its_rate_through_a_step_in_latency() {
             sleep(2 * SECOND).await;
             cluster.nodes().iter().for_each(|node| node.delay(ms(step)));
         };
-        let (errors, ()) = tokio::join!(errors(8, ms(1), 2, |key| redlock.lock(key).wait(SECOND)), slow_down);
+        let (errors, ()) =
+            tokio::join!(errors(8, ms(1), 2, |key| redlock.lock(key).wait(SECOND)), slow_down);
         assert_none(&errors);
     }
 }
@@ -113,7 +115,11 @@ async fn a_fixed_limit_holds_requests_back_and_the_error_gives_the_delay() {
     let errors = errors(1, SECOND, 10, |key| redlock.lock(key).wait(ms(250))).await;
 
     assert_eq!(errors.len(), 4);
-    assert!(errors[0].contains("overloaded") && errors[0].contains("take 100 ms to reply"), "{}", errors[0]);
+    assert!(
+        errors[0].contains("overloaded") && errors[0].contains("take 100 ms to reply"),
+        "{}",
+        errors[0]
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,8 +8,8 @@ use super::*;
 
 const TURNS: u32 = 40;
 
-/// The mean time of a turn in round trips, with one task for each entry of `clients`. Also returns the tasks in the order of
-/// their turns.
+/// The mean time of a turn in round trips, with one task for each entry of `clients`. Also returns
+/// the tasks in the order of their turns.
 async fn turns<G: Guard>(
     clients: &[&Redlock],
     hold: Duration,
@@ -37,13 +37,15 @@ async fn turns_each<G: Guard>(
         }
     };
     join_all(clients.iter().enumerate().map(task)).await;
-    // The middle half, in which all tasks contend. Turns come in bursts, so each task's cycles are timed, not the whole half.
+    // The middle half, in which all tasks contend. Turns come in bursts, so each task's cycles are
+    // timed, not the whole half.
     let order = order.into_inner();
     let steady = &order[order.len() / 4..order.len() * 3 / 4];
     let mut last = vec![None; clients.len()];
     let cycles: Vec<_> =
         steady.iter().filter_map(|(task, at)| Some(*at - last[*task].replace(*at)?)).collect();
-    let turn = cycles.iter().sum::<Duration>().div_duration_f64(RTT) / (cycles.len() * clients.len()) as f64;
+    let turn = cycles.iter().sum::<Duration>().div_duration_f64(RTT)
+        / (cycles.len() * clients.len()) as f64;
     (turn, steady.iter().map(|(task, _)| *task).collect())
 }
 
@@ -59,7 +61,8 @@ async fn a_hand_over_takes_two_round_trips_for_every_primitive() {
     let plain = turns(&clients, none, |_, redlock| redlock.lock("plain")).await;
     let writer = turns(&clients, none, |_, redlock| redlock.rw_lock("rw").write()).await;
     let pair = turns(&clients, none, |_, redlock| redlock.lock_all(["a", "b"])).await;
-    let (permit, order) = turns(&clients, none, |_, redlock| redlock.semaphore("s", 3).acquire()).await;
+    let (permit, order) =
+        turns(&clients, none, |_, redlock| redlock.semaphore("s", 3).acquire()).await;
 
     for (name, (round_trips, order)) in [("plain", plain), ("writer", writer), ("pair", pair)] {
         assert!(round_trips <= 2.05 && rotates(&order, 11), "{name}: {round_trips}, {order:?}");
@@ -70,18 +73,24 @@ async fn a_hand_over_takes_two_round_trips_for_every_primitive() {
 #[tokio::test(start_paused = true)]
 async fn a_hand_over_within_a_client_takes_one_round_trip() {
     let (_cluster, [redlock]) = start().await;
-    let (round_trips, order) = turns(&[&redlock; 12], Duration::ZERO, |_, redlock| redlock.lock("k")).await;
+    let (round_trips, order) =
+        turns(&[&redlock; 12], Duration::ZERO, |_, redlock| redlock.lock("k")).await;
     assert!(round_trips <= 1.05 && rotates(&order, 11), "{round_trips}, {order:?}");
 }
 
-/// Each node in turn is the late one, so in one case the lock is released before its queue's node has voted.
+/// Each node in turn is the late one, so in one case the lock is released before its queue's node
+/// has voted.
 #[tokio::test(start_paused = true)]
 async fn a_hand_over_within_a_client_does_not_wait_for_a_late_queue_node() {
     for late in 0..5 {
         let (cluster, [redlock]) = start().await;
         cluster.node(late).delay(RTT + ms(1));
-        let (round_trips, order) = turns(&[&redlock; 12], Duration::ZERO, |_, it| it.lock("k")).await;
-        assert!(round_trips <= 1.05 && rotates(&order, 11), "node {late}: {round_trips}, {order:?}");
+        let (round_trips, order) =
+            turns(&[&redlock; 12], Duration::ZERO, |_, it| it.lock("k")).await;
+        assert!(
+            round_trips <= 1.05 && rotates(&order, 11),
+            "node {late}: {round_trips}, {order:?}"
+        );
     }
 }
 
@@ -89,18 +98,21 @@ async fn a_hand_over_within_a_client_does_not_wait_for_a_late_queue_node() {
 async fn local_hand_overs_do_not_overtake_waiters_of_other_clients() {
     let (_cluster, [busy, other]) = start().await;
     let clients = [&busy, &busy, &busy, &busy, &busy, &other];
-    let (round_trips, order) = turns(&clients, Duration::ZERO, |_, redlock| redlock.lock("k")).await;
+    let (round_trips, order) =
+        turns(&clients, Duration::ZERO, |_, redlock| redlock.lock("k")).await;
     assert!(round_trips <= 1.4 && rotates(&order, 5), "{round_trips}, {order:?}");
 }
 
 async fn compare_with_separate_locks(permits: usize, count: u32) {
     let (_cluster, clients) = start::<12>().await;
     let tasks: Vec<_> = clients.iter().cycle().take(3 * permits).collect();
-    let (plain, _) =
-        turns_each(count, &tasks, 2 * RTT, |task, redlock| redlock.lock(format!("k{}", task % permits)))
-            .await;
+    let (plain, _) = turns_each(count, &tasks, 2 * RTT, |task, redlock| {
+        redlock.lock(format!("k{}", task % permits))
+    })
+    .await;
     let (permit, order) =
-        turns_each(count, &tasks, 2 * RTT, |_, redlock| redlock.semaphore("s", permits).acquire()).await;
+        turns_each(count, &tasks, 2 * RTT, |_, redlock| redlock.semaphore("s", permits).acquire())
+            .await;
     println!("{permits} permits: {permit:.4} round trips a turn, separate locks {plain:.4}");
     assert!(plain / permit >= 0.95 && rotates(&order, permits));
 }
@@ -130,8 +142,8 @@ async fn a_burst_on_a_large_free_semaphore_mostly_skips_the_queue() {
     assert!(at_once >= 64, "{at_once} took one round trip");
 }
 
-/// How often a task that asks again at once overtakes another client's waiter, at worst. Each node in turn is the slow one, so
-/// in one case the release returns before the queue's node has replied.
+/// How often a task that asks again at once overtakes another client's waiter, at worst. Each node
+/// in turn is the slow one, so in one case the release returns before the queue's node has replied.
 async fn overtaken_by_the_last_holder<G: Guard, H: Guard>(
     looping: impl Fn(&Redlock) -> LockRequest<G>,
     waiting: impl Fn(&Redlock) -> LockRequest<H>,
@@ -165,11 +177,13 @@ async fn overtaken_by_the_last_holder<G: Guard, H: Guard>(
 
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_reacquires_at_once_starves_no_waiter() {
-    let (lock, permit) = (|it: &Redlock| it.lock("k"), |it: &Redlock| it.semaphore("s", 1).acquire());
+    let (lock, permit) =
+        (|it: &Redlock| it.lock("k"), |it: &Redlock| it.semaphore("s", 1).acquire());
     let overtaken = [
         overtaken_by_the_last_holder(lock, lock).await,
         overtaken_by_the_last_holder(permit, permit).await,
-        overtaken_by_the_last_holder(|it| it.rw_lock("k").write(), |it| it.rw_lock("k").read()).await,
+        overtaken_by_the_last_holder(|it| it.rw_lock("k").write(), |it| it.rw_lock("k").read())
+            .await,
     ];
     assert!(overtaken.iter().all(|times| *times <= 3), "{overtaken:?}");
 }

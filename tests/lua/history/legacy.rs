@@ -1,6 +1,7 @@
 //! Endings of a history in which the server holds data in the format of the first release.
 //!
-//! The store knows only the current format. It computes the results, and the expected data is then adjusted.
+//! The store knows only the current format. It computes the results, and the expected data is then
+//! adjusted.
 
 use super::*;
 
@@ -22,7 +23,8 @@ impl Drawing {
         let carry = Carry { token: FencingToken::new(candidate), retention };
         let ttl = Ttl::unchecked(Duration::from_millis(TTLS[0]));
         let owner = self.pick(&[holder, holder, owner(2)]);
-        let fence = Some(self.pick(&[Fence::Advance { candidate, retention }, Fence::Carry(carry)]));
+        let fence =
+            Some(self.pick(&[Fence::Advance { candidate, retention }, Fence::Carry(carry)]));
         let operation = match self.chance.random_range(0..3) {
             0 => Operation::Claim { key: key.clone(), owner, ttl, fence },
             1 => Operation::Extend { key: key.clone(), owner, ttl, carry: Some(carry) },
@@ -37,7 +39,8 @@ impl Drawing {
         }
     }
 
-    /// A waiter whose client stores no entry count gets the key, and the client stays alive for its other waiters.
+    /// A waiter whose client stores no entry count gets the key, and the client stays alive for its
+    /// other waiters.
     pub(super) fn serves_a_legacy_waiter(&mut self, by_release: bool) {
         self.pass_one_of(&[130_000_000]);
         let claim = self.claim_of(owner(1));
@@ -53,14 +56,18 @@ impl Drawing {
             let Data::Fields(fields) = drawing.expected(&name) else { panic!("not a hash") };
             fields.insert(field.clone(), record.clone());
         };
-        self.push("a legacy waiter".into(), Sent::Foreign(vec![words([b"HSET", &name, &field, &record])]));
+        self.push(
+            "a legacy waiter".into(),
+            Sent::Foreign(vec![words([b"HSET", &name, &field, &record])]),
+        );
         expect_record(self);
 
         self.pass_the_key_on(key, by_release);
         expect_record(self);
     }
 
-    /// A dead waiter is skipped whose client stores no entry count, or whose record an earlier release has deleted.
+    /// A dead waiter is skipped whose client stores no entry count, or whose record an earlier
+    /// release has deleted.
     pub(super) fn skips_a_dead_legacy_waiter(&mut self, by_release: bool, has_record: bool) {
         self.pass_one_of(&[130_000_000]);
         let claim = self.claim_of(owner(1));
@@ -89,7 +96,10 @@ impl Drawing {
     fn pass_the_key_on(&mut self, key: Key, by_release: bool) {
         if by_release {
             let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVERS[0]));
-            self.ask_if(vec![], Operation::HandOver { key, owner: owner(1), client: client(2), hand_over });
+            self.ask_if(
+                vec![],
+                Operation::HandOver { key, owner: owner(1), client: client(2), hand_over },
+            );
         } else {
             self.look(owner(4), None);
         }

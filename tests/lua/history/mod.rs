@@ -1,6 +1,8 @@
-//! Histories of one server: the operations, the time that passes, the changes by others, and the expected results.
+//! Histories of one server: the operations, the time that passes, the changes by others, and the
+//! expected results.
 //!
-//! [`Store`] computes the expected results. `permissions.rs` has the rules for users that lack a right. The scripts themselves are not read here.
+//! [`Store`] computes the expected results. `permissions.rs` has the rules for users that lack a
+//! right. The scripts themselves are not read here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +13,9 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::{PollRecord, QueueRecord, Store};
 use redquorum::protocol::lock::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
-use redquorum::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
+use redquorum::protocol::lock::message::{
+    ClientId, Holder, HolderValue, Key, Operation, Owner, Reply,
+};
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::waiting::MAX_QUEUED_WAITERS;
 use redquorum::testing::script_command;
@@ -33,10 +37,12 @@ const MOST: u64 = 3;
 /// The most dead entries that are passed over at a time in these histories.
 const MAX_SKIPPED_ENTRIES: u64 = 2;
 
-/// The time at which all histories begin: microseconds since 1970, in the last millisecond of a second.
+/// The time at which all histories begin: microseconds since 1970, in the last millisecond of a
+/// second.
 const BEGINNING: u64 = 1_800_000_000_999_456;
 
-/// These differ from each other, and from sums of the times that pass, by more than the real time of a history.
+/// These differ from each other, and from sums of the times that pass, by more than the real time
+/// of a history.
 const TTLS: [u64; 3] = [60_700, 120_900, 240_800];
 const HAND_OVERS: [u64; 2] = [20_600, 40_400];
 
@@ -117,12 +123,14 @@ impl fmt::Debug for Data {
         let text = |text: &Vec<u8>| text.escape_ascii().to_string();
         match self {
             Self::Text(value) => f.write_str(&text(value)),
-            Self::Ordered(members) => {
-                f.debug_map().entries(members.iter().map(|(member, score)| (text(member), score))).finish()
-            }
-            Self::Fields(fields) => {
-                f.debug_map().entries(fields.iter().map(|(field, value)| (text(field), text(value)))).finish()
-            }
+            Self::Ordered(members) => f
+                .debug_map()
+                .entries(members.iter().map(|(member, score)| (text(member), score)))
+                .finish(),
+            Self::Fields(fields) => f
+                .debug_map()
+                .entries(fields.iter().map(|(field, value)| (text(field), text(value))))
+                .finish(),
             Self::Other => f.write_str("data of another type"),
         }
     }
@@ -301,7 +309,8 @@ impl Drawing {
 
     fn pass_one_of(&mut self, times: &[u64]) {
         let mut passing = self.pick(times);
-        // No life may end so close to this time that the real time of the history makes a difference.
+        // No life may end so close to this time that the real time of the history makes a
+        // difference.
         let lives: Vec<u64> = self.kept().values().filter_map(|kept| kept.left).collect();
         while lives.iter().any(|left| (1_000 * left).abs_diff(passing) < 1_500_000) {
             passing += 3_000_000;
@@ -359,8 +368,11 @@ impl Drawing {
             }
             _ => {
                 // Zero is no number of a counter: scripts answer it where there is none.
-                let number =
-                    if self.happens(20) { self.pick(&[END, END + 7]) } else { self.number(key).max(1) };
+                let number = if self.happens(20) {
+                    self.pick(&[END, END + 7])
+                } else {
+                    self.number(key).max(1)
+                };
                 let life = 86_400_000 * self.chance.random_range(1..4);
                 self.store.put_counter(key, Counter { number, expires: self.now / 1_000 + life });
                 commands.push(words([b"ZADD", &name, number.to_string().as_bytes(), b"n"]));
@@ -373,8 +385,11 @@ impl Drawing {
     /// A number of a counter, or for one.
     fn number(&mut self, key: &Key) -> u64 {
         let ahead = self.now + 10_000_000;
-        let stored =
-            self.store.counter(key, self.now()).map_or(5, |counter| counter.number).clamp(2, END - 2);
+        let stored = self
+            .store
+            .counter(key, self.now())
+            .map_or(5, |counter| counter.number)
+            .clamp(2, END - 2);
         self.pick(&[
             0,
             1,
@@ -397,9 +412,11 @@ impl Drawing {
         FencingToken::new(self.number(key).max(1))
     }
 
-    /// One client holds the key, and another waits for some time. It gets its turn if it still lives.
+    /// One client holds the key, and another waits for some time. It gets its turn if it still
+    /// lives.
     fn turn(&mut self, key: Key) {
-        let [holder, waiter, other] = [0, 1, 2].map(|client| owner(client + 3 * u8::from(self.happens(50))));
+        let [holder, waiter, other] =
+            [0, 1, 2].map(|client| owner(client + 3 * u8::from(self.happens(50))));
         let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVERS[0]));
         let queue = |who: Owner, polls| {
             let client = client_of(who);
@@ -430,8 +447,8 @@ impl Drawing {
         }
     }
 
-    /// Asks for an extension by less than the remaining life, as a user who may not read that life. Each history about lives
-    /// has one, since chance alone draws it too seldom.
+    /// Asks for an extension by less than the remaining life, as a user who may not read that life.
+    /// Each history about lives has one, since chance alone draws it too seldom.
     fn asks_for_less(&mut self) {
         let [key, _] = keys();
         let owner = owner(self.chance.random_range(0..OWNERS));
@@ -442,7 +459,8 @@ impl Drawing {
         self.ask_if(unusual, Operation::Extend { key, owner, ttl: less, carry: None });
     }
 
-    /// The counter is above the token of an extension. So only its life has to be lengthened, which the user may not do.
+    /// The counter is above the token of an extension. So only its life has to be lengthened, which
+    /// the user may not do.
     fn lengthens_a_counter(&mut self) {
         let [key, _] = keys();
         let owner = owner(self.chance.random_range(0..OWNERS));
@@ -467,7 +485,8 @@ impl Drawing {
         self.ask_if(unusual, Operation::Extend { key, owner, ttl, carry: Some(carry) });
     }
 
-    /// The owner's key has no end, as after a PERSIST, and the user may not read that. The server gives it an end.
+    /// The owner's key has no end, as after a PERSIST, and the user may not read that. The server
+    /// gives it an end.
     fn gives_an_end(&mut self) {
         let [key, _] = keys();
         let owner = owner(self.chance.random_range(0..OWNERS));
@@ -479,10 +498,14 @@ impl Drawing {
             Sent::Foreign(vec![words([b"SET", key.as_bytes(), &value[..]])]),
         );
         let ttl = Ttl::unchecked(Duration::from_millis(TTLS[0]));
-        self.ask_if(vec![Unusual::Nature(BLIND)], Operation::Extend { key, owner, ttl, carry: None });
+        self.ask_if(
+            vec![Unusual::Nature(BLIND)],
+            Operation::Extend { key, owner, ttl, carry: None },
+        );
     }
 
-    /// A waiter claims the key while it is in the queue, and then takes its claim over with another owner.
+    /// A waiter claims the key while it is in the queue, and then takes its claim over with another
+    /// owner.
     fn renames_its_claim(&mut self) {
         let (earlier, later) = (owner(0), owner(3));
         let claim = self.claim_of(owner(1));
@@ -493,7 +516,8 @@ impl Drawing {
         self.look(later, Some(earlier));
     }
 
-    /// A waiter gives up its reservation, and another client polls just before or after the key stops being kept free.
+    /// A waiter gives up its reservation, and another client polls just before or after the key
+    /// stops being kept free.
     fn yields(&mut self) {
         let [key, _] = keys();
         self.pass_one_of(&[130_000_000]);
@@ -515,8 +539,8 @@ impl Drawing {
         self.look(owner(4), None);
     }
 
-    /// Before a waiter there are more dead entries than one look or release passes over. They are of a client that is
-    /// silent, or of one that does not listen.
+    /// Before a waiter there are more dead entries than one look or release passes over. They are
+    /// of a client that is silent, or of one that does not listen.
     fn meets_the_dead(&mut self, by_release: bool) {
         let claim = self.claim_of(owner(1));
         self.ask_if(vec![], claim);
@@ -532,7 +556,8 @@ impl Drawing {
         let [key, _] = keys();
         if by_release {
             let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVERS[0]));
-            let release = Operation::HandOver { key, owner: owner(1), client: client(2), hand_over };
+            let release =
+                Operation::HandOver { key, owner: owner(1), client: client(2), hand_over };
             self.ask_if(vec![], release);
         } else {
             self.delete(&key);
@@ -551,7 +576,10 @@ impl Drawing {
         let (client, hand_over) = (client(2), Ttl::unchecked(Duration::from_millis(HAND_OVERS[0])));
         let no_publish = vec![Unusual::Denied(Denied::Publish)];
         if by_release {
-            self.ask_if(no_publish, Operation::HandOver { key, owner: owner(1), client, hand_over });
+            self.ask_if(
+                no_publish,
+                Operation::HandOver { key, owner: owner(1), client, hand_over },
+            );
         } else {
             self.delete(&key);
             let (rename_from, score) = (None, None);
@@ -573,7 +601,12 @@ impl Drawing {
     fn claim_of(&mut self, owner: Owner) -> Operation {
         let [key, _] = keys();
         self.delete(&key);
-        Operation::Claim { key, owner, ttl: Ttl::unchecked(Duration::from_millis(TTLS[1])), fence: None }
+        Operation::Claim {
+            key,
+            owner,
+            ttl: Ttl::unchecked(Duration::from_millis(TTLS[1])),
+            fence: None,
+        }
     }
 
     /// A look in the queue with all rights.
@@ -583,13 +616,25 @@ impl Drawing {
         let (client, polls, score) = (client_of(owner), false, None);
         self.ask_if(
             vec![],
-            Operation::Queue { key, owner, client, polls, rename_from, yields: false, score, hand_over },
+            Operation::Queue {
+                key,
+                owner,
+                client,
+                polls,
+                rename_from,
+                yields: false,
+                score,
+                hand_over,
+            },
         );
     }
 
     fn delete(&mut self, key: &Key) {
         self.store.remove(key);
-        self.push(format!("others delete {key}"), Sent::Foreign(vec![words([b"DEL", key.as_bytes()])]));
+        self.push(
+            format!("others delete {key}"),
+            Sent::Foreign(vec![words([b"DEL", key.as_bytes()])]),
+        );
     }
 
     fn ask(&mut self, operation: Operation) {
@@ -603,7 +648,12 @@ impl Drawing {
     }
 
     /// The same with a second extension in the script, which the behaviour does not affect.
-    fn ask_batch(&mut self, unusual: Vec<Unusual>, operation: Operation, second: Option<Operation>) {
+    fn ask_batch(
+        &mut self,
+        unusual: Vec<Unusual>,
+        operation: Operation,
+        second: Option<Operation>,
+    ) {
         let most_commands = self.most_commands(&operation);
         let unusual = unusual.into_iter().find_map(|it| Some((it, it.answer(self, &operation)?)));
         let (most_commands, unusual, answer) = match unusual {
@@ -619,13 +669,15 @@ impl Drawing {
         });
         self.history.wake_ups.extend(told);
         let mut words = script_command(&operations);
-        if let Some(most) = words.iter_mut().find(|word| **word == MAX_QUEUED_WAITERS.to_string().as_bytes())
+        if let Some(most) =
+            words.iter_mut().find(|word| **word == MAX_QUEUED_WAITERS.to_string().as_bytes())
         {
             *most = MOST.to_string().into_bytes();
         }
         if let Operation::HandOver { .. } | Operation::Queue { .. } = operation {
-            let last =
-                words.len() - 1 - usize::from(matches!(operation, Operation::Queue { yields: true, .. }));
+            let last = words.len()
+                - 1
+                - usize::from(matches!(operation, Operation::Queue { yields: true, .. }));
             words[last] = MAX_SKIPPED_ENTRIES.to_string().into_bytes();
         }
         self.history.scripts.insert(words[1].clone());
@@ -635,7 +687,9 @@ impl Drawing {
         words.extend([staging.denied.join(" ").into_bytes(), staging.denied_key]);
         words.push(staging.error.unwrap_or(DENIED_ERROR).as_bytes().to_vec());
         words.extend([staging.ends_before.as_bytes().to_vec(), staging.ending]);
-        words.extend([u64::from(staging.old), most_commands].map(|part| part.to_string().into_bytes()));
+        words.extend(
+            [u64::from(staging.old), most_commands].map(|part| part.to_string().into_bytes()),
+        );
         let what = match unusual {
             Some(unusual) => format!("{operations:?}, {unusual:?}"),
             None => format!("{operations:?}"),
@@ -673,7 +727,11 @@ impl Drawing {
         });
         let own = holder.filter(|_| self.happens(65));
         let owner = own.unwrap_or_else(|| owner(self.chance.random_range(0..OWNERS)));
-        let client = if self.happens(90) { client_of(owner) } else { client(self.chance.random_range(1..4)) };
+        let client = if self.happens(90) {
+            client_of(owner)
+        } else {
+            client(self.chance.random_range(1..4))
+        };
         let ttl = Ttl::unchecked(Duration::from_millis(self.pick(&TTLS)));
         let hand_over = Ttl::unchecked(Duration::from_millis(self.pick(&HAND_OVERS)));
         let days = self.chance.random_range(1..4);
@@ -690,7 +748,8 @@ impl Drawing {
             (_, 4) => {
                 let extension = |key: Key| {
                     let carried = carry.filter(|_| key == keys()[0] || days == 1);
-                    let spent = self.store.counter(&key, now).is_some_and(|counter| counter.number >= END);
+                    let spent =
+                        self.store.counter(&key, now).is_some_and(|counter| counter.number >= END);
                     Operation::Extend { key, owner, ttl, carry: carried.filter(|_| !spent) }
                 };
                 let [first, second] = keys().map(extension);
@@ -704,7 +763,16 @@ impl Drawing {
                 });
                 let score = self.happens(15).then(|| self.now - self.pick(&[0, 1, 5_000_000]));
                 let (polls, yields) = (self.happens(25), rename_from.is_some() && self.happens(25));
-                Operation::Queue { key, owner, client, polls, rename_from, yields, score, hand_over }
+                Operation::Queue {
+                    key,
+                    owner,
+                    client,
+                    polls,
+                    rename_from,
+                    yields,
+                    score,
+                    hand_over,
+                }
             }
             (Theme::Line, 14) => Operation::Release { key, owner, asks: true },
             (Theme::Line, _) | (_, 7) => Operation::HandOver { key, owner, client, hand_over },
@@ -747,7 +815,9 @@ impl Drawing {
     pub fn with_all_rights(&mut self, operation: &Operation) -> Answer {
         if self.spoiled.contains_key(operation.key()) {
             match operation {
-                Operation::Claim { fence: Some(_), .. } => return Answer::This(Reply::CounterExhausted),
+                Operation::Claim { fence: Some(_), .. } => {
+                    return Answer::This(Reply::CounterExhausted);
+                }
                 Operation::Extend { carry: Some(_), .. } | Operation::Raise { .. }
                     if self.is_ours(operation) =>
                 {
@@ -786,21 +856,28 @@ impl Drawing {
             }
             let QueueRecord { entries, entries_end, polls, suspended, last, polls_end } =
                 self.store.queue_record(&key, now);
-            let member = |owner: Owner, client: ClientId| [owner.to_hex(), client.to_hex()].concat();
+            let member =
+                |owner: Owner, client: ClientId| [owner.to_hex(), client.to_hex()].concat();
             if !entries.is_empty() {
-                let entries = entries.iter().map(|(owner, client, score)| (member(*owner, *client), *score));
+                let entries =
+                    entries.iter().map(|(owner, client, score)| (member(*owner, *client), *score));
                 let left = Some(entries_end.saturating_sub(millis));
-                kept.insert(helper(&key, "line"), Kept { data: Data::Ordered(entries.collect()), left });
+                kept.insert(
+                    helper(&key, "line"),
+                    Kept { data: Data::Ordered(entries.collect()), left },
+                );
             }
             let mut fields: BTreeMap<_, _> = polls
                 .iter()
                 .map(|PollRecord { client, at, relies_on_polling, entries }| {
-                    let look = format!("{}{at}{entries}", if *relies_on_polling { "p" } else { "w" });
+                    let look =
+                        format!("{}{at}{entries}", if *relies_on_polling { "p" } else { "w" });
                     (client.to_hex().to_vec(), look.into_bytes())
                 })
                 .collect();
             for (client, entries) in suspended {
-                fields.insert(client.to_hex().to_vec(), format!("w{:013}{entries}", 0).into_bytes());
+                fields
+                    .insert(client.to_hex().to_vec(), format!("w{:013}{entries}", 0).into_bytes());
             }
             fields.extend(last.map(|(owner, client)| (b"@".to_vec(), member(owner, client))));
             if !fields.is_empty() {

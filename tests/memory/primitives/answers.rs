@@ -81,7 +81,8 @@ async fn guard_is_released_on_a_suspect_node<G: Guard>(make: Make<G>) {
 async fn key_that_a_release_missed_refuses_nobody<G: Guard>(make: Make<G>) {
     for (missed, wait) in (0..3).flat_map(|node| [(node, Duration::ZERO), (node, 2 * SECOND)]) {
         let cluster = MemoryCluster::new(3);
-        let ((redlock, _), (holder, routes)) = (in_zone(&cluster, 0).await, in_zone(&cluster, 1).await);
+        let ((redlock, _), (holder, routes)) =
+            (in_zone(&cluster, 0).await, in_zone(&cluster, 1).await);
         let held = holder.lock_all(BLOCKING).await.unwrap();
         // This tells the client of a queue.
         make(&redlock).wait(10 * RTT).await.unwrap_err();
@@ -126,7 +127,8 @@ async fn tick_has_a_winner_beside_a_dead_clients_key<G: Guard>(make: Make<G>) {
     for (nodes, dead) in each_dead_node() {
         let clients = beside_a_dead_client(nodes, dead).await;
         for tick in 0..8 {
-            let request = |client| make(client).without_waiting().hold_at_least(ms(300)).into_future();
+            let request =
+                |client| make(client).without_waiting().hold_at_least(ms(300)).into_future();
             let has_winner = join_all(clients.iter().map(request)).await.iter().any(Result::is_ok);
             assert!(has_winner, "tick {tick}, node {dead} of {nodes}");
             sleep(ms(500)).await;
@@ -144,7 +146,8 @@ async fn a_job_runs_on_each_tick_beside_a_dead_clients_key() {
                 job.allow_volatile_records().begin().await.unwrap()
             };
             let starts = join_all(clients.iter().map(begin)).await;
-            let runs = starts.into_iter().filter(|start| matches!(start, OnceStart::Due(_))).count();
+            let runs =
+                starts.into_iter().filter(|start| matches!(start, OnceStart::Due(_))).count();
             assert_eq!(runs, 1, "tick {tick}, node {dead} of {nodes}");
             sleep(ms(500)).await;
         }
@@ -156,12 +159,14 @@ async fn the_losers_of_a_split_vote_do_not_take_the_lock_in_turn() {
     let cluster = MemoryCluster::new(3);
     let clients = join_all((0..3).map(|zone| in_zone(&cluster, zone))).await;
     for key in 0..30 {
-        let tries = clients.iter().map(async |(client, _)| client.try_acquire([key]).await.map(drop));
+        let tries =
+            clients.iter().map(async |(client, _)| client.try_acquire([key]).await.map(drop));
         assert_eq!(join_all(tries).await.iter().flatten().count(), 1, "key {key}");
     }
 }
 
-/// The client that waits for the hung node keeps its vote for longer than the other's quick retries take.
+/// The client that waits for the hung node keeps its vote for longer than the other's quick retries
+/// take.
 #[tokio::test(start_paused = true)]
 async fn a_tick_has_a_winner_if_only_one_client_knows_of_a_hung_node() {
     for key in 0..30 {
@@ -188,14 +193,18 @@ async fn hung_node_delays_a_refusal_by_one_timeout<G: Guard>(make: Make<G>) {
         // By the later ones, the node is suspect.
         for _ in 0..4 {
             let (refused, took) = timed(make(&redlock).without_waiting()).await;
-            assert!(refused.unwrap_err().is_contention() && took < ms(650), "node {first}: {took:?}");
+            assert!(
+                refused.unwrap_err().is_contention() && took < ms(650),
+                "node {first}: {took:?}"
+            );
         }
     }
 }
 
 async fn timeout_names_the_holder_and_not_an_earlier_outage<G: Guard>(make: Make<G>) {
     let cluster = MemoryCluster::new(1);
-    let clients = try_join_all((0..8).map(|_| cluster.builder().restart_delay(TTL).build())).await.unwrap();
+    let clients =
+        try_join_all((0..8).map(|_| cluster.builder().restart_delay(TTL).build())).await.unwrap();
     cluster.node(0).delay(RTT);
     let holder = cluster.builder().build().await.unwrap();
     let requests = clients.iter().map(|client| make(client).wait(3 * TTL).into_future());
@@ -272,7 +281,10 @@ async fn a_lock_that_a_rival_has_taken_is_lost_although_a_node_is_down() {
     let mut extended = redlock.try_acquire("k:slot:0").await.unwrap();
     let released = redlock.try_acquire("k:slot:1").await.unwrap();
     cluster.node(2).crash();
-    cluster.nodes().iter().for_each(|node| BLOCKING.iter().for_each(|key| assert!(node.forget(key))));
+    cluster
+        .nodes()
+        .iter()
+        .for_each(|node| BLOCKING.iter().for_each(|key| assert!(node.forget(key))));
     plant(&cluster.nodes()[..2]).await;
 
     assert!(matches!(extended.extend(TTL).await, Err(redquorum::ExtendError::Lost { .. })));
@@ -309,11 +321,15 @@ async fn a_held_key_without_waiters_refuses_on_time() {
     // The first tells the client of a queue.
     for wait in [ms(300), ms(300), ms(2_500), Duration::ZERO] {
         let (refused, took) = timed(redlock.lock("k").wait(wait)).await;
-        assert!(refused.unwrap_err().is_contention() && took == wait.max(RTT), "{wait:?}: {took:?}");
+        assert!(
+            refused.unwrap_err().is_contention() && took == wait.max(RTT),
+            "{wait:?}: {took:?}"
+        );
     }
 }
 
-/// A waiter's claim can reach the queue node before the others. A try that took it for a stray key would win those.
+/// A waiter's claim can reach the queue node before the others. A try that took it for a stray key
+/// would win those.
 #[tokio::test(start_paused = true)]
 async fn single_attempts_do_not_take_the_key_from_a_claiming_waiter() {
     for (zone, after) in (0..3).flat_map(|zone| (0..40).map(move |step| (zone, step * RTT / 10))) {

@@ -1,4 +1,5 @@
-//! With `release_in_background`, a call returns with its work, and the client completes the release.
+//! With `release_in_background`, a call returns with its work, and the client completes the
+//! release.
 
 use metrics_exporter_prometheus::PrometheusBuilder;
 use redquorum::testing::{ManualClock, MemoryNode};
@@ -17,7 +18,11 @@ async fn end_of_work<G>(_guard: G) -> Result<Instant, Error> {
 
 async fn each_call_returns_with_its_work<G: Guard>(make: Make<G>) {
     let (cluster, [redlock]) = start().await;
-    assert_eq!(make(&redlock).run_to_completion(end_of_work).await.unwrap().elapsed(), RTT, "the default");
+    assert_eq!(
+        make(&redlock).run_to_completion(end_of_work).await.unwrap().elapsed(),
+        RTT,
+        "the default"
+    );
 
     // The tries also show that a client's own release never refuses its next request.
     let request = || make(&redlock).release_in_background();
@@ -65,7 +70,12 @@ async fn close_waits_for_a_release_that_must_be_repeated<G: Guard>(make: Make<G>
 
 async fn a_minimum_hold_applies<G: Guard>(make: Make<G>) {
     let (cluster, [redlock]) = start().await;
-    make(&redlock).release_in_background().hold_at_least(2 * SECOND).with(async |_| ()).await.unwrap();
+    make(&redlock)
+        .release_in_background()
+        .hold_at_least(2 * SECOND)
+        .with(async |_| ())
+        .await
+        .unwrap();
 
     sleep(SECOND).await;
     assert_ne!(keys(&cluster), [""; 0]);
@@ -83,20 +93,26 @@ async fn a_waiter_gets_the_lock_as_soon_as_after_an_awaited_release() {
         work_ended.elapsed()
     };
 
-    assert_eq!(hand_over(LockRequest::release_in_background).await, hand_over(|request| request).await);
+    assert_eq!(
+        hand_over(LockRequest::release_in_background).await,
+        hand_over(|request| request).await
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_job_waits_for_its_record_but_not_for_its_release() {
     let (_cluster, [redlock]) = start().await;
     let job = |period| redlock.lock("k").once_per(period, 100 * TTL);
-    let after_work = async |job: redquorum::OnceRequest| match job.run(async |_| end_of_work(()).await).await
-    {
-        Ok(Once::Ran { output, recorded: true, .. }) => output.elapsed(),
-        other => panic!("{other:?}"),
-    };
+    let after_work =
+        async |job: redquorum::OnceRequest| match job.run(async |_| end_of_work(()).await).await {
+            Ok(Once::Ran { output, recorded: true, .. }) => output.elapsed(),
+            other => panic!("{other:?}"),
+        };
 
-    assert_eq!(after_work(job("1").release_in_background()).await, after_work(job("2")).await - RTT);
+    assert_eq!(
+        after_work(job("1").release_in_background()).await,
+        after_work(job("2")).await - RTT
+    );
     assert!(job("1").success().await.is_some());
 }
 
@@ -113,7 +129,10 @@ async fn each_outcome_is_counted_although_the_caller_does_not_learn_it() {
         sleep(TTL).await;
 
         let text = recorder.handle().render();
-        assert!(text.contains(&format!("redquorum_releases_total{{outcome=\"{outcome}\"}} 1\n")), "{text}");
+        assert!(
+            text.contains(&format!("redquorum_releases_total{{outcome=\"{outcome}\"}} 1\n")),
+            "{text}"
+        );
         assert!(text.contains("redquorum_locks_held 0\n"), "{text}");
     }
 }

@@ -9,7 +9,8 @@ use super::*;
 #[test]
 #[expect(deprecated, reason = "released calls keep working")]
 fn every_primitive_works_without_async() {
-    let redlock = MemoryCluster::with_clock(3, ManualClock::new()).builder().build_blocking().unwrap();
+    let redlock =
+        MemoryCluster::with_clock(3, ManualClock::new()).builder().build_blocking().unwrap();
 
     let mut both = redlock.lock_all(["a", "b"]).fenced().metadata("me").acquire().unwrap();
     both.extend(TTL).unwrap();
@@ -41,7 +42,9 @@ fn every_primitive_works_without_async() {
     assert!(matches!(run(Ok(())), Once::Ran { recorded: true, .. }));
     assert_eq!(run(Ok(())), Once::AlreadyDone);
 
-    let Ok(OnceStart::Due(guard)) = redlock.lock("job").begin_once("2", TTL) else { panic!("not due") };
+    let Ok(OnceStart::Due(guard)) = redlock.lock("job").begin_once("2", TTL) else {
+        panic!("not due")
+    };
     assert!(guard.attempt() == 1 && guard.mark_done() && guard.release().is_ok());
     let job = redlock.lock("job").once_per("2", TTL).attempts(1);
     assert_eq!(job.success().as_ref(), redlock.history("job").unwrap().first());

@@ -77,15 +77,20 @@ async fn cancellation_leaves_nothing<G: Guard>(make: Make<G>) {
                 sleep(ms(300)).await;
                 drop(held);
             });
-            let outcome = cancelled_after(polls, make(&redlock).wait(ms(1_500)).into_future()).await;
-            // By now the client has closed the silent nodes' connections, so only the cleanup queue reaches
-            // them.
+            let outcome =
+                cancelled_after(polls, make(&redlock).wait(ms(1_500)).into_future()).await;
+            // By now the client has closed the silent nodes' connections, so only the cleanup queue
+            // reaches them.
             sleep(ms(2_000)).await;
             drop(outcome);
 
             cluster.heal();
             sleep(ms(3_000)).await;
-            assert_eq!(keys(&cluster), [""; 0], "contended: {contended}, {silent} silent, {polls} polls");
+            assert_eq!(
+                keys(&cluster),
+                [""; 0],
+                "contended: {contended}, {silent} silent, {polls} polls"
+            );
         }
     }
 }
@@ -94,7 +99,10 @@ async fn restart_delay_applies<G: Guard>(make: Make<G>) {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().restart_delay(TTL).build().await.unwrap();
 
-    assert!(matches!(make(&redlock).without_waiting().await, Err(AcquireError::NodesTooYoung { .. })));
+    assert!(matches!(
+        make(&redlock).without_waiting().await,
+        Err(AcquireError::NodesTooYoung { .. })
+    ));
     let (guard, took) = timed(make(&redlock)).await;
     assert!(guard.unwrap().is_valid() && took >= TTL && took < TTL + ms(1_000), "{took:?}");
 }
@@ -102,7 +110,8 @@ async fn restart_delay_applies<G: Guard>(make: Make<G>) {
 async fn waiter_follows_a_node_change<G: Guard>(make: Make<G>) {
     let cluster = MemoryCluster::new(6);
     let (old, new) = cluster.nodes().split_at(3);
-    let build = async || Redlock::builder().nodes(old).without_restart_delay().build().await.unwrap();
+    let build =
+        async || Redlock::builder().nodes(old).without_restart_delay().build().await.unwrap();
     let (redlock, other) = (build().await, build().await);
     let held = block(&other).await;
     let waiter = waiting(make(&redlock)).await;
@@ -149,14 +158,23 @@ async fn invalid_requests_send_nothing() {
         invalid(redlock.lock_all((0u64..).map(u64::to_be_bytes))).await,
         TooManyKeys { maximum: 256, .. }
     ));
-    assert!(matches!(invalid(redlock.lock_all(["a", "z:redquorum:line"])).await, ReservedKey { .. }));
+    assert!(matches!(
+        invalid(redlock.lock_all(["a", "z:redquorum:line"])).await,
+        ReservedKey { .. }
+    ));
     for permits in [0, 257, usize::MAX] {
         assert!(matches!(invalid(redlock.semaphore("k", permits).acquire()).await, Permits { .. }));
     }
     assert_eq!(invalid(redlock.semaphore("", 1).acquire()).await, EmptyKey);
     assert!(matches!(invalid(redlock.rw_lock("k").read().fenced()).await, NotForReaders { .. }));
-    assert!(matches!(invalid(redlock.rw_lock("k").read().metadata("me")).await, NotForReaders { .. }));
-    assert!(matches!(invalid(redlock.election("k").campaign("x".repeat(513))).await, MetadataTooLong { .. }));
+    assert!(matches!(
+        invalid(redlock.rw_lock("k").read().metadata("me")).await,
+        NotForReaders { .. }
+    ));
+    assert!(matches!(
+        invalid(redlock.election("k").campaign("x".repeat(513))).await,
+        MetadataTooLong { .. }
+    ));
     assert!(matches!(invalid(redlock.lock("k").hold_at_least(TTL)).await, MinHoldTooLong { .. }));
     assert!(matches!(
         invalid(redlock.lock("k").max_hold(TTL / 4).hold_at_least(TTL / 2)).await,
@@ -164,7 +182,10 @@ async fn invalid_requests_send_nothing() {
     ));
     for (length, retention) in [(0, TTL), (129, TTL), (1, Duration::ZERO), (1, Duration::MAX)] {
         let refused = redlock.lock("k").once_per("x".repeat(length), retention).begin().await;
-        assert!(matches!(refused, Err(AcquireError::Invalid(PeriodLength { .. } | PeriodRetention { .. }))));
+        assert!(matches!(
+            refused,
+            Err(AcquireError::Invalid(PeriodLength { .. } | PeriodRetention { .. }))
+        ));
     }
     assert!(matches!(redlock.list("*".repeat(1_025)).await, Err(redquorum::ListError::Invalid(_))));
     sleep(TTL).await;

@@ -12,7 +12,8 @@ for_each_primitive!(
     dropping_the_client_frees_no_key_of_a_living_guard
 );
 
-/// A rival asks for the guard's last key. Returns when it got it, and the latest deadline that the guard has shown.
+/// A rival asks for the guard's last key. Returns when it got it, and the latest deadline that the
+/// guard has shown.
 async fn succession<G: Guard>(guard: &G, rival: &Redlock) -> (Instant, Instant) {
     let key = guard.locks().last().unwrap().key();
     let request = rival.lock(key).wait(10 * TTL);
@@ -31,7 +32,8 @@ async fn close_leaves_the_keys_of_a_living_guard<G: Guard>(make: Make<G>) {
     let (_cluster, [redlock, rival]) = start().await;
     let guard = make(&redlock).keep_alive().await.unwrap();
 
-    let (is_clean, (next, shown)) = tokio::join!(redlock.close(TTL / 2), succession(&guard, &rival));
+    let (is_clean, (next, shown)) =
+        tokio::join!(redlock.close(TTL / 2), succession(&guard, &rival));
 
     assert!(!is_clean && guard.lost().await == Lost::Closed);
     assert!(next >= shown && next < shown + ms(200), "{next:?} for {shown:?}");
@@ -66,7 +68,8 @@ async fn max_hold_frees_no_key_before_the_shown_deadline<G: Guard>(make: Make<G>
 async fn a_change_of_nodes_frees_no_key_of_a_living_guard<G: Guard>(make: Make<G>) {
     let cluster = MemoryCluster::new(6);
     let (old, new) = cluster.nodes().split_at(3);
-    let build = async || Redlock::builder().nodes(old).without_restart_delay().build().await.unwrap();
+    let build =
+        async || Redlock::builder().nodes(old).without_restart_delay().build().await.unwrap();
     let (redlock, rival) = (build().await, build().await);
     let guard = make(&redlock).keep_alive().await.unwrap();
     let close = async {

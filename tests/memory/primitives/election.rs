@@ -8,7 +8,8 @@ use super::*;
 async fn resigning_hands_over_with_a_higher_term() {
     let (_cluster, [a, b, observer]) = start().await;
     let mut changes = observer.election("e").observe(ms(500));
-    let mut next = async || changes.next().await.unwrap().unwrap().map(|leader| (leader.value, leader.term));
+    let mut next =
+        async || changes.next().await.unwrap().unwrap().map(|leader| (leader.value, leader.term));
     assert_eq!(next().await, None);
 
     let first = a.election("e").campaign("a").await.unwrap();

@@ -33,7 +33,9 @@ async fn extra_commands_are_sent_only_for_metadata() {
 #[tokio::test(start_paused = true)]
 async fn revocation_frees_the_lock_only_after_the_holders_validity() {
     let (_cluster, [a, b]) = start().await;
-    for (request, expected) in [(a.lock("k"), Lost::Expired), (a.lock("k").keep_alive(), Lost::TakenOver)] {
+    for (request, expected) in
+        [(a.lock("k"), Lost::Expired), (a.lock("k").keep_alive(), Lost::TakenOver)]
+    {
         let guard = request.metadata("hung").await.unwrap();
         let value = guard.value().unwrap();
         b.revoke("k", &value).await.unwrap();
@@ -44,12 +46,16 @@ async fn revocation_frees_the_lock_only_after_the_holders_validity() {
         assert!(free_in >= guard.remaining());
 
         let (next, took) = timed(b.acquire("k")).await;
-        assert!(next.is_ok() && !guard.is_valid() && took >= free_in && took < free_in + ms(200), "{took:?}");
+        assert!(
+            next.is_ok() && !guard.is_valid() && took >= free_in && took < free_in + ms(200),
+            "{took:?}"
+        );
         assert_eq!(guard.lost().await, expected);
     }
 }
 
-/// The other nodes may have missed the revocation or be down. The holder would restore its key once the tombstone expires.
+/// The other nodes may have missed the revocation or be down. The holder would restore its key once
+/// the tombstone expires.
 #[tokio::test(start_paused = true)]
 async fn one_tombstone_ends_a_renewed_lock() {
     for delay in [Duration::ZERO, 5 * RTT] {
@@ -108,8 +114,11 @@ async fn listing_needs_a_quorum_and_flags_keys_held_on_a_minority() {
     cluster.node(0).crash();
     let list = async |pattern, limit| {
         let listing = redlock.list(pattern).limit(limit).await.unwrap();
-        let locks: Vec<_> =
-            listing.locks.iter().map(|lock| format!("{} {}", lock.key(), lock.holder().is_some())).collect();
+        let locks: Vec<_> = listing
+            .locks
+            .iter()
+            .map(|lock| format!("{} {}", lock.key(), lock.holder().is_some()))
+            .collect();
         (locks.join(", "), listing.truncated)
     };
 
@@ -123,14 +132,19 @@ async fn listing_needs_a_quorum_and_flags_keys_held_on_a_minority() {
 
 #[tokio::test(start_paused = true)]
 async fn a_listing_says_when_too_few_nodes_vote_to_rule_out_a_lock() {
-    for (young, crashed, may_miss_locks) in [(0, 1, false), (1, 0, false), (1, 1, true), (2, 0, true)] {
+    for (young, crashed, may_miss_locks) in
+        [(0, 1, false), (1, 0, false), (1, 1, true), (2, 0, true)]
+    {
         let cluster = redquorum::testing::MemoryCluster::new(3);
         cluster.nodes()[young..].iter().for_each(|node| node.set_age(10 * TTL));
         let redlock = cluster.builder().restart_delay(2 * TTL).build().await.unwrap();
         cluster.nodes()[3 - crashed..].iter().for_each(|node| node.crash());
 
         let listing = redlock.list("*").await.unwrap();
-        assert_eq!((listing.may_miss_locks, listing.non_voting.is_some()), (may_miss_locks, young > 0));
+        assert_eq!(
+            (listing.may_miss_locks, listing.non_voting.is_some()),
+            (may_miss_locks, young > 0)
+        );
 
         sleep(3 * TTL).await;
         let listing = redlock.list("*").await.unwrap();

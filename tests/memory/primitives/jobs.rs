@@ -32,7 +32,8 @@ async fn standby_instances_take_over_from_a_failed_one() {
         sleep(ms(millis)).await;
         run(job(redlock, "1"), true).await.unwrap()
     };
-    let (first, second, third) = tokio::join!(run(job(&a, "1"), false), later(&b, 200), later(&c, 400));
+    let (first, second, third) =
+        tokio::join!(run(job(&a, "1"), false), later(&b, 200), later(&c, 400));
 
     assert_eq!(first.unwrap_err().to_string(), "the work failed");
     assert!(matches!(second, Once::Ran { output: 2, recorded: true, .. }), "{second:?}");
@@ -59,7 +60,8 @@ async fn concurrent_hosts_respect_a_failing_jobs_attempt_limit() {
             starts.fetch_add(1, Ordering::SeqCst);
             Err::<(), _>(Error::Acquire(AcquireError::Closed))
         };
-        let errors = join_all(hosts.iter().map(|host| job(host, "1").attempts(limit).run(work))).await;
+        let errors =
+            join_all(hosts.iter().map(|host| job(host, "1").attempts(limit).run(work))).await;
 
         let is_exhausted = |error: &&Result<_, _>| {
             matches!(error, Err(Error::Acquire(AcquireError::AttemptsExhausted { attempts, last: Some(last), .. }))
@@ -129,7 +131,10 @@ async fn a_shorter_retention_shortens_no_record() {
     assert_eq!(redlock.history("job").await.unwrap().len(), 3);
     assert_eq!(run(brief("done"), true).await.unwrap(), Once::AlreadyDone);
     let refused = brief("failed").attempts(2).begin().await;
-    assert!(matches!(refused, Err(AcquireError::AttemptsExhausted { attempts: 2, .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(AcquireError::AttemptsExhausted { attempts: 2, .. })),
+        "{refused:?}"
+    );
 
     sleep(ms(120_000)).await;
     assert_eq!(redlock.history("job").await.unwrap(), []);
@@ -146,10 +151,16 @@ async fn used_up_attempts_are_reported_while_another_period_runs() {
 
     for period in ["failed", "crashed"] {
         let refused = limited(period, 1).begin().await;
-        assert!(matches!(refused, Err(AcquireError::AttemptsExhausted { attempts: 1, .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Err(AcquireError::AttemptsExhausted { attempts: 1, .. })),
+            "{refused:?}"
+        );
     }
     for (period, limit) in [("failed", 2), ("running", 1)] {
-        assert!(matches!(limited(period, limit).begin().await, Ok(OnceStart::InProgress)), "{period}");
+        assert!(
+            matches!(limited(period, limit).begin().await, Ok(OnceStart::InProgress)),
+            "{period}"
+        );
     }
 }
 
@@ -167,9 +178,15 @@ async fn the_history_has_the_last_attempt_of_ten_periods() {
 
     let history = redlock.history("job").await.unwrap();
     assert_eq!(history[0].to_string(), r"attempt 2 by web-3\u{1b} failed: no disk");
-    assert_eq!((history.len(), &*history[9].period, &history[9].result), (10, "2", &JobResult::Succeeded));
+    assert_eq!(
+        (history.len(), &*history[9].period, &history[9].result),
+        (10, "2", &JobResult::Succeeded)
+    );
     let first = job(&redlock, "1").success().await.unwrap();
-    assert!(first.runner.starts_with(&format!("pid {} on ", std::process::id())) && first.ended_at.is_some());
+    assert!(
+        first.runner.starts_with(&format!("pid {} on ", std::process::id()))
+            && first.ended_at.is_some()
+    );
     cluster.majority().iter().for_each(|node| node.crash());
     assert!(redlock.history("job").await.is_err());
 }
@@ -189,7 +206,8 @@ async fn hold_at_least_retries_a_split_vote_but_not_a_held_lock() {
 #[tokio::test(start_paused = true)]
 async fn the_history_keeps_the_reason_for_a_failure() {
     let (_cluster, [redlock]) = start().await;
-    let reported = job(&redlock, "1").run_reporting(async |_| Err::<(), _>(io::Error::other("disk full")));
+    let reported =
+        job(&redlock, "1").run_reporting(async |_| Err::<(), _>(io::Error::other("disk full")));
     assert!(reported.await.is_err());
     let marked = job(&redlock, "2").run(async |guard| {
         guard.mark_failed("no input").await;
@@ -197,7 +215,8 @@ async fn the_history_keeps_the_reason_for_a_failure() {
     });
     assert!(marked.await.is_err());
 
-    let results: Vec<_> = redlock.history("job").await.unwrap().into_iter().map(|run| run.result).collect();
+    let results: Vec<_> =
+        redlock.history("job").await.unwrap().into_iter().map(|run| run.result).collect();
     assert_eq!(results, ["no input", "disk full"].map(|reason| JobResult::Failed(reason.into())));
 }
 
@@ -215,12 +234,16 @@ async fn a_repeated_period_keeps_the_retention_of_its_first_attempt() {
 #[tokio::test(start_paused = true)]
 async fn lock_options_can_be_set_after_once_per() {
     let (_cluster, [a, b]) = start().await;
-    let OnceStart::Due(guard) = job(&a, "1").fenced().metadata("first").begin().await.unwrap() else {
+    let OnceStart::Due(guard) = job(&a, "1").fenced().metadata("first").begin().await.unwrap()
+    else {
         panic!("not due");
     };
     assert!(guard.fencing_token().is_some());
     assert_eq!(a.history("job").await.unwrap()[0].runner, "first");
 
     let (waited, took) = timed(run(job(&b, "1").wait(ms(2_000)), true)).await;
-    assert!(waited.unwrap().output().is_none() && (ms(2_000)..ms(3_000)).contains(&took), "{took:?}");
+    assert!(
+        waited.unwrap().output().is_none() && (ms(2_000)..ms(3_000)).contains(&took),
+        "{took:?}"
+    );
 }

@@ -33,6 +33,10 @@ async fn invalid<G: Guard>(request: LockRequest<G>) -> InvalidRequest {
 
 /// The lock keys that any node has.
 fn keys(cluster: &MemoryCluster) -> Vec<String> {
-    let keys = cluster.nodes().iter().flat_map(|node| node.keys()).map(|key| String::from_utf8(key).unwrap());
+    let keys = cluster
+        .nodes()
+        .iter()
+        .flat_map(|node| node.keys())
+        .map(|key| String::from_utf8(key).unwrap());
     keys.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }

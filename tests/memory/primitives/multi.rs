@@ -28,7 +28,10 @@ async fn a_waiting_lock_all_renews_earlier_keys_and_holds_no_later_one() {
     let first = cluster.node(0).holder("a");
 
     sleep(3 * TTL).await;
-    assert_eq!((keys(&cluster), cluster.node(0).holder("a")), (vec!["a".into(), "b".into()], first));
+    assert_eq!(
+        (keys(&cluster), cluster.node(0).holder("a")),
+        (vec!["a".into(), "b".into()], first)
+    );
     drop(held);
     let guard = waiter.await.unwrap();
     assert!(guard.remaining() > TTL * 88 / 100, "{guard:?}");
@@ -71,8 +74,9 @@ async fn lock_all_in_opposite_orders_does_not_deadlock() {
 async fn lock_all_sends_a_linear_number_of_requests_as_keys_become_free() {
     let (cluster, [redlock, other]) = start().await;
     let names: Vec<_> = (0..256).map(|key| format!("{key:03}")).collect();
-    let held =
-        futures::future::try_join_all(names.iter().map(|name| other.lock(name).keep_alive().into_future()));
+    let held = futures::future::try_join_all(
+        names.iter().map(|name| other.lock(name).keep_alive().into_future()),
+    );
     let held = held.await.unwrap();
     let before = cluster.node(0).executed();
     let waiter = waiting(redlock.lock_all(&names).wait_forever()).await;

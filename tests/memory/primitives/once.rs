@@ -8,7 +8,11 @@ use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-async fn run(request: LockRequest, period: &'static str, result: Result<(), ()>) -> Once<Result<(), ()>> {
+async fn run(
+    request: LockRequest,
+    period: &'static str,
+    result: Result<(), ()>,
+) -> Once<Result<(), ()>> {
     // Spawned, which also shows that the future is `Send`.
     tokio::spawn(request.once(period, DAY, async move |_| result)).await.unwrap().unwrap()
 }
@@ -17,7 +21,10 @@ async fn run(request: LockRequest, period: &'static str, result: Result<(), ()>)
 async fn only_a_success_marks_a_period_done_until_its_retention_ends() {
     let (_cluster, [redlock]) = start().await;
     let job = || redlock.lock("job");
-    assert!(matches!(run(job(), "1", Err(())).await, Once::Ran { output: Err(()), recorded: false, .. }));
+    assert!(matches!(
+        run(job(), "1", Err(())).await,
+        Once::Ran { output: Err(()), recorded: false, .. }
+    ));
     assert!(matches!(run(job(), "1", Ok(())).await, Once::Ran { recorded: true, .. }));
     assert!(matches!(run(job(), "2", Ok(())).await, Once::Ran { .. }));
 
@@ -42,7 +49,9 @@ async fn a_job_that_is_cancelled_during_its_work_stays_due() {
 #[tokio::test(start_paused = true)]
 async fn a_run_in_progress_is_reported_or_waited_for() {
     let (_cluster, [a, b]) = start().await;
-    let Ok(OnceStart::Due(guard)) = a.lock("job").begin_once("1", DAY).await else { panic!("not due") };
+    let Ok(OnceStart::Due(guard)) = a.lock("job").begin_once("1", DAY).await else {
+        panic!("not due")
+    };
     let (seen, took) = timed(run(b.lock("job"), "1", Ok(()))).await;
     assert!(seen == Once::InProgress && took <= 5 * RTT, "{took:?}");
     let waiter = tokio::spawn(run(b.lock("job").wait_forever(), "1", Ok(())));
@@ -59,7 +68,10 @@ async fn a_split_vote_does_not_skip_the_job() {
     let (cluster, [redlock]) = start().await;
     cluster.node(4).crash();
     cluster.minority().iter().for_each(|node| node.put("job", b"another loser", Some(ms(100))));
-    assert!(matches!(run(redlock.lock("job").without_waiting(), "1", Ok(())).await, Once::Ran { .. }));
+    assert!(matches!(
+        run(redlock.lock("job").without_waiting(), "1", Ok(())).await,
+        Once::Ran { .. }
+    ));
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +113,10 @@ async fn writing_the_success_record_is_retried_before_the_lock_is_released() {
             Ok::<_, ()>(())
         };
         let outcome = redlock.lock("job").once("1", DAY, work).await;
-        assert!(matches!(outcome, Ok(Once::Ran { recorded, .. }) if recorded == expected), "{outcome:?}");
+        assert!(
+            matches!(outcome, Ok(Once::Ran { recorded, .. }) if recorded == expected),
+            "{outcome:?}"
+        );
     }
 }
 

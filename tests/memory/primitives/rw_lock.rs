@@ -64,9 +64,9 @@ async fn looping_readers_do_not_starve_a_writer() {
     let (_cluster, [writer, readers @ ..]) = start::<5>().await;
     let hold = 50 * RTT;
     for lock in readers.iter().cycle().take(16).map(|redlock| redlock.rw_lock("k")) {
-        tokio::spawn(
-            async move { while lock.read().with(async move |_| sleep(hold).await).await.is_ok() {} },
-        );
+        tokio::spawn(async move {
+            while lock.read().with(async move |_| sleep(hold).await).await.is_ok() {}
+        });
     }
     for pause in 0..50 {
         sleep(3 * pause * RTT).await;
@@ -79,7 +79,8 @@ async fn looping_readers_do_not_starve_a_writer() {
 async fn the_waiting_readers_of_a_client_enter_together() {
     let (_cluster, [a, b]) = start().await;
     let writer = a.rw_lock("k").write().await.unwrap();
-    let readers: Vec<_> = (0..100).map(|_| tokio::spawn(b.rw_lock("k").read().into_future())).collect();
+    let readers: Vec<_> =
+        (0..100).map(|_| tokio::spawn(b.rw_lock("k").read().into_future())).collect();
     sleep(ms(500)).await;
 
     drop(writer);
@@ -93,8 +94,10 @@ async fn the_waiting_readers_of_a_client_enter_together() {
 async fn all_readers_ahead_of_the_next_writer_enter_together() {
     let (_cluster, [first, second, readers @ ..]) = start::<103>().await;
     let writer = first.rw_lock("k").write().await.unwrap();
-    let early: Vec<_> =
-        readers[1..].iter().map(|each| tokio::spawn(each.rw_lock("k").read().into_future())).collect();
+    let early: Vec<_> = readers[1..]
+        .iter()
+        .map(|each| tokio::spawn(each.rw_lock("k").read().into_future()))
+        .collect();
     sleep(10 * RTT).await;
     let next = waiting(second.rw_lock("k").write()).await;
     let late = waiting(readers[0].rw_lock("k").read()).await;

@@ -29,8 +29,10 @@ async fn all_slots_can_be_acquired_and_no_more() {
 async fn waiters_are_woken_in_order() {
     let (_cluster, [holder, a, b]) = start().await;
     let mut held = exhaust(&holder, 5).await;
-    let waiters =
-        [waiting(a.semaphore("s", 5).acquire()).await, waiting(b.semaphore("s", 5).acquire()).await];
+    let waiters = [
+        waiting(a.semaphore("s", 5).acquire()).await,
+        waiting(b.semaphore("s", 5).acquire()).await,
+    ];
 
     for (waiter, slot) in waiters.into_iter().zip([3, 1]) {
         drop(held.remove(slot));
@@ -53,7 +55,8 @@ async fn idle_waiters_share_one_poll_and_get_any_slot_in_order() {
     let before = executed();
     sleep(ms(3_000)).await;
     // Renewals reach all nodes alike, so the difference between the nodes is the polls.
-    let commands: Vec<_> = executed().iter().zip(before).map(|(after, before)| after - before).collect();
+    let commands: Vec<_> =
+        executed().iter().zip(before).map(|(after, before)| after - before).collect();
     assert!(commands.iter().max().unwrap() - commands.iter().min().unwrap() <= 3, "{commands:?}");
 
     for (number, waiter) in waiters.into_iter().enumerate() {
@@ -73,7 +76,10 @@ async fn a_waiter_gets_no_slot_above_its_own_permit_count() {
 
     held.pop();
     let (permit, took) = timed(many).await;
-    assert!(took <= 2 * RTT && permit.as_ref().unwrap().slot() == 3 && !few.is_finished(), "{took:?}");
+    assert!(
+        took <= 2 * RTT && permit.as_ref().unwrap().slot() == 3 && !few.is_finished(),
+        "{took:?}"
+    );
     drop(held.remove(1));
     assert_eq!(few.await.unwrap().slot(), 1);
 }
@@ -93,7 +99,12 @@ async fn waiters_for_one_slot_and_waiters_for_any_slot_do_not_starve_each_other(
                     .await
                     .unwrap();
             } else {
-                redlock.semaphore("s", 2).acquire().with(async |_| sleep(20 * RTT).await).await.unwrap();
+                redlock
+                    .semaphore("s", 2)
+                    .acquire()
+                    .with(async |_| sleep(20 * RTT).await)
+                    .await
+                    .unwrap();
             }
             turns += 1;
         }
@@ -124,12 +135,17 @@ async fn a_short_wait_ends_on_time_despite_many_waiters() {
     for queues in [true, false] {
         let (cluster, [holder]) = start().await;
         let builder = cluster.builder();
-        let redlock = if queues { builder } else { builder.without_wait_queue() }.build().await.unwrap();
+        let redlock =
+            if queues { builder } else { builder.without_wait_queue() }.build().await.unwrap();
         let _held = holder.lock_all((0..100).map(|slot| format!("s:slot:{slot}"))).await.unwrap();
-        let crowd = (0..500).map(|_| redlock.semaphore("s", 256).acquire().wait(10 * RTT).into_future());
+        let crowd =
+            (0..500).map(|_| redlock.semaphore("s", 256).acquire().wait(10 * RTT).into_future());
 
         let (permits, took) = timed(futures::future::join_all(crowd)).await;
-        assert!(took <= 13 * RTT && permits.iter().any(Result::is_ok), "queues: {queues}, {took:?}");
+        assert!(
+            took <= 13 * RTT && permits.iter().any(Result::is_ok),
+            "queues: {queues}, {took:?}"
+        );
     }
 }
 
@@ -157,10 +173,12 @@ async fn a_contended_semaphore_keeps_its_permits_in_use() {
             redlock.semaphore("s", 5).acquire().with(async |_| sleep(hold).await).await.unwrap();
         }
     };
-    let (_, took) = timed(futures::future::join_all(clients.iter().cycle().take(16).map(task))).await;
+    let (_, took) =
+        timed(futures::future::join_all(clients.iter().cycle().take(16).map(task))).await;
 
     let in_use = (hold * turns * 16).div_duration_f64(took);
-    let commands = cluster.nodes().iter().map(|node| node.executed()).sum::<u64>() / u64::from(turns * 16);
+    let commands =
+        cluster.nodes().iter().map(|node| node.executed()).sum::<u64>() / u64::from(turns * 16);
     println!("{in_use:.2} permits in use, {commands} commands a turn");
     assert!((4.5..=5.0).contains(&in_use) && commands < 30);
 }

@@ -17,7 +17,8 @@ pub const RTT: Duration = ms(10);
 /// Five nodes at a distance of one [`RTT`], and clients with default settings.
 pub async fn start<const N: usize>() -> (MemoryCluster, [Redlock; N]) {
     let cluster = MemoryCluster::new(5);
-    let clients = futures::future::try_join_all((0..N).map(|_| cluster.builder().build())).await.unwrap();
+    let clients =
+        futures::future::try_join_all((0..N).map(|_| cluster.builder().build())).await.unwrap();
     cluster.nodes().iter().for_each(|node| node.delay(RTT));
     (cluster, clients.try_into().unwrap())
 }
@@ -37,11 +38,17 @@ pub async fn timed<T>(future: impl IntoFuture<Output = T>) -> (T, Duration) {
 
 pub const SECOND: Duration = ms(1_000);
 
-/// Three nodes at this distance that take this long for each request, and clients with default settings.
-pub async fn nodes(clients: usize, distance: Duration, spacing: Duration) -> (MemoryCluster, Vec<Redlock>) {
+/// Three nodes at this distance that take this long for each request, and clients with default
+/// settings.
+pub async fn nodes(
+    clients: usize,
+    distance: Duration,
+    spacing: Duration,
+) -> (MemoryCluster, Vec<Redlock>) {
     let cluster = MemoryCluster::new(3);
-    let clients =
-        futures::future::try_join_all((0..clients).map(|_| cluster.builder().build())).await.unwrap();
+    let clients = futures::future::try_join_all((0..clients).map(|_| cluster.builder().build()))
+        .await
+        .unwrap();
     for node in cluster.nodes() {
         node.delay(distance);
         node.space_requests(spacing);

@@ -56,7 +56,10 @@ async fn an_extension_cancelled_at_any_await_keeps_the_lock() {
 
             let extended = cancelled_after(polls, guard.extend(Duration::from_secs(10))).await;
 
-            assert!(guard.is_valid() && guard.remaining() <= before, "{weather:?} after {polls} polls");
+            assert!(
+                guard.is_valid() && guard.remaining() <= before,
+                "{weather:?} after {polls} polls"
+            );
             super::support::heal(&cluster);
             tokio::time::sleep(Duration::from_millis(2_500)).await;
             guard.extend(Duration::from_secs(10)).await.unwrap();
@@ -96,13 +99,14 @@ async fn close_at_any_time_ends_every_wait() {
                 matches!(outcome, Ok(()) | Err(redquorum::AcquireError::Closed)),
                 "{weather:?}: {outcome:?}"
             );
-            // The client waits until the deadline for a node that does not reply to a set, and half a second
-            // more for the connections.
+            // The client waits until the deadline for a node that does not reply to a set, and half
+            // a second more for the connections.
             assert!(took <= Duration::from_millis(20_500), "{weather:?}: {took:?}");
             assert!(matches!(redlock.try_acquire(KEY).await, Err(redquorum::AcquireError::Closed)));
             super::support::heal(&cluster);
             let fresh = cluster.builder().build().await.unwrap();
-            nothing_is_left(&cluster, &fresh, &format!("{weather:?} closed after {millis} ms")).await;
+            nothing_is_left(&cluster, &fresh, &format!("{weather:?} closed after {millis} ms"))
+                .await;
         }
     }
 }

@@ -1,7 +1,8 @@
-//! A caller that has won cedes the lock to one of its client's callers that began earlier. That moves a lock between tasks.
+//! A caller that has won cedes the lock to one of its client's callers that began earlier. That
+//! moves a lock between tasks.
 //!
-//! The test is the executor of three callers. It brings one to the point of ceding, and then runs every short sequence of
-//! polls, drops and pauses. It does not interleave threads within a poll.
+//! The test is the executor of three callers. It brings one to the point of ceding, and then runs
+//! every short sequence of polls, drops and pauses. It does not interleave threads within a poll.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,12 +40,15 @@ fn scripts() -> Vec<Vec<Step>> {
     let pauses = [CEDE_TIMEOUT, TTL].map(Step::Pause);
     let steps = [&CALLERS.map(Step::Poll)[..], &CALLERS.map(Step::Drop), &pauses].concat();
     let (mut scripts, mut extended) = (vec![Vec::new()], 0);
-    while let Some(script) = scripts.get(extended).filter(|script| script.len() < MAX_STEPS).cloned() {
+    while let Some(script) =
+        scripts.get(extended).filter(|script| script.len() < MAX_STEPS).cloned()
+    {
         let is_possible = |step: &&Step| match **step {
             Step::Poll(caller) | Step::Drop(caller) => !script.contains(&Step::Drop(caller)),
             Step::Pause(_) => true,
         };
-        scripts.extend(steps.iter().filter(is_possible).map(|step| [&script[..], &[*step]].concat()));
+        scripts
+            .extend(steps.iter().filter(is_possible).map(|step| [&script[..], &[*step]].concat()));
         extended += 1;
     }
     scripts
@@ -76,14 +80,23 @@ struct Executor {
 }
 
 impl Executor {
-    /// The callers enter the queue in this order. The first has won and ceded, and the others have not been polled since.
+    /// The callers enter the queue in this order. The first has won and ceded, and the others have
+    /// not been polled since.
     async fn after_ceding(entries: [usize; 3], case: String) -> Self {
         let (cluster, [redlock, other]) = start_with_ttl(3).await;
         let held = other.acquire(KEY).await.unwrap();
         let woken = Arc::new(Notify::new());
-        let tasks = CALLERS.map(|_| Arc::new(Task { is_woken: false.into(), executor: woken.clone() }));
-        let mut executor =
-            Self { cluster, calls: Vec::new(), tasks, woken, served: Vec::new(), values: Vec::new(), case };
+        let tasks =
+            CALLERS.map(|_| Arc::new(Task { is_woken: false.into(), executor: woken.clone() }));
+        let mut executor = Self {
+            cluster,
+            calls: Vec::new(),
+            tasks,
+            woken,
+            served: Vec::new(),
+            values: Vec::new(),
+            case,
+        };
         for caller in CALLERS {
             executor.calls.push(Some(redlock.lock(KEY).wait_forever().into_future().boxed_local()));
             executor.poll(caller);
@@ -95,7 +108,11 @@ impl Executor {
 
         held.release().await.unwrap();
         executor.run(&entries[..1], MOMENT).await;
-        assert_eq!((holders(&executor.cluster), executor.served.len()), (3, 0), "{entries:?}: not ceded");
+        assert_eq!(
+            (holders(&executor.cluster), executor.served.len()),
+            (3, 0),
+            "{entries:?}: not ceded"
+        );
         executor
     }
 
@@ -109,7 +126,11 @@ impl Executor {
         let value = guard.value().unwrap();
         let held = self.cluster.nodes().iter().filter_map(|node| node.holder(KEY));
         let votes = held.filter(|holder| value.starts_with(holder.trim_end_matches('…'))).count();
-        assert!(guard.is_valid() && votes >= 2, "{}: {caller} got a lock that has ended", self.case);
+        assert!(
+            guard.is_valid() && votes >= 2,
+            "{}: {caller} got a lock that has ended",
+            self.case
+        );
         assert!(!self.values.contains(&value), "{}: one lock was granted twice", self.case);
         self.values.push(value);
         self.served.push(caller);
@@ -161,8 +182,8 @@ async fn check(entries: [usize; 3], script: &[Step]) {
     assert_eq!((holders(&executor.cluster), waiters), (0, 0), "{case}: keys and waiters left");
 }
 
-/// Each caller that is not dropped gets a valid lock of its own, and nothing is left on the nodes. If no caller is slow, they
-/// get it in the order in which they began.
+/// Each caller that is not dropped gets a valid lock of its own, and nothing is left on the nodes.
+/// If no caller is slow, they get it in the order in which they began.
 #[tokio::test(start_paused = true)]
 async fn a_ceded_lock_reaches_one_caller_in_every_order_of_polls_drops_and_pauses() {
     // The winner has one earlier caller, or two that entered in the wrong order.

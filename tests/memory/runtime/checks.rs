@@ -114,7 +114,10 @@ async fn a_key_lost_during_a_round_is_restored_after_the_round() {
         });
         sleep(AT_ONCE).await;
 
-        assert!(cluster.node(0).holder(guard.key().as_bytes()).is_some(), "extension: {is_extension}");
+        assert!(
+            cluster.node(0).holder(guard.key().as_bytes()).is_some(),
+            "extension: {is_extension}"
+        );
     }
 }
 

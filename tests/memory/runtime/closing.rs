@@ -8,7 +8,8 @@ use redquorum::{AcquireError, BuildError, InvalidRequest, ResumeError};
 
 use super::support::{KEY, cancelled_after, holders, spawn_close, start};
 
-/// `close` returns true only if all cleanups are done, including pending ones that no task has started yet.
+/// `close` returns true only if all cleanups are done, including pending ones that no task has
+/// started yet.
 #[tokio::test(start_paused = true)]
 async fn close_counts_cleanups_that_have_not_started() {
     let (cluster, [redlock]) = start(3).await;
@@ -46,7 +47,8 @@ async fn has_quorum_is_false_while_the_client_closes() {
     assert!(!closing.is_finished() && !redlock.has_quorum());
 }
 
-/// A client that is closing grants no lock, at whatever point its acquire was, and leaves no key of it.
+/// A client that is closing grants no lock, at whatever point its acquire was, and leaves no key of
+/// it.
 #[tokio::test(start_paused = true)]
 async fn a_closing_client_grants_no_lock() {
     for polls in 1..10 {
@@ -86,7 +88,8 @@ async fn a_closing_client_refuses_to_resume_a_lock() {
     assert!(closing.await.unwrap());
 }
 
-/// A client whose runtime has ended fails at once, instead of waiting for replies that cannot arrive.
+/// A client whose runtime has ended fails at once, instead of waiting for replies that cannot
+/// arrive.
 #[test]
 fn client_of_an_ended_runtime_is_closed() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -115,22 +118,23 @@ fn close_returns_false_if_the_runtime_ended_while_a_renewed_lock_was_held() {
     assert!(guard.is_valid());
 }
 
-/// A client name that servers would reject is refused at once. Otherwise its connections would be unnamed,
-/// and `doctor` would miss the client during a node change.
+/// A client name that servers would reject is refused at once. Otherwise its connections would be
+/// unnamed, and `doctor` would miss the client during a node change.
 #[tokio::test(start_paused = true)]
 async fn an_invalid_client_name_is_refused() {
     let cluster = MemoryCluster::new(3);
     for name in ["billing service", "bill\ning", "Abrechnung für März"] {
         let built = cluster.builder().client_name(name).build().await;
-        let refused = matches!(&built, Err(BuildError::Invalid(InvalidRequest::MalformedClientName { .. })));
+        let refused =
+            matches!(&built, Err(BuildError::Invalid(InvalidRequest::MalformedClientName { .. })));
         assert!(refused, "{name}: {built:?}");
     }
     let redlock = cluster.builder().client_name("billing-1.example:eu/west").build().await.unwrap();
     assert!(redlock.client_name().starts_with("billing-1.example:eu/west@"));
 }
 
-/// If foreign code panics in one of the client's tasks, the client closes instead of running without that
-/// task.
+/// If foreign code panics in one of the client's tasks, the client closes instead of running
+/// without that task.
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_a_task_closes_the_client() {
     let (cluster, [redlock]) = start(3).await;
@@ -146,11 +150,13 @@ async fn a_panic_in_a_task_closes_the_client() {
     assert!(matches!(redlock.acquire(KEY).await, Err(AcquireError::Closed)));
 }
 
-/// A pause of zero is refused, since the other tasks of the thread would never run. With the shortest pause they run.
+/// A pause of zero is refused, since the other tasks of the thread would never run. With the
+/// shortest pause they run.
 #[tokio::test(start_paused = true)]
 async fn retry_delays_always_yield_to_other_tasks() {
     let cluster = MemoryCluster::new(3);
-    let zero = cluster.builder().retry_delay(Duration::ZERO, Duration::from_millis(1)).build().await;
+    let zero =
+        cluster.builder().retry_delay(Duration::ZERO, Duration::from_millis(1)).build().await;
     let expected = InvalidRequest::ZeroTimeout { name: "first retry pause" };
     assert!(matches!(zero, Err(BuildError::Invalid(error)) if error == expected));
 

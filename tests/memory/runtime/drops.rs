@@ -65,10 +65,12 @@ async fn aborting_a_task_releases_its_lock() {
     }
 }
 
-/// Guards that outlive their runtime, and clients too, are dropped without a panic and without a hang.
+/// Guards that outlive their runtime, and clients too, are dropped without a panic and without a
+/// hang.
 #[test]
 fn dropping_after_runtime_shutdown_neither_panics_nor_hangs() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
     let (guard, redlock) = runtime.block_on(async {
         let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
         (redlock.acquire(KEY).await.unwrap(), redlock)
@@ -84,7 +86,8 @@ fn dropping_after_runtime_shutdown_neither_panics_nor_hangs() {
 /// A runtime can shut down at once while guards are held, waits go on and tasks watch for a loss.
 #[test]
 fn runtime_shuts_down_with_active_guards_and_waiters() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
     runtime.block_on(async {
         let (cluster, [redlock]) = start(3).await;
         let guard = redlock.acquire(KEY).await.unwrap();
@@ -101,7 +104,8 @@ fn runtime_shuts_down_with_active_guards_and_waiters() {
     harness::ends("the shutdown", move || drop(runtime));
 }
 
-/// When the last handle is gone, the client's tasks end. Before that they write all releases that were begun.
+/// When the last handle is gone, the client's tasks end. Before that they write all releases that
+/// were begun.
 #[tokio::test(start_paused = true)]
 async fn dropping_the_last_handle_ends_all_tasks() {
     let baseline = tokio::runtime::Handle::current().metrics().num_alive_tasks();
@@ -118,7 +122,11 @@ async fn dropping_the_last_handle_ends_all_tasks() {
         assert_eq!(lost.await, redquorum::Lost::Released);
 
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), baseline, "round {round}");
+        assert_eq!(
+            tokio::runtime::Handle::current().metrics().num_alive_tasks(),
+            baseline,
+            "round {round}"
+        );
         cluster.node(0).heal();
         assert!(cluster.nodes()[1..].iter().all(|node| node.keys().is_empty()), "round {round}");
         cluster.node(0).wipe();

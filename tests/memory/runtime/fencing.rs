@@ -18,8 +18,8 @@ async fn client(cluster: &MemoryCluster) -> Redlock {
     cluster.builder().wall_clock_off(BEHIND).build().await.unwrap()
 }
 
-/// A client whose next fenced acquire must raise counters: two of five nodes have a higher one than the
-/// others.
+/// A client whose next fenced acquire must raise counters: two of five nodes have a higher one than
+/// the others.
 async fn at_odds(cluster: &MemoryCluster) -> (Redlock, FencingToken) {
     let redlock = client(cluster).await;
     let mut last = None;
@@ -39,8 +39,8 @@ fn counters(cluster: &MemoryCluster) -> Vec<u64> {
     cluster.nodes().iter().map(|node| node.fencing_counter(KEY).unwrap_or(0)).collect()
 }
 
-/// If a fenced acquire is dropped at any await, also in its second round, it leaves only counters behind. The next
-/// holder has a greater token than the last one.
+/// If a fenced acquire is dropped at any await, also in its second round, it leaves only counters
+/// behind. The next holder has a greater token than the last one.
 #[tokio::test(start_paused = true)]
 async fn a_fenced_acquire_cancelled_at_any_await_leaves_no_key() {
     for weather in WEATHERS {
@@ -61,7 +61,8 @@ async fn a_fenced_acquire_cancelled_at_any_await_leaves_no_key() {
                 raised |= cluster.node(4).executed() > before + 1;
                 let token = guard.unwrap().fencing_token().unwrap();
                 assert!(token > last, "{weather:?}: {token} after {last}");
-                let standing = counters(&cluster).into_iter().filter(|counter| *counter >= token.as_u64());
+                let standing =
+                    counters(&cluster).into_iter().filter(|counter| *counter >= token.as_u64());
                 assert!(standing.count() >= 3, "{weather:?}");
             }
 
@@ -75,7 +76,8 @@ async fn a_fenced_acquire_cancelled_at_any_await_leaves_no_key() {
     }
 }
 
-/// Tokens rise from holder to holder through the queue, and each waiter that is woken gets a token of its own.
+/// Tokens rise from holder to holder through the queue, and each waiter that is woken gets a token
+/// of its own.
 #[tokio::test(start_paused = true)]
 async fn queued_waiters_get_increasing_tokens() {
     let cluster = MemoryCluster::new(3);
@@ -92,8 +94,8 @@ async fn queued_waiters_get_increasing_tokens() {
     }
 }
 
-/// An auto-renewed lock has the same token for as long as it is held, and its counters stay on a quorum. A node that
-/// lost its memory gets the counter together with the key.
+/// An auto-renewed lock has the same token for as long as it is held, and its counters stay on a
+/// quorum. A node that lost its memory gets the counter together with the key.
 #[tokio::test(start_paused = true)]
 async fn renewed_locks_keep_their_token() {
     let cluster = MemoryCluster::new(3);
@@ -117,7 +119,8 @@ async fn scoped_work_receives_its_token() {
     let cluster = MemoryCluster::new(3);
     let redlock = client(&cluster).await;
     let first = redlock.lock(KEY).fenced().with(async |guard| guard.fencing_token()).await.unwrap();
-    let second = redlock.lock(KEY).fenced().with(async |guard| guard.fencing_token()).await.unwrap();
+    let second =
+        redlock.lock(KEY).fenced().with(async |guard| guard.fencing_token()).await.unwrap();
     assert!(first.is_some() && second > first);
     assert_eq!(redlock.with_lock(KEY, async |guard| guard.fencing_token()).await.unwrap(), None);
 }

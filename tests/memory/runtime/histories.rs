@@ -1,4 +1,5 @@
-//! Random histories through the public interface: clients, faults and cancellations, all from one seed.
+//! Random histories through the public interface: clients, faults and cancellations, all from one
+//! seed.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -55,7 +56,8 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
     }
 }
 
-/// Invariants: never two valid leases. When the faults are over, no key is left, and every client gets the lock.
+/// Invariants: never two valid leases. When the faults are over, no key is left, and every client
+/// gets the lock.
 #[test]
 fn random_operation_sequences_keep_the_invariants() {
     hold_the_invariants(false, SEEDS);
@@ -70,8 +72,11 @@ fn random_operation_sequences_keep_the_invariants_during_reconfiguration() {
 fn hold_the_invariants(changing: bool, usual: u64) {
     let (mut grants, seeds) = (0, seeds(usual));
     for seed in seeds.clone() {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .start_paused(true)
+            .build()
+            .unwrap();
         let local = tokio::task::LocalSet::new();
         grants += runtime.block_on(local.run_until(history(seed, changing)));
     }
@@ -131,8 +136,8 @@ async fn history(seed: u64, changing: bool) -> usize {
     witness.borrow().grants
 }
 
-/// Keeps moving all clients to other node lists. Each step begins when every client has taken the previous
-/// one.
+/// Keeps moving all clients to other node lists. Each step begins when every client has taken the
+/// previous one.
 async fn change(cluster: MemoryCluster, clients: Vec<Redlock>, seed: u64) {
     let mut random = StdRng::seed_from_u64(!seed);
     let mut present: Vec<_> = cluster.nodes().iter().collect();
@@ -147,7 +152,8 @@ async fn change(cluster: MemoryCluster, clients: Vec<Redlock>, seed: u64) {
                     let step = redlock.change_nodes(nodes.iter().copied(), after.iter().copied());
                     match tokio::time::timeout(patience, step).await {
                         Ok(Ok(())) => break,
-                        Ok(Err(ChangeError::Unusable(_) | ChangeError::NoVotes { .. })) | Err(_) => {}
+                        Ok(Err(ChangeError::Unusable(_) | ChangeError::NoVotes { .. }))
+                        | Err(_) => {}
                         Ok(Err(error)) => panic!("{error:#}"),
                     }
                 }
@@ -159,7 +165,13 @@ async fn change(cluster: MemoryCluster, clients: Vec<Redlock>, seed: u64) {
 }
 
 /// One client's random workload: acquire, hold, extend, overrun, release, drop, cancel.
-async fn live(client: usize, redlock: Redlock, ttl: Duration, seed: u64, witness: Rc<RefCell<Witness>>) {
+async fn live(
+    client: usize,
+    redlock: Redlock,
+    ttl: Duration,
+    seed: u64,
+    witness: Rc<RefCell<Witness>>,
+) {
     let mut random = StdRng::seed_from_u64(seed ^ ((client as u64 + 1) << 32));
     for _ in 0..random.random_range(5..30) {
         tokio::time::sleep(Duration::from_millis(random.random_range(0..200))).await;
@@ -182,7 +194,8 @@ async fn live(client: usize, redlock: Redlock, ttl: Duration, seed: u64, witness
             }
         }
         if random.random_bool(0.2) {
-            // This client holds the lock beyond its validity. Its late release must not harm another holder.
+            // This client holds the lock beyond its validity. Its late release must not harm
+            // another holder.
             tokio::time::sleep(ttl * 2).await;
         }
         witness.borrow_mut().over(client);

@@ -1,5 +1,5 @@
-//! Executors that run a woken task at once, inside `wake`. The task may then use any guard, so the client must not wait
-//! for a mutex that the waking thread holds.
+//! Executors that run a woken task at once, inside `wake`. The task may then use any guard, so the
+//! client must not wait for a mutex that the waking thread holds.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -35,7 +35,8 @@ async fn with_inline<F: IntoFuture>(
     action: impl Fn(LockGuard) + Send + Sync + 'static,
 ) -> F::Output {
     let task = poll_fn(|cx| cx.waker().clone().into()).await;
-    let inline = Arc::new(Inline { guard: Mutex::new(Some(guard)), action: Box::new(action), task });
+    let inline =
+        Arc::new(Inline { guard: Mutex::new(Some(guard)), action: Box::new(action), task });
     let waker = Waker::from(inline.clone());
     let mut future = pin!(future.into_future());
     let output = poll_fn(|_| future.as_mut().poll(&mut Context::from_waker(&waker))).await;

@@ -8,8 +8,8 @@ use redquorum::{ExtendError, Lost, ReleaseError};
 
 use super::support::{KEY, start};
 
-/// Invariant (rule 8): with all nodes hung, the loss is reported by the end of validity, and at most 5 ms
-/// before it.
+/// Invariant (rule 8): with all nodes hung, the loss is reported by the end of validity, and at
+/// most 5 ms before it.
 #[tokio::test(start_paused = true)]
 async fn loss_is_reported_by_expiry_when_all_nodes_hang() {
     let (cluster, [redlock]) = start(3).await;
@@ -21,7 +21,10 @@ async fn loss_is_reported_by_expiry_when_all_nodes_hang() {
     assert_eq!(guard.lost().await, Lost::Expired);
 
     let told = acquired.elapsed();
-    assert!(told <= validity && told + Duration::from_millis(5) >= validity, "{told:?} of {validity:?}");
+    assert!(
+        told <= validity && told + Duration::from_millis(5) >= validity,
+        "{told:?} of {validity:?}"
+    );
 }
 
 /// An extension moves the moment of loss. Tasks that watch for it need not do anything.
@@ -43,7 +46,10 @@ async fn an_extension_postpones_the_lost_signal() {
 
     let told = lost.await.unwrap();
     assert!(told > Duration::from_millis(14_800) && told < Duration::from_secs(15), "{told:?}");
-    assert!(matches!(guard.extend(Duration::from_secs(10)).await, Ok(()) | Err(ExtendError::Expired { .. })));
+    assert!(matches!(
+        guard.extend(Duration::from_secs(10)).await,
+        Ok(()) | Err(ExtendError::Expired { .. })
+    ));
 }
 
 /// Invariant (rule 8): `lost()` resolves before the first byte of the release leaves.
@@ -61,8 +67,8 @@ async fn the_lost_future_resolves_before_the_release_is_sent() {
     assert_eq!(cluster.node(0).executed(), executed, "the node's task has not even run");
 }
 
-/// If a majority lacks the holder's value, the lock is lost. Both the extension and the `lost()` futures
-/// report that at once.
+/// If a majority lacks the holder's value, the lock is lost. Both the extension and the `lost()`
+/// futures report that at once.
 #[tokio::test(start_paused = true)]
 async fn a_key_missing_on_a_majority_is_a_loss() {
     let (cluster, [redlock]) = start(3).await;
@@ -77,7 +83,11 @@ async fn a_key_missing_on_a_majority_is_a_loss() {
     assert_eq!(lost.await.unwrap(), Lost::Forgotten);
     assert!(!guard.is_valid());
     assert!(matches!(guard.release().await, Err(ReleaseError::Expired { .. })));
-    assert_eq!(cluster.node(1).holder(KEY).as_deref(), Some("\"rival\""), "another's key is not touched");
+    assert_eq!(
+        cluster.node(1).holder(KEY).as_deref(),
+        Some("\"rival\""),
+        "another's key is not touched"
+    );
     assert_eq!(cluster.node(2).holder(KEY), None, "the rest of ours is gone");
 }
 
@@ -98,8 +108,8 @@ async fn extension_restores_a_missing_key() {
     assert!(cluster.nodes().iter().all(|node| node.holder(KEY).is_some()));
 }
 
-/// Invariant (rule 1): the time in which the machine was suspended counts for the validity. The process only sees that the clock
-/// has jumped, and needs no network call to know of the loss.
+/// Invariant (rule 1): the time in which the machine was suspended counts for the validity. The
+/// process only sees that the clock has jumped, and needs no network call to know of the loss.
 #[tokio::test]
 async fn system_suspend_counts_against_validity() {
     let clock = ManualClock::new();

@@ -1,8 +1,9 @@
 //! Simulation of the runtime: the public interface on nodes in memory, under tokio's paused clock.
 //!
-//! The protocol simulation shows that the decisions are right. These tests show that the runtime around them loses nothing:
-//! every await is cancelled in turn, guards are dropped everywhere, clients are closed at any time. There is no real socket
-//! under the paused clock, so minutes pass in milliseconds.
+//! The protocol simulation shows that the decisions are right. These tests show that the runtime
+//! around them loses nothing: every await is cancelled in turn, guards are dropped everywhere,
+//! clients are closed at any time. There is no real socket under the paused clock, so minutes pass
+//! in milliseconds.
 
 mod cancel;
 mod ceding;

@@ -11,11 +11,13 @@ use super::support::{
     KEY, TTL, cancelled_after, client, heal, holders, nothing_is_left, start, start_with_ttl,
 };
 
-/// A lock is never free during a transfer, whether or not either side auto-renews it. The transfer ends the
-/// first guard.
+/// A lock is never free during a transfer, whether or not either side auto-renews it. The transfer
+/// ends the first guard.
 #[tokio::test(start_paused = true)]
 async fn a_lock_is_never_free_during_a_transfer() {
-    for (renewed_before, renewed_after) in [(false, false), (false, true), (true, false), (true, true)] {
+    for (renewed_before, renewed_after) in
+        [(false, false), (false, true), (true, false), (true, true)]
+    {
         let (cluster, [here, there, rival]) = start_with_ttl(3).await;
         let request = here.lock(KEY);
         let guard = if renewed_before { request.keep_alive() } else { request }.await.unwrap();
@@ -52,8 +54,8 @@ async fn a_lock_is_never_free_during_a_transfer() {
     }
 }
 
-/// Invariant (rule 7): parts that come after the end of validity are refused, although the nodes may still have the keys, and
-/// nothing is sent.
+/// Invariant (rule 7): parts that come after the end of validity are refused, although the nodes
+/// may still have the keys, and nothing is sent.
 #[tokio::test(start_paused = true)]
 async fn expired_parts_are_refused() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
@@ -82,8 +84,8 @@ async fn a_resume_confirmed_after_expiry_does_not_count() {
     nothing_is_left(&cluster, &there, "refused").await;
 }
 
-/// If a majority has lost the lock or given it to another client, the other process cannot resume it. The other
-/// client's key is not touched.
+/// If a majority has lost the lock or given it to another client, the other process cannot resume
+/// it. The other client's key is not touched.
 #[tokio::test(start_paused = true)]
 async fn resuming_a_lock_that_was_lost_in_transfer_fails() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
@@ -99,7 +101,8 @@ async fn resuming_a_lock_that_was_lost_in_transfer_fails() {
     assert_eq!(cluster.node(2).holder(KEY), None, "the rest of it is released");
 }
 
-/// An outage gives the parts back and releases nothing. With them the lock can be resumed afterwards.
+/// An outage gives the parts back and releases nothing. With them the lock can be resumed
+/// afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_resume_during_an_outage_returns_the_parts() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
@@ -130,8 +133,8 @@ async fn into_parts_fails_for_a_lost_lock() {
     nothing_is_left(&cluster, &redlock, "no parts").await;
 }
 
-/// `into_parts` and `resume` may be cancelled at any await. The lock is then released or in the parts, and
-/// never renewed without an owner.
+/// `into_parts` and `resume` may be cancelled at any await. The lock is then released or in the
+/// parts, and never renewed without an owner.
 #[tokio::test(start_paused = true)]
 async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
     for polls in 0..8 {
@@ -146,7 +149,8 @@ async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
             if let Some(parts) = parts {
                 let parts = parts.unwrap();
                 assert_eq!(parts.is_portable(), !hung, "a hung node has not replied");
-                let resumed = cancelled_after(polls, redlock.resume(parts).keep_alive().into_future()).await;
+                let resumed =
+                    cancelled_after(polls, redlock.resume(parts).keep_alive().into_future()).await;
                 if polls == 0 {
                     drop(resumed);
                     continue;
@@ -173,8 +177,8 @@ async fn into_parts_waits_only_for_outstanding_replies() {
     }
 }
 
-/// If a reply was outstanding when a lock was first taken apart, the parts are good on this machine only. That stays so
-/// through any number of owners.
+/// If a reply was outstanding when a lock was first taken apart, the parts are good on this machine
+/// only. That stays so through any number of owners.
 #[tokio::test(start_paused = true)]
 async fn non_portable_parts_stay_non_portable_across_transfers() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
@@ -218,16 +222,23 @@ async fn parts_can_be_serialised() {
         text["owner"] = "nonsense".into();
         let parts: LockParts = serde_json::from_value(text.clone()).unwrap();
         let refused = there.resume(parts).await;
-        assert!(matches!(refused, Err(ResumeError::Invalid(InvalidRequest::MalformedParts))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(ResumeError::Invalid(InvalidRequest::MalformedParts))),
+            "{refused:?}"
+        );
         text["key"] = serde_json::json!([]);
         let parts: LockParts = serde_json::from_value(text.clone()).unwrap();
         let refused = there.resume(parts).await;
-        assert!(matches!(refused, Err(ResumeError::Invalid(InvalidRequest::EmptyKey))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(ResumeError::Invalid(InvalidRequest::EmptyKey))),
+            "{refused:?}"
+        );
     }
 }
 
-/// A task that gets the lock from another task of its client may keep its queue entry, through which the node could
-/// later write its owner again. The parts are portable only once that entry is gone.
+/// A task that gets the lock from another task of its client may keep its queue entry, through
+/// which the node could later write its owner again. The parts are portable only once that entry is
+/// gone.
 #[tokio::test(start_paused = true)]
 async fn parts_are_portable_only_without_a_queue_entry() {
     for is_reachable in [true, false] {
@@ -246,6 +257,9 @@ async fn parts_are_portable_only_without_a_queue_entry() {
 
         let parts = second.into_parts().await.unwrap();
 
-        assert_eq!((parts.is_portable(), queue_node.waiting(KEY) == 0), (is_reachable, is_reachable));
+        assert_eq!(
+            (parts.is_portable(), queue_node.waiting(KEY) == 0),
+            (is_reachable, is_reachable)
+        );
     }
 }

@@ -36,7 +36,10 @@ pub fn waiting(cluster: &MemoryCluster) -> usize {
 }
 
 /// Waits in a task. The result is the guard, with the moment at which it was acquired.
-fn waiter(redlock: &Redlock, limit: Duration) -> JoinHandle<Result<(LockGuard, Instant), AcquireError>> {
+fn waiter(
+    redlock: &Redlock,
+    limit: Duration,
+) -> JoinHandle<Result<(LockGuard, Instant), AcquireError>> {
     let request = redlock.lock(KEY).wait(limit);
     tokio::spawn(async move { request.await.map(|guard| (guard, Instant::now())) })
 }
@@ -46,8 +49,8 @@ async fn polled_in_vain(mut future: impl Future + Unpin) -> bool {
     poll_fn(|cx| Poll::Ready(pin!(&mut future).poll(cx).is_pending())).await
 }
 
-/// The clients are served in the order in which they came. Each hand-over takes a few round trips, not a retry pause,
-/// and the queue is empty at the end.
+/// The clients are served in the order in which they came. Each hand-over takes a few round trips,
+/// not a retry pause, and the queue is empty at the end.
 #[tokio::test(start_paused = true)]
 async fn grants_follow_the_order_of_arrival() {
     let (cluster, clients) = start_delayed::<4>(5).await;
@@ -97,8 +100,8 @@ async fn the_first_waiter_is_handed_the_lock() {
     }
 }
 
-/// A waiter that times out leaves the queue, and its error names the holder. It does not delay the next
-/// waiter.
+/// A waiter that times out leaves the queue, and its error names the holder. It does not delay the
+/// next waiter.
 #[tokio::test(start_paused = true)]
 async fn a_timed_out_waiter_leaves_the_queue() {
     let (cluster, [redlock]) = start_delayed(3).await;
@@ -121,8 +124,8 @@ async fn a_timed_out_waiter_leaves_the_queue() {
     nothing_is_left(&cluster, &redlock, "a wait that ended").await;
 }
 
-/// If a client waits for a lock that it holds itself, the error says so, and a long wait also logs it.
-/// Neither happens for another client.
+/// If a client waits for a lock that it holds itself, the error says so, and a long wait also logs
+/// it. Neither happens for another client.
 #[tokio::test(start_paused = true)]
 async fn waiting_for_a_lock_held_by_the_same_client_is_reported() {
     let (_cluster, [redlock, other]) = start_delayed(3).await;
@@ -138,7 +141,10 @@ async fn waiting_for_a_lock_held_by_the_same_client_is_reported() {
     let passed = redlock.try_acquire(KEY).await.unwrap_err();
 
     for own in [once, waited, long] {
-        assert!(own.is_held_by_this_client() && own.to_string().contains("is held by this client"), "{own}");
+        assert!(
+            own.is_held_by_this_client() && own.to_string().contains("is held by this client"),
+            "{own}"
+        );
     }
     for foreign in [others, passed] {
         assert!(!foreign.is_held_by_this_client() && foreign.is_contention(), "{foreign}");
@@ -148,8 +154,8 @@ async fn waiting_for_a_lock_held_by_the_same_client_is_reported() {
     redlock.resume(passed_on).await.unwrap().release().await.unwrap();
 }
 
-/// If a waiter is dropped at any moment around a hand-over, it passes the lock on. The next one has it within a few
-/// round trips.
+/// If a waiter is dropped at any moment around a hand-over, it passes the lock on. The next one has
+/// it within a few round trips.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_dropped_during_a_hand_over_passes_the_lock_on() {
     for micros in (0..8_000).step_by(250) {
@@ -207,8 +213,8 @@ async fn closing_removes_waiters_from_the_queue() {
     holder.release().await.unwrap();
 }
 
-/// The queue's node is dead, or has come back. In both cases a waiter gets the lock within about a second of its
-/// release.
+/// The queue's node is dead, or has come back. In both cases a waiter gets the lock within about a
+/// second of its release.
 #[tokio::test(start_paused = true)]
 async fn a_dead_queue_node_delays_waiters_by_about_a_second() {
     for dead in 0..5 {
@@ -247,7 +253,11 @@ async fn waiters_poll_if_wake_ups_are_forbidden() {
     let asked = || executed(&cluster);
     let before = asked();
     tokio::time::sleep(ms(1_000)).await;
-    assert!(asked() - before >= 15, "the first asks every 50 ms, but both asked {} times", asked() - before);
+    assert!(
+        asked() - before >= 15,
+        "the first asks every 50 ms, but both asked {} times",
+        asked() - before
+    );
 
     let released = Instant::now();
     drop(holder);
@@ -259,8 +269,8 @@ async fn waiters_poll_if_wake_ups_are_forbidden() {
     assert!(granted - released < ms(200), "{:?}", granted - released);
 }
 
-/// Wake-ups may become forbidden while a client waits. It polls from its next connection on, so the hand-over
-/// is as fast as for a client that began to wait afterwards.
+/// Wake-ups may become forbidden while a client waits. It polls from its next connection on, so the
+/// hand-over is as fast as for a client that began to wait afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_notices_that_wake_ups_are_forbidden() {
     for moment in 0..10 {
@@ -302,8 +312,8 @@ async fn a_lost_wake_up_delays_a_waiter_by_about_a_second() {
     assert!(granted - released < ms(1_100), "{:?}", granted - released);
 }
 
-/// A waiter that is not polled keeps its place and its vote for some hundred milliseconds. It does not keep the lock
-/// from the other waiters of its client, even if it is never polled again.
+/// A waiter that is not polled keeps its place and its vote for some hundred milliseconds. It does
+/// not keep the lock from the other waiters of its client, even if it is never polled again.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
     for (stalled, limit) in [(1, ms(2_000)), (2, ms(3_000))] {
@@ -325,7 +335,10 @@ async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
 
             let (guard, granted) = waiting.await.unwrap().unwrap();
             let took = granted - released;
-            assert!(took < limit, "{stalled} not polled, released after {released_after} ms: {took:?}");
+            assert!(
+                took < limit,
+                "{stalled} not polled, released after {released_after} ms: {took:?}"
+            );
             guard.release().await.unwrap();
             drop(unpolled);
             nothing_is_left(&cluster, &redlock, "waiters that were not polled").await;
@@ -352,13 +365,18 @@ async fn an_unpolled_future_that_took_over_queue_polling_does_not_stall_others()
 
     holder.release().await.unwrap();
 
-    let guard = tokio::time::timeout(ms(2_000), waits).await.expect("another waiter leads").unwrap().unwrap();
+    let guard = tokio::time::timeout(ms(2_000), waits)
+        .await
+        .expect("another waiter leads")
+        .unwrap()
+        .unwrap();
     guard.release().await.unwrap();
     drop(unpolled);
     nothing_is_left(&cluster, &redlock, "a leader that was not polled").await;
 }
 
-/// A future that is kept and polled again keeps its place. One that is dropped and made again goes to the end.
+/// A future that is kept and polled again keeps its place. One that is dropped and made again goes
+/// to the end.
 #[tokio::test(start_paused = true)]
 async fn a_future_that_is_polled_again_keeps_its_queue_position() {
     for kept in [true, false] {
@@ -386,7 +404,8 @@ async fn a_future_that_is_polled_again_keeps_its_queue_position() {
     }
 }
 
-/// If another library holds the lock, waiters poll slowly, and get the lock when it expires at the latest.
+/// If another library holds the lock, waiters poll slowly, and get the lock when it expires at the
+/// latest.
 #[tokio::test(start_paused = true)]
 async fn a_lock_held_by_another_library_is_waited_for() {
     let (cluster, [redlock]) = start_delayed(3).await;
@@ -431,11 +450,13 @@ async fn idle_waiters_share_one_poll_a_second() {
     drop(waiters);
 }
 
-/// A node lacks the holder's key, as after a restart or a contended acquire, and may be the one with the queue. The holder
-/// must get it back although others wait, or the next failure of a node would end its lock.
+/// A node lacks the holder's key, as after a restart or a contended acquire, and may be the one
+/// with the queue. The holder must get it back although others wait, or the next failure of a node
+/// would end its lock.
 #[tokio::test(start_paused = true)]
 async fn waiters_let_the_holder_restore_its_key_and_keep_their_order() {
-    for (lacking, round_trip) in (0..3).flat_map(|node| [1, 20, 100].map(|delay| (node, ms(delay)))) {
+    for (lacking, round_trip) in (0..3).flat_map(|node| [1, 20, 100].map(|delay| (node, ms(delay))))
+    {
         let cluster = MemoryCluster::new(3);
         cluster.nodes().iter().for_each(|node| node.delay(round_trip));
         let clients: [Redlock; 5] = build_clients(|| cluster.builder()).await;
@@ -459,7 +480,8 @@ async fn waiters_let_the_holder_restore_its_key_and_keep_their_order() {
     }
 }
 
-/// Another library's release wakes nobody, so the first waiter checks every 100 ms, even if the queue node lacks the key.
+/// Another library's release wakes nobody, so the first waiter checks every 100 ms, even if the
+/// queue node lacks the key.
 #[tokio::test(start_paused = true)]
 async fn a_foreign_release_is_noticed_whichever_node_lacks_the_key() {
     for (lacking, hold) in (0..3).flat_map(|node| (1..30).map(move |step| (node, ms(70 * step)))) {
@@ -478,7 +500,8 @@ async fn a_foreign_release_is_noticed_whichever_node_lacks_the_key() {
     }
 }
 
-/// Each waiter is first only briefly, or the link is slow. The key is still back well within one restart delay.
+/// Each waiter is first only briefly, or the link is slow. The key is still back well within one
+/// restart delay.
 #[tokio::test(start_paused = true)]
 async fn the_holder_restores_its_key_while_waiters_come_and_go() {
     for (round_trip, arrivals) in [(1, 100), (20, 500), (100, 2_000), (300, 60_000)] {
@@ -498,14 +521,19 @@ async fn the_holder_restores_its_key_while_waiters_come_and_go() {
             });
 
             tokio::time::sleep(ms(12_000)).await;
-            assert_eq!(cluster.node(lacking).holder(KEY), owner, "node {lacking} at {round_trip} ms");
+            assert_eq!(
+                cluster.node(lacking).holder(KEY),
+                owner,
+                "node {lacking} at {round_trip} ms"
+            );
             crowd.abort();
             guard.release().await.unwrap();
         }
     }
 }
 
-/// The holder got the lock while all nodes were up. Then one fails, and it may be the one with the queue.
+/// The holder got the lock while all nodes were up. Then one fails, and it may be the one with the
+/// queue.
 #[tokio::test(start_paused = true)]
 async fn a_release_wakes_a_waiter_that_has_failed_over() {
     for failed in 0..3 {

@@ -43,7 +43,10 @@ async fn a_node_change_completes_when_the_last_lock_on_the_old_nodes_ends() {
 
     let second = begun(&redlock, fewer, &[]).await;
     tokio::time::sleep(10 * TTL).await;
-    assert!(!second.is_finished() && renewed.is_valid(), "a lock of the step before the last is held");
+    assert!(
+        !second.is_finished() && renewed.is_valid(),
+        "a lock of the step before the last is held"
+    );
     assert_eq!(redlock.nodes().len(), 5);
     renewed.release().await.unwrap();
     tokio::time::sleep(TTL / 2).await;
@@ -78,10 +81,15 @@ async fn change_nodes_waits_for_a_lock_that_is_being_transferred() {
 
     redlock.change_nodes(cluster.nodes(), fewer(&cluster)).await.unwrap();
 
-    assert!(began.elapsed() >= parts.remaining() - Duration::from_millis(1), "{:?}", began.elapsed());
+    assert!(
+        began.elapsed() >= parts.remaining() - Duration::from_millis(1),
+        "{:?}",
+        began.elapsed()
+    );
 }
 
-/// A lock whose validity has ended is not waited for, although its guard exists. It does not come back.
+/// A lock whose validity has ended is not waited for, although its guard exists. It does not come
+/// back.
 #[tokio::test(start_paused = true)]
 async fn change_nodes_does_not_wait_for_an_expired_lock() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
@@ -149,7 +157,8 @@ async fn unreachable_new_nodes_leave_the_list_unchanged() {
     redlock.acquire(KEY).await.unwrap().release().await.unwrap();
 }
 
-/// A change may be cancelled at any await. The client keeps working, and the change can be repeated.
+/// A change may be cancelled at any await. The client keeps working, and the change can be
+/// repeated.
 #[tokio::test(start_paused = true)]
 async fn change_nodes_can_be_cancelled_at_any_await() {
     for polls in 0.. {
@@ -190,8 +199,8 @@ async fn closing_aborts_a_reconfiguration() {
     drop(held);
 }
 
-/// New nodes meet their first client in the change, and do not vote yet. Meanwhile locks are acquired on the present
-/// ones, without a pause.
+/// New nodes meet their first client in the change, and do not vote yet. Meanwhile locks are
+/// acquired on the present ones, without a pause.
 #[tokio::test(start_paused = true)]
 async fn acquires_are_not_blocked_while_new_nodes_connect() {
     let cluster = MemoryCluster::new(4);
@@ -255,7 +264,8 @@ async fn queued_waiters_all_get_the_lock_after_a_reconfiguration() {
     assert_eq!(waiting().await, 0);
 }
 
-/// A new node is waited for even if the others are a majority: else the next loss of a node would stop all locks.
+/// A new node is waited for even if the others are a majority: else the next loss of a node would
+/// stop all locks.
 #[tokio::test(start_paused = true)]
 async fn change_nodes_waits_until_every_new_node_can_vote() {
     let cluster = MemoryCluster::new(4);
@@ -279,8 +289,8 @@ async fn change_nodes_waits_until_every_new_node_can_vote() {
     assert!(started.elapsed() < TTL, "{:?}", started.elapsed());
 }
 
-/// Reverting a change does not wait for locks that were acquired on the original list. The reverted change
-/// fails with `ChangedAgain`.
+/// Reverting a change does not wait for locks that were acquired on the original list. The reverted
+/// change fails with `ChangedAgain`.
 #[tokio::test(start_paused = true)]
 async fn undoing_a_node_change_does_not_wait_for_locks_on_the_original_nodes() {
     let (cluster, [redlock]) = start_with_ttl(5).await;

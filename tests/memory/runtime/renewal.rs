@@ -1,5 +1,5 @@
-//! Auto-renewed locks are held across TTLs, their loss is reported in time, and no request is sent for them
-//! once they are over.
+//! Auto-renewed locks are held across TTLs, their loss is reported in time, and no request is sent
+//! for them once they are over.
 
 use std::time::Duration;
 
@@ -10,21 +10,22 @@ use redquorum::{
 use tokio::time::{Instant, sleep};
 
 use super::support::{
-    KEY, TTL, WEATHERS, Weather, cancelled_after, client, heal, holders, nothing_is_left, spawn_close, start,
-    start_with_ttl,
+    KEY, TTL, WEATHERS, Weather, cancelled_after, client, heal, holders, nothing_is_left,
+    spawn_close, start, start_with_ttl,
 };
 
 const TICK: Duration = Duration::from_millis(1);
 
-/// After this time no cleanup is pending for a lock with the default TTL, even after a connection was
-/// abandoned.
+/// After this time no cleanup is pending for a lock with the default TTL, even after a connection
+/// was abandoned.
 const SETTLED: Duration = Duration::from_secs(15);
 
 async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
     redlock.lock(KEY).keep_alive().await.unwrap()
 }
 
-/// The renewal task learns of new locks late, and several at once. The first lock here must not set the time for the second.
+/// The renewal task learns of new locks late, and several at once. The first lock here must not set
+/// the time for the second.
 #[tokio::test(start_paused = true)]
 async fn a_very_short_lock_is_renewed_in_time_beside_a_long_one() {
     let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
@@ -48,7 +49,8 @@ async fn a_report_shows_when_a_late_grant_arrived() {
     assert_eq!(guard.report().nodes()[2].elapsed, 20 * TICK);
 }
 
-/// The near node's denial fails each renewal long before the distant node's reply, without which the holder may not heal.
+/// The near node's denial fails each renewal long before the distant node's reply, without which
+/// the holder may not heal.
 #[tokio::test(start_paused = true)]
 async fn a_lock_on_a_bare_quorum_survives_although_its_last_key_is_on_a_distant_node() {
     for round_trip in [100, 300, 600, 900].map(Duration::from_millis) {
@@ -65,8 +67,8 @@ async fn a_lock_on_a_bare_quorum_survives_although_its_last_key_is_on_a_distant_
     }
 }
 
-/// A manual extension returns its own result, not that of a renewal that is in flight. So whenever it
-/// succeeds, the guard has the requested validity.
+/// A manual extension returns its own result, not that of a renewal that is in flight. So whenever
+/// it succeeds, the guard has the requested validity.
 #[tokio::test(start_paused = true)]
 async fn a_manual_extension_grants_the_requested_validity() {
     for millis in 100..400 {
@@ -91,7 +93,10 @@ async fn short_manual_extensions_do_not_stop_renewal() {
     for step in 0..50 {
         sleep(TTL / 5).await;
         let extended = guard.extend(TTL / 10).await;
-        assert!(extended.is_ok() && guard.remaining() > TTL / 4, "step {step}: {extended:?}, {guard:?}");
+        assert!(
+            extended.is_ok() && guard.remaining() > TTL / 4,
+            "step {step}: {extended:?}, {guard:?}"
+        );
     }
 }
 
@@ -108,7 +113,8 @@ async fn nothing_is_sent(cluster: &MemoryCluster, what: &str) {
     assert_eq!(executed(cluster), before, "{what}");
 }
 
-/// An auto-renewed lock is held across any number of TTLs, on a quorum at every moment; a plain one is not.
+/// An auto-renewed lock is held across any number of TTLs, on a quorum at every moment; a plain one
+/// is not.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lock_is_held_across_many_ttls() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -129,7 +135,8 @@ async fn a_renewed_lock_is_held_across_many_ttls() {
     nothing_is_sent(&cluster, "released").await;
 }
 
-/// An extension that fails is tried again within the validity, so the lock survives an outage of half a TTL.
+/// An extension that fails is tried again within the validity, so the lock survives an outage of
+/// half a TTL.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lock_survives_an_outage_shorter_than_its_validity() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
@@ -146,8 +153,8 @@ async fn a_renewed_lock_survives_an_outage_shorter_than_its_validity() {
     }
 }
 
-/// Invariant (rule 8): with all nodes hung, the loss is reported by the end of the last confirmed validity,
-/// and at most 5 ms before it.
+/// Invariant (rule 8): with all nodes hung, the loss is reported by the end of the last confirmed
+/// validity, and at most 5 ms before it.
 #[tokio::test(start_paused = true)]
 async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
     for moment in (0..1_000).step_by(37) {
@@ -172,8 +179,8 @@ async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
     }
 }
 
-/// If a majority lacks the holder's value, the next renewal reports the loss and its reason. The release
-/// deletes the remaining keys, and does not touch another client's.
+/// If a majority lacks the holder's value, the next renewal reports the loss and its reason. The
+/// release deletes the remaining keys, and does not touch another client's.
 #[tokio::test(start_paused = true)]
 async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal() {
     for (rival, reason) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
@@ -197,12 +204,16 @@ async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal()
         nothing_is_sent(&cluster, "lost").await;
         // Which of the two errors is returned depends on which replies arrive first.
         let released = guard.release().await;
-        assert!(matches!(released, Err(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. })));
+        assert!(matches!(
+            released,
+            Err(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. })
+        ));
         assert_eq!(cluster.node(0).holder(KEY).is_some(), rival);
     }
 }
 
-/// An extension that cannot be confirmed waits for the reply that decides between healing and a loss.
+/// An extension that cannot be confirmed waits for the reply that decides between healing and a
+/// loss.
 #[tokio::test(start_paused = true)]
 async fn the_last_reply_to_an_extension_can_prove_a_loss() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -253,14 +264,16 @@ async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     assert!(guard.is_valid() && holders(&cluster) == 3, "nor does its end touch the new one");
 }
 
-/// A loss is reported slightly before expiry. A last-moment extension does not revive the lock, and others
-/// can acquire it.
+/// A loss is reported slightly before expiry. A last-moment extension does not revive the lock, and
+/// others can acquire it.
 #[tokio::test(start_paused = true)]
 async fn a_reported_loss_is_final() {
-    // In each run the renewal task tries at other moments, at times within the last four milliseconds.
+    // In each run the renewal task tries at other moments, at times within the last four
+    // milliseconds.
     for _ in 0..60 {
         let (cluster, [redlock]) = start_with_ttl(3).await;
-        let (renewed, mut own) = (acquire_renewed(&redlock).await, redlock.lock("own").await.unwrap());
+        let (renewed, mut own) =
+            (acquire_renewed(&redlock).await, redlock.lock("own").await.unwrap());
         cluster.nodes().iter().for_each(MemoryNode::crash);
         assert_eq!(tokio::join!(renewed.lost(), own.lost()), (Lost::Expired, Lost::Expired));
         heal(&cluster);
@@ -275,8 +288,8 @@ async fn a_reported_loss_is_final() {
     }
 }
 
-/// A stuck holder loses its lock at the maximum hold. The loss is reported by then, and the lock is free for
-/// others at once.
+/// A stuck holder loses its lock at the maximum hold. The loss is reported by then, and the lock is
+/// free for others at once.
 #[tokio::test(start_paused = true)]
 async fn max_hold_ends_a_renewed_lock() {
     for on_builder in [false, true] {
@@ -286,7 +299,8 @@ async fn max_hold_ends_a_renewed_lock() {
         let redlock = builder.build().await.unwrap();
         let started = Instant::now();
         let request = redlock.lock(KEY);
-        let guard = if on_builder { request.await } else { request.max_hold(3 * TTL).await }.unwrap();
+        let guard =
+            if on_builder { request.await } else { request.max_hold(3 * TTL).await }.unwrap();
 
         assert_eq!(guard.lost().await, Lost::MaxHoldReached);
 
@@ -299,7 +313,8 @@ async fn max_hold_ends_a_renewed_lock() {
     }
 }
 
-/// The client's maximum hold applies to every auto-renewed lock, whatever the order of the request's options.
+/// The client's maximum hold applies to every auto-renewed lock, whatever the order of the
+/// request's options.
 #[tokio::test(start_paused = true)]
 async fn the_clients_max_hold_applies_regardless_of_the_order_of_request_options() {
     let cluster = MemoryCluster::new(3);
@@ -321,12 +336,16 @@ async fn settings_that_prevent_renewal_are_refused() {
     let before = executed(&cluster);
 
     let error = redlock.lock(KEY).keep_alive().await.unwrap_err();
-    let AcquireError::Invalid(InvalidRequest::NoRoomToExtend { reply_timeout, ttl, most }) = error else {
+    let AcquireError::Invalid(InvalidRequest::NoRoomToExtend { reply_timeout, ttl, most }) = error
+    else {
         panic!("{error}");
     };
     assert!(reply_timeout == TTL / 2 && ttl == TTL && most < TTL / 2, "{most:?}");
     let error = redlock.lock(KEY).max_hold(TTL / 10).await.unwrap_err();
-    assert!(matches!(error, AcquireError::Invalid(InvalidRequest::MaxHoldTooShort { .. })), "{error}");
+    assert!(
+        matches!(error, AcquireError::Invalid(InvalidRequest::MaxHoldTooShort { .. })),
+        "{error}"
+    );
 
     assert_eq!(executed(&cluster), before);
     redlock.lock(KEY).await.expect("it works without renewal").release().await.unwrap();
@@ -334,8 +353,8 @@ async fn settings_that_prevent_renewal_are_refused() {
     assert!(refused.is_err(), "a client that keeps all its locks is refused as a whole");
 }
 
-/// Nothing is sent for a lock whose guard was dropped. The drop may come at any moment of an extension, whatever the
-/// nodes do.
+/// Nothing is sent for a lock whose guard was dropped. The drop may come at any moment of an
+/// extension, whatever the nodes do.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_sent_after_the_guard_is_dropped() {
     for millis in (0..700).step_by(7) {
@@ -353,7 +372,8 @@ async fn nothing_is_sent_after_the_guard_is_dropped() {
             let what = format!("{fault:?} after {millis} ms");
             sleep(Duration::from_millis(20)).await;
             let sound = |i: &usize| Some(*i) != fault;
-            let left = (0..3).filter(sound).filter(|i| cluster.node(*i).holder(KEY).is_some()).count();
+            let left =
+                (0..3).filter(sound).filter(|i| cluster.node(*i).holder(KEY).is_some()).count();
             assert_eq!(left, 0, "{what}");
             nothing_is_left(&cluster, &redlock, &what).await;
             nothing_is_sent(&cluster, &what).await;
@@ -404,8 +424,8 @@ async fn an_acquire_cancelled_at_any_await_is_not_renewed() {
     }
 }
 
-/// If the release of an auto-renewed lock is dropped at any await, the lock is released all the same, and no longer
-/// extended.
+/// If the release of an auto-renewed lock is dropped at any await, the lock is released all the
+/// same, and no longer extended.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_locks_release_cancelled_at_any_await_still_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
@@ -448,8 +468,8 @@ async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
     }
 }
 
-/// When the client closes, auto-renewed locks are renewed until its deadline. Then their holders are
-/// notified, and the keys stay until they expire.
+/// When the client closes, auto-renewed locks are renewed until its deadline. Then their holders
+/// are notified, and the keys stay until they expire.
 #[tokio::test(start_paused = true)]
 async fn close_keeps_renewing_locks_until_its_deadline_and_then_lets_them_expire() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -472,7 +492,8 @@ async fn close_keeps_renewing_locks_until_its_deadline_and_then_lets_them_expire
     nothing_is_sent(&cluster, "closed").await;
 }
 
-/// If the last auto-renewed lock is released while the client closes, the client closes at once, with nothing open.
+/// If the last auto-renewed lock is released while the client closes, the client closes at once,
+/// with nothing open.
 #[tokio::test(start_paused = true)]
 async fn close_returns_when_the_last_renewed_lock_is_released() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
@@ -506,8 +527,8 @@ async fn dropping_the_last_guard_of_a_dropped_client_ends_its_tasks() {
     assert_eq!(tasks(), before);
 }
 
-/// When its guard ends, an auto-renewed lock goes to the first in the queue, whether the next holder
-/// auto-renews it or not. Until then it is extended, also while others wait.
+/// When its guard ends, an auto-renewed lock goes to the first in the queue, whether the next
+/// holder auto-renews it or not. Until then it is extended, also while others wait.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
     for released in [false, true] {
@@ -529,14 +550,18 @@ async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
         }
 
         let (had, next) = waiting.await.unwrap();
-        assert!(had.duration_since(let_go) < Duration::from_millis(20), "{:?}", had.duration_since(let_go));
+        assert!(
+            had.duration_since(let_go) < Duration::from_millis(20),
+            "{:?}",
+            had.duration_since(let_go)
+        );
         sleep(5 * TTL).await;
         assert!(next.is_valid() && holders(&cluster) >= 3);
     }
 }
 
-/// A guard's report includes replies that arrived after the acquire returned, whether or not the lock is
-/// auto-renewed.
+/// A guard's report includes replies that arrived after the acquire returned, whether or not the
+/// lock is auto-renewed.
 #[tokio::test(start_paused = true)]
 async fn late_replies_appear_in_the_report() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -566,7 +591,8 @@ async fn an_extension_that_no_node_accepts_fails_at_once() {
     assert!(began.elapsed() <= Duration::from_millis(51), "{:?}", began.elapsed());
 }
 
-/// An extension between the report of the loss and the end of validity is refused, instead of hanging.
+/// An extension between the report of the loss and the end of validity is refused, instead of
+/// hanging.
 #[tokio::test(start_paused = true)]
 async fn an_extension_after_the_loss_is_refused() {
     for (fault, millis) in [MemoryNode::hang, MemoryNode::crash, MemoryNode::lose_replies]
@@ -581,7 +607,10 @@ async fn an_extension_after_the_loss_is_refused() {
 
         let refused = tokio::time::timeout(10 * TTL, guard.extend(TTL)).await.expect("an answer");
 
-        assert!(matches!(refused, Err(ExtendError::Expired { .. })), "after {millis} ms: {refused:?}");
+        assert!(
+            matches!(refused, Err(ExtendError::Expired { .. })),
+            "after {millis} ms: {refused:?}"
+        );
     }
 }
 

@@ -23,8 +23,8 @@ async fn client(cluster: &MemoryCluster) -> Redlock {
     delayed(cluster).build().await.unwrap()
 }
 
-/// An acquire sleeps exactly until the restart delay of the Q-th node ends, and asks each node once before and once
-/// after.
+/// An acquire sleeps exactly until the restart delay of the Q-th node ends, and asks each node once
+/// before and once after.
 #[tokio::test(start_paused = true)]
 async fn acquire_sleeps_until_a_quorum_can_vote() {
     let cluster = MemoryCluster::new(5);
@@ -44,13 +44,18 @@ async fn acquire_sleeps_until_a_quorum_can_vote() {
     assert!(cluster.nodes().iter().all(|node| node.executed() <= 3));
     let delayed = guard.report();
     assert!(
-        delayed.nodes().iter().filter(|node| matches!(node.outcome, Outcome::TooYoung { .. })).count() <= 2
+        delayed
+            .nodes()
+            .iter()
+            .filter(|node| matches!(node.outcome, Outcome::TooYoung { .. }))
+            .count()
+            <= 2
     );
     guard.release().await.unwrap();
 }
 
-/// If the wait is shorter than the restart delay, the error comes at once and gives the remaining delay. The
-/// same holds for a single attempt.
+/// If the wait is shorter than the restart delay, the error comes at once and gives the remaining
+/// delay. The same holds for a single attempt.
 #[tokio::test(start_paused = true)]
 async fn a_wait_shorter_than_the_restart_delay_fails_at_once() {
     let cluster = MemoryCluster::new(3);
@@ -104,7 +109,8 @@ async fn a_wiped_node_allows_no_second_holder() {
         let promised = Instant::now() + held.remaining();
         cluster.node(2).heal();
         cluster.node(1).wipe();
-        let rival = if guards { delayed(&cluster) } else { cluster.builder() }.build().await.unwrap();
+        let rival =
+            if guards { delayed(&cluster) } else { cluster.builder() }.build().await.unwrap();
         let vote = rival.nodes().swap_remove(1).vote;
 
         let result = rival.try_acquire("k").await;
@@ -113,7 +119,8 @@ async fn a_wiped_node_allows_no_second_holder() {
         assert_eq!(result.is_err(), guards, "{result:?}");
         if guards {
             assert!(matches!(vote, NodeVote::TooYoung { remaining: Some(GUARD) }), "{vote:?}");
-            // The second client has to wait for the whole TTL of the first one, and then gets the lock.
+            // The second client has to wait for the whole TTL of the first one, and then gets the
+            // lock.
             drop(result);
             let next = rival.lock("k").wait(GUARD + TTL).await.unwrap();
             assert!(Instant::now() >= promised && next.is_valid());
@@ -137,13 +144,16 @@ async fn closing_ends_the_wait_for_the_restart_delay() {
     assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
 }
 
-/// A client may meet a lock whose TTL is longer than its restart delay. It then warns once, whether it waits
-/// for the lock or inspects it. If the delay covers the lock, there is no warning.
+/// A client may meet a lock whose TTL is longer than its restart delay. It then warns once, whether
+/// it waits for the lock or inspects it. If the delay covers the lock, there is no warning.
 #[tokio::test(start_paused = true)]
 async fn a_restart_delay_shorter_than_a_ttl_causes_one_warning() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.set_age(4 * GUARD));
-    cluster.nodes().iter().for_each(|node| node.put("k", b"9f86d081884c7d659a2feaa0c55ad015", Some(2 * TTL)));
+    cluster
+        .nodes()
+        .iter()
+        .for_each(|node| node.put("k", b"9f86d081884c7d659a2feaa0c55ad015", Some(2 * TTL)));
     for (guard, waits, times) in [(TTL, true, 1), (TTL, false, 1), (2 * TTL, true, 0)] {
         let (logs, _listening) = LogCapture::start();
         let redlock = cluster.builder().restart_delay(guard).build().await.unwrap();
@@ -177,11 +187,13 @@ async fn has_quorum_requires_a_majority_that_can_vote() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(redlock.has_quorum(), "three again");
 
-    let too_young = cluster.builder().restart_delay(Duration::from_secs(3600)).build().await.unwrap();
+    let too_young =
+        cluster.builder().restart_delay(Duration::from_secs(3600)).build().await.unwrap();
     assert!(!too_young.has_quorum(), "connected, and none of them may vote");
 }
 
-/// No waiter attempts during the delay, and the lock is held for longer than their default wait of 30 s.
+/// No waiter attempts during the delay, and the lock is held for longer than their default wait of
+/// 30 s.
 #[tokio::test(start_paused = true)]
 async fn a_restart_delay_is_added_to_the_default_wait_of_every_queued_caller() {
     let cluster = MemoryCluster::new(3);

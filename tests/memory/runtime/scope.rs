@@ -1,4 +1,5 @@
-//! Scoped work under a lock: every way in which it can end, and every context from which it can be started.
+//! Scoped work under a lock: every way in which it can end, and every context from which it can be
+//! started.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use super::support::{
     start_with_ttl,
 };
 
-/// The lock is held for as long as the work takes, for any number of TTLs, and released when the result is there.
+/// The lock is held for as long as the work takes, for any number of TTLs, and released when the
+/// result is there.
 #[tokio::test(start_paused = true)]
 async fn the_lock_is_held_during_the_work_and_released_after_it() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -33,7 +35,8 @@ async fn the_lock_is_held_during_the_work_and_released_after_it() {
     nothing_is_left(&cluster, &redlock, "afterwards").await;
 }
 
-/// The work's own error comes back untouched and in time, with all nodes hung when the lock is released.
+/// The work's own error comes back untouched and in time, with all nodes hung when the lock is
+/// released.
 #[tokio::test(start_paused = true)]
 async fn with_lock_returns_the_work_error_even_if_the_release_fails() {
     let cluster = MemoryCluster::new(3);
@@ -52,8 +55,8 @@ async fn with_lock_returns_the_work_error_even_if_the_release_fails() {
     nothing_is_left(&cluster, &redlock, "afterwards").await;
 }
 
-/// If the nodes lost the lock during short work, only the release shows it. Then the work did not succeed: the error has
-/// its output, and says what happened.
+/// If the nodes lost the lock during short work, only the release shows it. Then the work did not
+/// succeed: the error has its output, and says what happened.
 #[tokio::test(start_paused = true)]
 async fn a_loss_detected_at_release_is_reported() {
     for (rival, wanted) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
@@ -86,11 +89,13 @@ async fn work_does_not_start_without_the_lock() {
 
     let result = redlock.lock(KEY).without_waiting().with(async |_| panic!("begun")).await;
 
-    let Err(WithLockError::Acquire(AcquireError::Held { .. })) = result else { panic!("{result:?}") };
+    let Err(WithLockError::Acquire(AcquireError::Held { .. })) = result else {
+        panic!("{result:?}")
+    };
 }
 
-/// Invariant (rule 8): with all nodes hung, the work is dropped by the end of validity, and the error gives
-/// the reason.
+/// Invariant (rule 8): with all nodes hung, the work is dropped by the end of validity, and the
+/// error gives the reason.
 #[tokio::test(start_paused = true)]
 async fn with_lock_cancels_the_work_before_a_lost_lock_expires() {
     struct Dropped(Arc<AtomicBool>);
@@ -118,7 +123,10 @@ async fn with_lock_cancels_the_work_before_a_lost_lock_expires() {
     };
     let (hung, remaining) = hung.unwrap();
     let told = hung.elapsed();
-    assert!(told <= remaining && told + Duration::from_millis(5) >= remaining, "{told:?} of {remaining:?}");
+    assert!(
+        told <= remaining && told + Duration::from_millis(5) >= remaining,
+        "{told:?} of {remaining:?}"
+    );
     assert!(dropped.load(Ordering::SeqCst));
     assert_eq!(key.as_bytes(), KEY.as_bytes());
     nothing_is_left(&cluster, &redlock, "afterwards").await;
@@ -130,16 +138,23 @@ async fn with_lock_cancels_the_work_at_max_hold() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let started = tokio::time::Instant::now();
 
-    let result = redlock.lock(KEY).max_hold(3 * TTL).with(async |_| std::future::pending::<()>().await).await;
+    let result = redlock
+        .lock(KEY)
+        .max_hold(3 * TTL)
+        .with(async |_| std::future::pending::<()>().await)
+        .await;
 
-    let Err(WithLockError::Lost { reason: Lost::MaxHoldReached, .. }) = result else { panic!("{result:?}") };
+    let Err(WithLockError::Lost { reason: Lost::MaxHoldReached, .. }) = result else {
+        panic!("{result:?}")
+    };
     assert!(started.elapsed() <= 3 * TTL, "{:?}", started.elapsed());
     nothing_is_left(&cluster, &redlock, "afterwards").await;
 }
 
-/// Work may block its thread beyond the end of its lock, so that nothing can stop it. The caller then learns that the
-/// lock was lost, and finds the work's output in the error, also if that output is an error itself. Work that ends exactly
-/// at the end of validity is too late; one nanosecond earlier is in time.
+/// Work may block its thread beyond the end of its lock, so that nothing can stop it. The caller
+/// then learns that the lock was lost, and finds the work's output in the error, also if that
+/// output is an error itself. Work that ends exactly at the end of validity is too late; one
+/// nanosecond earlier is in time.
 #[tokio::test(flavor = "current_thread")]
 async fn work_that_outlasts_its_lock_returns_an_error() {
     for (beyond, in_time) in [(-1_i64, true), (0, false), (1, false), (3_600_000_000_000, false)] {
@@ -173,7 +188,8 @@ async fn work_that_outlasts_its_lock_returns_an_error() {
             assert_eq!(boxed.expect("held"), 42);
             continue;
         }
-        let Err(WithLockError::Lost { reason: Lost::Expired, key, output: Some(()) }) = plain else {
+        let Err(WithLockError::Lost { reason: Lost::Expired, key, output: Some(()) }) = plain
+        else {
             panic!("{beyond} ns beyond the end: {plain:?}")
         };
         assert_eq!(key.as_bytes(), KEY.as_bytes());
@@ -238,7 +254,8 @@ async fn closing_the_client_cancels_the_work_of_with_lock() {
     assert_eq!(holders(&cluster), 0);
 }
 
-// The following functions mainly have to compile. They are the places from which real programs start work.
+// The following functions mainly have to compile. They are the places from which real programs
+// start work.
 
 struct Service {
     redlock: Redlock,
@@ -315,7 +332,10 @@ async fn generic<T>(
 type Work<'g, T> = Pin<Box<dyn Future<Output = T> + Send + 'g>>;
 
 /// In a function that is generic over the work and spawns it.
-fn generic_spawned<T, F>(redlock: &Redlock, work: F) -> tokio::task::JoinHandle<Result<T, WithLockError<T>>>
+fn generic_spawned<T, F>(
+    redlock: &Redlock,
+    work: F,
+) -> tokio::task::JoinHandle<Result<T, WithLockError<T>>>
 where
     F: for<'g> FnOnce(&'g LockGuard) -> Work<'g, T> + Send + 'static,
     T: Send + 'static,
@@ -334,7 +354,8 @@ where
     tokio::spawn(redlock.lock(KEY).with(async move |_| work.await))
 }
 
-/// Work under a lock can be started, and spawned, from methods, traits, trait objects and generic functions.
+/// Work under a lock can be started, and spawned, from methods, traits, trait objects and generic
+/// functions.
 #[tokio::test(start_paused = true)]
 async fn scoped_work_compiles_in_methods_traits_and_generics() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
@@ -354,7 +375,8 @@ async fn scoped_work_compiles_in_methods_traits_and_generics() {
     }
     assert!(generic(&redlock, async |guard| guard.is_valid()).await.unwrap());
     let owned = String::from("moved in");
-    let lent = generic_spawned(&redlock, |guard| Box::pin(async move { (guard.is_valid(), owned) }));
+    let lent =
+        generic_spawned(&redlock, |guard| Box::pin(async move { (guard.is_valid(), owned) }));
     assert_eq!(lent.await.unwrap().unwrap(), (true, "moved in".to_owned()));
     assert_eq!(generic_future(&redlock, async { 3 }).await.unwrap().unwrap(), 3);
 }

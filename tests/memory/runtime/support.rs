@@ -10,8 +10,8 @@ use redquorum::testing::MemoryCluster;
 use redquorum::{Redlock, RedlockBuilder};
 use tokio::task::JoinHandle;
 
-/// Polls a future a number of times, then drops it. `None` if it was not finished by then. With numbers from zero up, every
-/// await of the future is cancelled in turn.
+/// Polls a future a number of times, then drops it. `None` if it was not finished by then. With
+/// numbers from zero up, every await of the future is cancelled in turn.
 pub async fn cancelled_after<F: Future>(polls: usize, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut left = polls;
@@ -62,7 +62,9 @@ impl Weather {
             Self::OneHung => cluster.node(0).hang(),
             Self::OneLosesReplies => cluster.node(1).lose_replies(),
             Self::OneCrashed => cluster.node(2).crash(),
-            Self::ThreeLoseReplies => cluster.nodes()[..3].iter().for_each(|node| node.lose_replies()),
+            Self::ThreeLoseReplies => {
+                cluster.nodes()[..3].iter().for_each(|node| node.lose_replies())
+            }
             Self::Contended => {
                 cluster
                     .nodes()
@@ -126,8 +128,9 @@ pub fn heal(cluster: &MemoryCluster) {
     }
 }
 
-/// Heals all faults, and checks that the client's keys are gone within seconds, far below the TTL, that the
-/// lock can be acquired, and that every pending cleanup ends by the time its key must have expired.
+/// Heals all faults, and checks that the client's keys are gone within seconds, far below the TTL,
+/// that the lock can be acquired, and that every pending cleanup ends by the time its key must have
+/// expired.
 pub async fn nothing_is_left(cluster: &MemoryCluster, redlock: &Redlock, what: &str) {
     heal(cluster);
     // Within two seconds the client replaces a dead connection, and the undo arrives.
@@ -135,7 +138,7 @@ pub async fn nothing_is_left(cluster: &MemoryCluster, redlock: &Redlock, what: &
     let again = redlock.lock(KEY).wait(Duration::from_secs(1)).await;
     assert!(again.is_ok(), "{what}: {again:?}");
     drop(again);
-    // If a connection died with a set on it, only the TTL of 10 s proves that the set never came. The limit is 1 % and 1 s
-    // more.
+    // If a connection died with a set on it, only the TTL of 10 s proves that the set never came.
+    // The limit is 1 % and 1 s more.
     eventually(Duration::from_millis(12_200), what, || redlock.pending_cleanups() == 0).await;
 }

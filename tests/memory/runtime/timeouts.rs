@@ -10,7 +10,8 @@ use tokio::time::sleep;
 use super::support::{KEY, Weather, holders};
 
 const REPLY_TIMEOUT: Duration = ms(200);
-const FAULTS: [fn(&MemoryNode); 3] = [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash];
+const FAULTS: [fn(&MemoryNode); 3] =
+    [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash];
 
 async fn start() -> (MemoryCluster, Redlock) {
     let cluster = MemoryCluster::new(5);
@@ -56,10 +57,16 @@ async fn an_unreachable_majority_fails_a_try_at_once_and_a_build_at_its_timeout(
     cluster.majority().iter().for_each(MemoryNode::crash);
 
     let (built, took) = timed(cluster.builder().connect_timeout(ms(700)).build()).await;
-    assert!(matches!(built, Err(BuildError::NotConnected { .. })) && took == ms(700), "{built:?}, {took:?}");
+    assert!(
+        matches!(built, Err(BuildError::NotConnected { .. })) && took == ms(700),
+        "{built:?}, {took:?}"
+    );
 
     let (tried, took) = timed(redlock.try_acquire(KEY)).await;
-    assert!(matches!(tried, Err(AcquireError::NoQuorum { .. })) && took.is_zero(), "{tried:?}, {took:?}");
+    assert!(
+        matches!(tried, Err(AcquireError::NoQuorum { .. })) && took.is_zero(),
+        "{tried:?}, {took:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,7 +88,8 @@ async fn the_wait_limit_holds_when_no_node_replies() {
 #[tokio::test(start_paused = true)]
 async fn a_pause_between_attempts_ends_at_the_wait_limit_or_at_close() {
     let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().without_wait_queue().retry_delay(NEVER, NEVER).build().await.unwrap();
+    let redlock =
+        cluster.builder().without_wait_queue().retry_delay(NEVER, NEVER).build().await.unwrap();
     Weather::Contended.set(&cluster);
     let endless = tokio::spawn(redlock.lock(KEY).wait_forever().into_future());
 
@@ -92,7 +100,10 @@ async fn a_pause_between_attempts_ends_at_the_wait_limit_or_at_close() {
     );
 
     let (ended, took) = timed(async { (redlock.close(NEVER).await, endless.await.unwrap()) }).await;
-    assert!(matches!(ended, (true, Err(AcquireError::Closed))) && took < ms(5), "{ended:?}, {took:?}");
+    assert!(
+        matches!(ended, (true, Err(AcquireError::Closed))) && took < ms(5),
+        "{ended:?}, {took:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,8 @@
-//! One client: carries the messages of the library's `Request`, `Lease` and `CleanupQueue`, as the runtime does.
+//! One client: carries the messages of the library's `Request`, `Lease` and `CleanupQueue`, as the
+//! runtime does.
 //!
-//! It makes no decisions. The search chooses its next action (acquire, extend, drop, time out), and tries each one at
-//! every point where it is possible.
+//! It makes no decisions. The search chooses its next action (acquire, extend, drop, time out), and
+//! tries each one at every point where it is possible.
 
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
@@ -209,7 +210,8 @@ impl Summary {
 impl Client {
     pub fn new(number: u8, scope: &Scope) -> Self {
         let program = scope.clients[usize::from(number)];
-        let door = Door { open: true, connection: ConnectionId(1), known: LossEvidence::new(scope) };
+        let door =
+            Door { open: true, connection: ConnectionId(1), known: LossEvidence::new(scope) };
         Self {
             number,
             drivers: Default::default(),
@@ -230,7 +232,8 @@ impl Client {
 
     /// The state of this client after its process has exited.
     fn dead(&self, scope: &Scope) -> Self {
-        let mut dead = Self { dead: true, tries: 0, extensions: 0, ..Self::new(self.number, scope) };
+        let mut dead =
+            Self { dead: true, tries: 0, extensions: 0, ..Self::new(self.number, scope) };
         dead.doors.iter_mut().for_each(|door| door.open = false);
         dead
     }
@@ -245,8 +248,11 @@ impl Client {
         let lease = self.drivers[0].lease.as_ref();
         let held = lease.is_some_and(|lease| lease.validity().is_some());
         let waiter = self.requester.waiter();
-        let pauses =
-            self.requester.request.as_ref().map_or(self.leases().next().is_none(), Request::is_waiting);
+        let pauses = self
+            .requester
+            .request
+            .as_ref()
+            .map_or(self.leases().next().is_none(), Request::is_waiting);
         let idle = pauses && waiter.is_none() && !self.requester.is_probing() && self.tries > 0;
         let summarize = |Driver { lease, witness, .. }: &Driver| {
             lease.as_ref().map(|lease| LeaseSummary {
@@ -267,20 +273,22 @@ impl Client {
             can_extend: held && self.extensions > 0,
             // A transfer to another machine requires that no write is in flight.
             can_transfer: held
-                && program
-                    .transfers
-                    .is_some_and(|there| there == Clocks::Same || lease.is_some_and(Lease::is_portable)),
+                && program.transfers.is_some_and(|there| {
+                    there == Clocks::Same || lease.is_some_and(Lease::is_portable)
+                }),
             waits: self.leases().any(|lease| lease.poll_timeout().is_some()),
 
             dead: self.dead,
             settles: self.cleanup_queue.poll_timeout().is_some()
-                || waiter.is_some_and(|waiter| waiter.poll_timeout().is_some() || waiter.stands_aside()),
+                || waiter
+                    .is_some_and(|waiter| waiter.poll_timeout().is_some() || waiter.stands_aside()),
             connected: nodes(&|node| self.doors[node.index()].open),
             pending_cleanups: nodes(&|node| self.cleanup_queue.open_on(node) > 0),
         }
     }
 
-    /// Processes one stimulus. For [`Stimulus::Answer`], `answered` has the call and the reply that its IDs refer to.
+    /// Processes one stimulus. For [`Stimulus::Answer`], `answered` has the call and the reply that
+    /// its IDs refer to.
     pub fn take(
         &mut self,
         scope: &Scope,
@@ -362,11 +370,14 @@ impl Client {
         (0..LEASES).for_each(|index| self.forget_ended_lease(index, now));
         self.see_wait(effects);
         self.settle(scope, now, effects);
-        let hands_over = |(_, call): &(_, Call)| matches!(call.operation, Operation::HandOver { .. });
+        let hands_over =
+            |(_, call): &(_, Call)| matches!(call.operation, Operation::HandOver { .. });
         let follows = !awaited || effects.sends.iter().any(hands_over);
         effects.demand(
             Invariant::ReleaseHandsOver,
-            require(follows, || format!("{} knows of a waiter, and hands nothing over", self.name())),
+            require(follows, || {
+                format!("{} knows of a waiter, and hands nothing over", self.name())
+            }),
         );
         // States that differ only in these fields are merged, which keeps the scopes exhaustible.
         self.drivers.iter_mut().flat_map(|driver| &mut driver.lease).for_each(Lease::erase_timings);
@@ -404,8 +415,10 @@ impl Client {
         effects.record(|| format!("{} takes its lock apart, for another process", self.name()));
         let Some(lease) = &mut self.drivers[0].lease else { return };
         let there = scope.clients[usize::from(self.number)].transfers;
-        let before =
-            lease.validity().map(|validity| validity.until()).filter(|_| there == Some(Clocks::Same));
+        let before = lease
+            .validity()
+            .map(|validity| validity.until())
+            .filter(|_| there == Some(Clocks::Same));
         self.parts = Some(LockParts {
             owner: lease.owner(),
             before,
@@ -421,7 +434,8 @@ impl Client {
     fn resume(&mut self, scope: &Scope, parts: LockParts, now: Instant, effects: &mut Effects) {
         self.tries -= 1;
         effects.record(|| format!("{} resumes the lock", self.name()));
-        let carry = |token| Fence::Carry(Carry { token, retention: Retention::new(Retention::LONGEST) });
+        let carry =
+            |token| Fence::Carry(Carry { token, retention: Retention::new(Retention::LONGEST) });
         let options = Options { fence: parts.token.map(carry), ..Options::default() };
         self.resumed = Some(parts);
         let before = parts.before.unwrap_or(Instant::FAR_FUTURE);
@@ -432,8 +446,14 @@ impl Client {
             may_be_rewritten: parts.may_be_rewritten,
             has_uncounted_key: parts.has_uncounted_key,
         };
-        self.drivers[0].lease =
-            Some(Lease::resume(scope.params(self.number), scope.key(), parts.owner, resumed, options, now));
+        self.drivers[0].lease = Some(Lease::resume(
+            scope.params(self.number),
+            scope.key(),
+            parts.owner,
+            resumed,
+            options,
+            now,
+        ));
     }
 
     fn hear(
@@ -457,9 +477,17 @@ impl Client {
             Purpose::Release => return,
             Purpose::Probe => return self.hear_probe(scope, node, reply, now, effects),
             Purpose::Poll(number) => {
-                let (connection, reply, eligibility) = (call.connection, reply.clone(), Eligibility::COUNTS);
-                let answer =
-                    Answer { node, call: number, connection, creates: true, reply, eligibility, read: now };
+                let (connection, reply, eligibility) =
+                    (call.connection, reply.clone(), Eligibility::COUNTS);
+                let answer = Answer {
+                    node,
+                    call: number,
+                    connection,
+                    creates: true,
+                    reply,
+                    eligibility,
+                    read: now,
+                };
                 return self.hear_poll(scope, answer, effects);
             }
             Purpose::Settlement(cleanup) => {
@@ -515,15 +543,32 @@ impl Client {
     }
 
     /// Drains the lease: first its sends, then its events, until there are none.
-    pub(super) fn drain(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
+    pub(super) fn drain(
+        &mut self,
+        scope: &Scope,
+        index: usize,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
         loop {
             self.see_validity(scope, index, now, effects);
             let Some(lease) = &mut self.drivers[index].lease else { return };
             if let Some(send) = lease.poll_send() {
                 let (owner, cleanup) = (lease.owner(), send.cleanup.clone());
                 let releases = send.operation.releases();
-                self.see_send(scope, index, owner, send.node, send.call, &send.operation, now, effects);
-                if releases && scope.swallows_release(self.drivers[index].witness.granted, send.node) {
+                self.see_send(
+                    scope,
+                    index,
+                    owner,
+                    send.node,
+                    send.call,
+                    &send.operation,
+                    now,
+                    effects,
+                );
+                if releases
+                    && scope.swallows_release(self.drivers[index].witness.granted, send.node)
+                {
                     continue;
                 }
                 if let Operation::Queue { key, .. } = &send.operation {
@@ -531,11 +576,14 @@ impl Client {
                     self.listen_as_holder(owner, key);
                 }
                 let purpose = if releases { Purpose::Release } else { Purpose::Lease(send.call) };
-                let hand_over = cleanup.as_ref().and_then(|cleanup| cleanup.hand_over_for(&send.operation));
+                let hand_over =
+                    cleanup.as_ref().and_then(|cleanup| cleanup.hand_over_for(&send.operation));
                 let call = Call {
                     connection: ConnectionId::default(),
                     purpose,
-                    operation: hand_over.filter(|_| scope.hands_over_at_once).unwrap_or(send.operation),
+                    operation: hand_over
+                        .filter(|_| scope.hands_over_at_once)
+                        .unwrap_or(send.operation),
                     cleanup: send.cleanup,
                 };
                 self.falsify_send(scope, index, send.node, &call, now, effects);
@@ -589,7 +637,12 @@ impl Client {
                 Ok(_) => self.settling += 1,
                 Err(reason) => {
                     let reply = Reply::NotSent(reason);
-                    self.cleanup_queue.handle_reply(settlement.cleanup, ConnectionId::default(), &reply, now);
+                    self.cleanup_queue.handle_reply(
+                        settlement.cleanup,
+                        ConnectionId::default(),
+                        &reply,
+                        now,
+                    );
                 }
             }
         }
@@ -601,8 +654,8 @@ impl Client {
             effects.sights.add(Seen::CleanupSettled);
         }
         if self.cleanup_queue.open() == 0 && self.settling == 0 {
-            // An empty cleanup queue differs from a new one only in its counters. Reset it, so that equal states
-            // compare equal.
+            // An empty cleanup queue differs from a new one only in its counters. Reset it, so that
+            // equal states compare equal.
             self.cleanup_queue = CleanupQueue::default();
         }
     }

@@ -1,4 +1,5 @@
-//! Events that must occur somewhere in a scope. If no client ever got the lock, every invariant would hold trivially.
+//! Events that must occur somewhere in a scope. If no client ever got the lock, every invariant
+//! would hold trivially.
 
 use std::fmt;
 
@@ -99,6 +100,8 @@ impl Sights {
 
 impl fmt::Debug for Sights {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(ALL.iter().map(|(seen, _)| seen).filter(|seen| self.has(**seen))).finish()
+        f.debug_list()
+            .entries(ALL.iter().map(|(seen, _)| seen).filter(|seen| self.has(**seen)))
+            .finish()
     }
 }

@@ -24,7 +24,8 @@ pub struct Search {
 pub fn search(world: &mut World, limit: usize) -> Search {
     let first = world.first();
     let first = world.fold(&first).0;
-    let (mut frontier, mut search, mut events) = (Frontier::new(first, first), Search::default(), Vec::new());
+    let (mut frontier, mut search, mut events) =
+        (Frontier::new(first, first), Search::default(), Vec::new());
     while frontier.expanded < limit
         && let Some(state) = frontier.pop()
     {
@@ -55,7 +56,8 @@ fn replay(world: &mut World, way: Vec<Event>) -> Vec<String> {
     world.transitions.trace = Some(Vec::new());
     let mut state = world.first();
     for event in way {
-        // The way leads over states that stand for others: told is one history, with one name for each.
+        // The way leads over states that stand for others: told is one history, with one name for
+        // each.
         let (_, turn) = world.fold(&state);
         let event = world.turn_back(event, turn);
         match world.happen(&state, event) {

@@ -1,6 +1,7 @@
 //! One client as the `Host` of the library's `Request`.
 //!
-//! It makes no decisions. The search chooses when it acquires, retries, gives up, receives a wake-up or dies.
+//! It makes no decisions. The search chooses when it acquires, retries, gives up, receives a
+//! wake-up or dies.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -10,7 +11,9 @@ use redquorum::protocol::load::delay::Delay;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::fencing::{Fence, Retention};
 use redquorum::protocol::lock::lease::{Lease, Options, Params};
-use redquorum::protocol::lock::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
+use redquorum::protocol::lock::message::{
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply,
+};
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
 use redquorum::protocol::nodes::restart::Eligibility;
@@ -49,8 +52,8 @@ pub struct Requester {
     listens: Option<Owner>,
     /// Each node's reply to the probe of a semaphore's slots that is in flight.
     probe: Option<[Option<Reply>; NODES]>,
-    /// The last owner whose late wake-up was passed on by a release, and when. A repeated wake-up within a short time
-    /// needs no second release.
+    /// The last owner whose late wake-up was passed on by a release, and when. A repeated wake-up
+    /// within a short time needs no second release.
     answered: Option<(Owner, Instant)>,
     /// Whether it learnt of its reservation from the reply to a poll, and not from a wake-up.
     found: bool,
@@ -95,7 +98,15 @@ impl Scope {
 impl Requester {
     pub fn new(client: u8) -> Self {
         let cohorts = OwnCohorts { client: Scope::client_id(client), cohorts: None };
-        Self { request: None, cohorts, owners: 0, listens: None, probe: None, answered: None, found: false }
+        Self {
+            request: None,
+            cohorts,
+            owners: 0,
+            listens: None,
+            probe: None,
+            answered: None,
+            found: false,
+        }
     }
 
     pub fn is_probing(&self) -> bool {
@@ -214,7 +225,8 @@ impl Host for Actor<'_> {
     fn start_lease(&mut self, index: usize, lease: Lease, bypassed_queue: Option<&Key>) {
         self.client.forget_ended_lease(index, self.now);
         (self.client.drivers[index].lease, self.client.requester.listens) = (Some(lease), None);
-        let follows_probe = self.client.requester.owners > 1 && self.scope.is_asked_for(Asks::Permit);
+        let follows_probe =
+            self.client.requester.owners > 1 && self.scope.is_asked_for(Asks::Permit);
         if bypassed_queue.is_none() || follows_probe {
             self.effects.record(|| format!("{} claims the lock", self.client.name()));
             self.client.falsify_claim(self.scope, index, self.now, self.effects);
@@ -289,10 +301,18 @@ impl Host for Actor<'_> {
     /// Without retries after a split vote, this is always a probe of all nodes for free slots.
     fn query(&mut self, _: NodeSet, operation: Operation) {
         self.effects.sights.add(Seen::SlotsProbed);
-        let call =
-            Call { connection: ConnectionId::default(), purpose: Purpose::Probe, operation, cleanup: None };
-        let send =
-            |node| self.client.send(NodeId::new(node), call.clone(), self.effects).err().map(Reply::NotSent);
+        let call = Call {
+            connection: ConnectionId::default(),
+            purpose: Purpose::Probe,
+            operation,
+            cleanup: None,
+        };
+        let send = |node| {
+            self.client
+                .send(NodeId::new(node), call.clone(), self.effects)
+                .err()
+                .map(Reply::NotSent)
+        };
         self.client.requester.probe = Some(std::array::from_fn(send));
     }
 
@@ -315,7 +335,8 @@ impl Client {
         let what = if queues { "enters the queue" } else { "asks all nodes for the lock" };
         effects.record(|| format!("{} {what}", self.name()));
         if self.requester.request.is_some() {
-            return self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
+            return self
+                .tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
         // A poll never times out here. A round times out when the search chooses.
         let params = scope.params(self.number);
@@ -350,9 +371,11 @@ impl Client {
         let Some(mut request) = self.requester.request.take() else { return };
         tell(&mut request, &mut Actor { client: self, scope, now, effects });
         match (request.poll_outcome(), self.queues(scope)) {
-            (Some(_), true) => {
-                effects.sights.add(if self.requester.found { Seen::VoteFound } else { Seen::HandedOver })
-            }
+            (Some(_), true) => effects.sights.add(if self.requester.found {
+                Seen::VoteFound
+            } else {
+                Seen::HandedOver
+            }),
             (None, queues)
                 if queues
                     || self.tries > 0
@@ -370,7 +393,8 @@ impl Client {
         if let Some((index, event)) =
             (0..LEASES).find_map(|index| Some((index, self.drivers[index].event.take()?)))
         {
-            // No time passes within a step, so the pause before a retry has to be over when it begins.
+            // No time passes within a step, so the pause before a retry has to be over when it
+            // begins.
             let now = if self.queues(scope) { now } else { now.before(SHORTEST_PAUSE) };
             self.tell_request(scope, now, effects, |request, host| {
                 request.handle_lease(index, Some(event), host)
@@ -414,7 +438,8 @@ impl Client {
         self.requester.cohorts.get().listen(owner, key.clone());
     }
 
-    /// Records a node's reply to the probe of the slots, and passes the replies on once all have arrived.
+    /// Records a node's reply to the probe of the slots, and passes the replies on once all have
+    /// arrived.
     pub(super) fn hear_probe(
         &mut self,
         scope: &Scope,
@@ -427,7 +452,9 @@ impl Client {
         probe[node.index()] = Some(reply.clone());
         if let Some(replies) = probe.iter().cloned().collect::<Option<Vec<_>>>() {
             self.requester.probe = None;
-            self.tell_request(scope, now, effects, |request, host| request.handle_query(&replies, host));
+            self.tell_request(scope, now, effects, |request, host| {
+                request.handle_query(&replies, host)
+            });
         }
     }
 
@@ -456,9 +483,10 @@ impl Client {
         let released = self.released & (1 << number_of(owner)) != 0;
         effects.demand(
             Invariant::StaleWakeUpIsAnswered,
-            require(!released || cleanup.is_some() || self.requester.answered == Some((owner, now)), || {
-                format!("{} keeps a vote that it cannot use", self.name())
-            }),
+            require(
+                !released || cleanup.is_some() || self.requester.answered == Some((owner, now)),
+                || format!("{} keeps a vote that it cannot use", self.name()),
+            ),
         );
         if let Some(cleanup) = cleanup {
             effects.sights.add(Seen::StaleWakeUp);

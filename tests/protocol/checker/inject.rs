@@ -1,5 +1,6 @@
-//! The effect of each injected bug of `simulation/injection/bugs.rs` in the model checker, if it can be expressed here. As in the
-//! simulation, bugs act at the boundary: the protocol gets false input, or its commands are not carried out.
+//! The effect of each injected bug of `simulation/injection/bugs.rs` in the model checker, if it
+//! can be expressed here. As in the simulation, bugs act at the boundary: the protocol gets false
+//! input, or its commands are not carried out.
 
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::in_doubt::Cleanup;
@@ -27,10 +28,13 @@ impl Scope {
         }
     }
 
-    /// The time on a client's clock in this step. A bug may pause the first client's clock, or set it back.
+    /// The time on a client's clock in this step. A bug may pause the first client's clock, or set
+    /// it back.
     pub fn client_moment(&self, client: u8, step: u8) -> Instant {
         match self.broken {
-            Some(Bug::WallClock | Bug::ClockSleeps) if client == 0 => self.moment(step.saturating_sub(1)),
+            Some(Bug::WallClock | Bug::ClockSleeps) if client == 0 => {
+                self.moment(step.saturating_sub(1))
+            }
             _ => self.moment(step),
         }
     }
@@ -40,7 +44,8 @@ impl Scope {
         if self.has(Bug::CleanupsEndEarly) { now.after(self.ttl().duration() * 100) } else { now }
     }
 
-    /// The cleanup that enters the cleanup queue. It is unchanged, unless a bug treats silence as a reply.
+    /// The cleanup that enters the cleanup queue. It is unchanged, unless a bug treats silence as a
+    /// reply.
     pub fn falsify_cleanup(&self, cleanup: Cleanup, now: Instant) -> Cleanup {
         if !self.has(Bug::CleanupsEndInSilence) {
             return cleanup;
@@ -86,17 +91,20 @@ impl Client {
         told: Option<Instant>,
         now: Instant,
     ) -> Option<Instant> {
-        let (before, lease) = (self.drivers[index].witness.acts_until, self.drivers[index].lease.as_ref()?);
+        let (before, lease) =
+            (self.drivers[index].witness.acts_until, self.drivers[index].lease.as_ref()?);
         let took = now.since(lease.round().started());
         match scope.broken {
-            Some(Bug::ValidityFromReplies) if before.is_none() => told.map(|until| until.after(took)),
-            Some(Bug::ValidityFromReplies) => told.and(before),
-            Some(Bug::ExtensionFromReplies) if before.is_some() => told
-                .map(|until| if Some(until) > before { until.after(took) } else { before.unwrap_or(until) }),
-            Some(Bug::ValidAfterRelease) => told.or(before),
-            Some(Bug::ExtensionShortens) if before.is_some() && lease.call() != CallId(0) => {
-                told.map(|until| until.min(lease.round().started().after(scope.ttl().duration() / 4)))
+            Some(Bug::ValidityFromReplies) if before.is_none() => {
+                told.map(|until| until.after(took))
             }
+            Some(Bug::ValidityFromReplies) => told.and(before),
+            Some(Bug::ExtensionFromReplies) if before.is_some() => told.map(|until| {
+                if Some(until) > before { until.after(took) } else { before.unwrap_or(until) }
+            }),
+            Some(Bug::ValidAfterRelease) => told.or(before),
+            Some(Bug::ExtensionShortens) if before.is_some() && lease.call() != CallId(0) => told
+                .map(|until| until.min(lease.round().started().after(scope.ttl().duration() / 4))),
             _ => told,
         }
     }
@@ -113,9 +121,11 @@ impl Client {
     ) {
         let (node, now) = (answer.node, self.lease_now(scope, index, now));
         let extension = matches!(call.operation, Operation::Extend { .. });
-        let (absent, acquiring) = (extension && answer.reply == Reply::Absent, call.operation.creates());
+        let (absent, acquiring) =
+            (extension && answer.reply == Reply::Absent, call.operation.creates());
         let Some(lease) = &mut self.drivers[index].lease else { return };
-        let granted = Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer.clone() };
+        let granted =
+            Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer.clone() };
         match scope.broken {
             Some(Bug::UnknownCounts) if matches!(answer.reply, Reply::Unknown(_)) => {
                 lease.handle_answer(granted, now);
@@ -135,7 +145,10 @@ impl Client {
                 lease.handle_answer(answer, now);
                 let silent = lease.round().votes().position(|vote| vote.reply.is_none());
                 if let Some(silent) = silent {
-                    lease.handle_answer(Answer { node: NodeId::new(silent), creates: false, ..granted }, now);
+                    lease.handle_answer(
+                        Answer { node: NodeId::new(silent), creates: false, ..granted },
+                        now,
+                    );
                 }
             }
             _ => lease.handle_answer(answer, now),
@@ -144,7 +157,9 @@ impl Client {
 
     /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
     pub fn falsify_timeout(&mut self, scope: &Scope, index: usize, now: Instant) {
-        let Some(lease) = self.drivers[index].lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts)) else {
+        let Some(lease) =
+            self.drivers[index].lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts))
+        else {
             return;
         };
         let open: Vec<_> = lease.round().votes().map(|vote| vote.reply.is_none()).collect();
@@ -153,9 +168,15 @@ impl Client {
         }
     }
 
-    /// Called when a claim starts after a wake-up, or an attempt after a probe of the slots. The injected bugs count
-    /// that as a grant of the queue node, or of all nodes.
-    pub fn falsify_claim(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
+    /// Called when a claim starts after a wake-up, or an attempt after a probe of the slots. The
+    /// injected bugs count that as a grant of the queue node, or of all nodes.
+    pub fn falsify_claim(
+        &mut self,
+        scope: &Scope,
+        index: usize,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
         let nodes = match scope.broken {
             Some(Bug::VoteIsGrant) => 1,
             Some(Bug::WakeUpIsGrant | Bug::FreeSlotIsGrant) => NODES,
@@ -189,7 +210,8 @@ impl Client {
         self.see_send(scope, index, owner, node, lease.call(), &operation, now, effects);
     }
 
-    /// Called for each send. The injected bugs send it twice, or follow a release with an extension.
+    /// Called for each send. The injected bugs send it twice, or follow a release with an
+    /// extension.
     pub fn falsify_send(
         &mut self,
         scope: &Scope,
@@ -205,8 +227,18 @@ impl Client {
             self.see_send(scope, index, owner, node, number, &call.operation, now, effects);
         }
         if scope.has(Bug::ExtendsAfterRelease) && call.operation.releases() {
-            let extension = Operation::Extend { key: scope.key(), owner, ttl: scope.ttl(), carry: None };
-            self.see_send(scope, index, owner, node, CallId(u64::MAX - 1), &extension, now, effects);
+            let extension =
+                Operation::Extend { key: scope.key(), owner, ttl: scope.ttl(), carry: None };
+            self.see_send(
+                scope,
+                index,
+                owner,
+                node,
+                CallId(u64::MAX - 1),
+                &extension,
+                now,
+                effects,
+            );
         }
     }
 }

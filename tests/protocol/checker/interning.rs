@@ -1,7 +1,8 @@
 //! Interning: each distinct client, node, call and wire is stored once and named by a number.
 //!
-//! A global state is then a few numbers. Millions of states share some ten thousand parts, so each transition of a part
-//! is computed once. Parts are compared by their derived `Eq`, so a new field of the protocol tells states apart.
+//! A global state is then a few numbers. Millions of states share some ten thousand parts, so each
+//! transition of a part is computed once. Parts are compared by their derived `Eq`, so a new field
+//! of the protocol tells states apart.
 
 use std::hash::Hash;
 use std::rc::Rc;

@@ -1,18 +1,19 @@
 //! A model checker: runs the library's protocol through every order of events in a small scope.
 //!
-//! The simulation samples random histories, so it finds likely bugs. This search is breadth-first, and tries every
-//! event that is possible in each state. An invariant that passes therefore holds in the whole scope, and the trace of
-//! a violation is a shortest one.
+//! The simulation samples random histories, so it finds likely bugs. This search is breadth-first,
+//! and tries every event that is possible in each state. An invariant that passes therefore holds
+//! in the whole scope, and the trace of a violation is a shortest one.
 //!
-//! `docs/testing.md` says how to run it. No scope has these cases, which only the simulation samples:
+//! `docs/testing.md` says how to run it. No scope has these cases, which only the simulation
+//! samples:
 //!
 //! - clock drift, and retries after a split vote;
 //! - queues of primitives, a failing queue node, and several waiters in one client;
 //! - a lost connection while a client fences, queues or resumes.
 //!
-//! The search uses symmetry and partial-order reduction. States are equal if they differ only in measured latencies or in
-//! the votes of failed attempts. Most scopes for primitives other than the plain lock deliver each reply right after its
-//! request.
+//! The search uses symmetry and partial-order reduction. States are equal if they differ only in
+//! measured latencies or in the votes of failed attempts. Most scopes for primitives other than the
+//! plain lock deliver each reply right after its request.
 
 mod client;
 mod coverage;
@@ -42,16 +43,20 @@ use scope::Scope;
 use scopes::{Size, bugs, scopes};
 use world::World;
 
-/// The most states searched per scope. That covers a small scope, and the shallowest states of a full one.
+/// The most states searched per scope. That covers a small scope, and the shallowest states of a
+/// full one.
 const MOST: usize = 2_000_000;
 
 /// Searches the scopes, and fails with a trace if an invariant does not hold.
 fn search_all(size: Size) {
     let mut all = 0;
     let only = std::env::var("REDQUORUM_SCOPE").unwrap_or_default();
-    for (scope, must_see) in scopes(size).into_iter().filter(|(scope, _)| scope.name.contains(&only)) {
+    for (scope, must_see) in
+        scopes(size).into_iter().filter(|(scope, _)| scope.name.contains(&only))
+    {
         let (mut world, began) = (World::new(scope), std::time::Instant::now());
-        let found = search(&mut world, if size == Size::Full { crate::soak_size(MOST) } else { MOST });
+        let found =
+            search(&mut world, if size == Size::Full { crate::soak_size(MOST) } else { MOST });
         assert!(found.violation.is_none(), "{}: {}", scope.name, found.trace.join("\n"));
         let Search { events, depth, exhausted, .. } = found;
         let (states, took) = (found.reached.len(), began.elapsed());
@@ -63,11 +68,18 @@ fn search_all(size: Size) {
         all += states;
         if !exhausted {
             assert_eq!(size, Size::Full, "{}: not all of it was searched", scope.name);
-            // The search stopped early, so the required events may lie deeper. The small scopes check them.
+            // The search stopped early, so the required events may lie deeper. The small scopes
+            // check them.
             continue;
         }
-        let missing: Vec<_> = must_see.into_iter().filter(|seen| !world.sights.has(*seen)).collect();
-        assert!(missing.is_empty(), "{}: never seen: {missing:?}, only {:?}", scope.name, world.sights);
+        let missing: Vec<_> =
+            must_see.into_iter().filter(|seen| !world.sights.has(*seen)).collect();
+        assert!(
+            missing.is_empty(),
+            "{}: never seen: {missing:?}, only {:?}",
+            scope.name,
+            world.sights
+        );
     }
     assert!(all > 0, "no scope's name contains {only:?}");
     println!("{all} states");
@@ -104,12 +116,15 @@ fn the_model_checker_catches_every_injected_bug() {
     assert!(unnoticed.is_empty(), "not found: {unnoticed:?}");
 }
 
-/// The symmetry reduction is sound: the renamed state of a client or node does not depend on the path that led to it.
+/// The symmetry reduction is sound: the renamed state of a client or node does not depend on the
+/// path that led to it.
 #[test]
 fn symmetry_reduction_is_sound() {
-    // A queue or a second list tells the nodes apart, so those scopes are searched without renaming.
-    for (scope, _) in
-        scopes(Size::Small).into_iter().filter(|(scope, _)| scope.steps < 2 && !scope.queue && !scope.joint)
+    // A queue or a second list tells the nodes apart, so those scopes are searched without
+    // renaming.
+    for (scope, _) in scopes(Size::Small)
+        .into_iter()
+        .filter(|(scope, _)| scope.steps < 2 && !scope.queue && !scope.joint)
     {
         let mut world = World::new(scope);
         search(&mut world, 2_000);
@@ -117,17 +132,21 @@ fn symmetry_reduction_is_sound() {
     }
 }
 
-/// The reductions lose nothing: a search without them reaches the same observable states, with and without a queue.
+/// The reductions lose nothing: a search without them reaches the same observable states, with and
+/// without a queue.
 #[test]
 fn reductions_preserve_the_observable_states() {
     let scopes = scopes(Size::Small);
     let queue = scopes.iter().find(|(scope, _)| scope.queue).expect("a scope with a queue").0;
-    for scope in [Scope { cuts: &[], ..scopes[0].0 }, Scope { clients: &queue.clients[..2], ..queue }] {
+    for scope in
+        [Scope { cuts: &[], ..scopes[0].0 }, Scope { clients: &queue.clients[..2], ..queue }]
+    {
         let seen = |is_unreduced: bool| {
             let mut world = World::new(Scope { is_unreduced, steps: 0, ..scope });
             let found = search(&mut world, MOST);
             assert!(found.exhausted, "{}", scope.name);
-            let outside: BTreeSet<_> = found.reached.iter().map(|state| world.outside(state)).collect();
+            let outside: BTreeSet<_> =
+                found.reached.iter().map(|state| world.outside(state)).collect();
             (outside, world.sights, found.reached.len())
         };
         let (short, long) = (seen(false), seen(true));

@@ -24,10 +24,11 @@ use crate::simulation::workload::primitives::{exclusive_form, holder_for, meets_
 pub struct Node {
     pub store: Store,
     pub present: Present,
-    /// The key's owner, if its set was in flight for more than a step and was executed after its release. Its client
-    /// may have forgotten it by then.
+    /// The key's owner, if its set was in flight for more than a step and was executed after its
+    /// release. Its client may have forgotten it by then.
     pub late: Option<Owner>,
-    /// The owners that were released here. Tracked only in scopes where a set can arrive after its release.
+    /// The owners that were released here. Tracked only in scopes where a set can arrive after its
+    /// release.
     pub cleared: Vec<Owner>,
     /// Clients whose process has ended.
     pub gone: Vec<ClientId>,
@@ -51,9 +52,9 @@ impl Node {
         }
     }
 
-    /// Executes an operation. `late` means that it was in flight for more than a step. Returns the reply, and the
-    /// invariant that was violated, if any: for example, a command must not change another owner's key, or shorten the
-    /// TTL of its own.
+    /// Executes an operation. `late` means that it was in flight for more than a step. Returns the
+    /// reply, and the invariant that was violated, if any: for example, a command must not change
+    /// another owner's key, or shorten the TTL of its own.
     pub fn execute(
         &mut self,
         scope: &Scope,
@@ -87,19 +88,36 @@ impl Node {
         let extends = !operation.creates() && !operation.releases();
         let made = before.is_none() && after.is_some() && extends;
         let change = Change { before: before.clone(), after: after.clone() };
-        let lives =
-            if before == after { invariants::lives_only_grow(operation, left, remains) } else { Ok(()) };
+        let lives = if before == after {
+            invariants::lives_only_grow(operation, left, remains)
+        } else {
+            Ok(())
+        };
         let asked_for_waiters = !scope.queue
-            || queue_invariants::hears_of_waiters(self, scope, operation, before.is_some(), &reply, now);
+            || queue_invariants::hears_of_waiters(
+                self,
+                scope,
+                operation,
+                before.is_some(),
+                &reply,
+                now,
+            );
         let turn = turn.flatten().and_then(|turn| turn.broken_by(after.as_ref()));
-        let asks =
-            invariants::require(asked_for_waiters, || "a holder released, and did not hear who waits".into());
+        let asks = invariants::require(asked_for_waiters, || {
+            "a holder released, and did not hear who waits".into()
+        });
         let findings = [
-            (Invariant::OthersAreUntouched, invariants::others_are_untouched(owner, operation, &change)),
+            (
+                Invariant::OthersAreUntouched,
+                invariants::others_are_untouched(owner, operation, &change),
+            ),
             (Invariant::LivesOnlyGrow, lives),
             (Invariant::ReleaseHandsOver, asks),
             (Invariant::GateRefusesReaders, gate_refuses_readers(is_gated, &reply)),
-            (Invariant::StillHeldByQuorum, invariants::require(!made, || "an extension made a key".into())),
+            (
+                Invariant::StillHeldByQuorum,
+                invariants::require(!made, || "an extension made a key".into()),
+            ),
         ];
         let broken = findings
             .into_iter()
@@ -122,13 +140,16 @@ impl Node {
             (Fault::Restart, _) => self.present = self.present.restarted(step, true),
             (Fault::Wipe, _) => {
                 let gone = std::mem::take(&mut self.gone);
-                *self = Self { present: self.present.restarted(step, false), gone, ..Self::default() };
+                *self =
+                    Self { present: self.present.restarted(step, false), gone, ..Self::default() };
                 self.subscribe_clients(scope);
             }
             (Fault::Revocation, Some(Holding { owner, .. })) => {
                 let request = Auxiliary::Revoke(owner.to_hex().into());
-                self.store
-                    .execute(&Operation::Auxiliary { key: scope.key(), request }, scope.node_moment(step));
+                self.store.execute(
+                    &Operation::Auxiliary { key: scope.key(), request },
+                    scope.node_moment(step),
+                );
                 if scope.broken == Some(Bug::RevocationDeletesKey) {
                     self.store.remove(&scope.key());
                 }
@@ -137,12 +158,16 @@ impl Node {
         }
     }
 
-    /// The key's value and TTL as the operation sees them. To a reader, a shared key is either its own or free.
-    fn value(&mut self, operation: &Operation, now: Instant) -> (Option<HolderValue>, Option<Duration>) {
+    /// The key's value and TTL as the operation sees them. To a reader, a shared key is either its
+    /// own or free.
+    fn value(
+        &mut self,
+        operation: &Operation,
+        now: Instant,
+    ) -> (Option<HolderValue>, Option<Duration>) {
         let holder = match operation {
-            Operation::Reader { key, owner, .. } => {
-                holder_for(&mut self.store, key, *owner, now).filter(|holder| !holder.value.is_shared())
-            }
+            Operation::Reader { key, owner, .. } => holder_for(&mut self.store, key, *owner, now)
+                .filter(|holder| !holder.value.is_shared()),
             _ => self.store.holder(operation.key(), now),
         };
         holder.map_or((None, None), |holder| (Some(holder.value), holder.remaining))
@@ -150,7 +175,11 @@ impl Node {
 
     /// Each key's exclusive owner, or its readers.
     pub fn holdings(&mut self, scope: &Scope, step: u8) -> Vec<Holding> {
-        scope.keys().into_iter().flat_map(|key| self.holdings_of(key, scope.node_moment(step))).collect()
+        scope
+            .keys()
+            .into_iter()
+            .flat_map(|key| self.holdings_of(key, scope.node_moment(step)))
+            .collect()
     }
 
     fn holdings_of(&mut self, key: Key, now: Instant) -> Vec<Holding> {

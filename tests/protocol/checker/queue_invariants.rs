@@ -1,5 +1,5 @@
-//! The invariants of a scope with a wait queue: a free key goes to the first live waiter, and every waiter eventually
-//! gets the lock, even if all wake-ups are lost.
+//! The invariants of a scope with a wait queue: a free key goes to the first live waiter, and every
+//! waiter eventually gets the lock, even if all wake-ups are lost.
 
 use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::{ClientId, HolderValue, Operation, Owner, Reply};
@@ -12,8 +12,8 @@ use super::state_invariants::Violation;
 use super::world::World;
 use crate::simulation::checks::invariants::Invariant;
 
-/// All waiters must get the lock within this many steps. That allows each of them one reservation that expires
-/// unnoticed, and a poll that finds the next one.
+/// All waiters must get the lock within this many steps. That allows each of them one reservation
+/// that expires unnoticed, and a poll that finds the next one.
 const SOON: u8 = 8;
 
 /// The waiter that must get a node's free key next, and all waiters in its queue.
@@ -30,25 +30,32 @@ impl Turn {
         let turn = first.map(whose);
         match (holder, first) {
             (None, None) => None,
-            (None, Some(first)) => {
-                Some((Invariant::ReleaseHandsOver, format!("the key stays free, and {} waits", whose(first))))
-            }
+            (None, Some(first)) => Some((
+                Invariant::ReleaseHandsOver,
+                format!("the key stays free, and {} waits", whose(first)),
+            )),
             (Some(HolderValue::Owner(owner)), _) if Some(*owner) == first => None,
             (Some(HolderValue::Owner(owner)), _) if waiting.contains(owner) => Some((
                 Invariant::FirstComeFirstServed,
                 format!("{} has the vote at the turn of {turn:?}", whose(*owner)),
             )),
-            (Some(holder), _) => {
-                Some((Invariant::HandedOnlyToTheQueue, format!("{holder:?} has the vote, and does not wait")))
-            }
+            (Some(holder), _) => Some((
+                Invariant::HandedOnlyToTheQueue,
+                format!("{holder:?} has the vote, and does not wait"),
+            )),
         }
     }
 }
 
-/// The waiter for which this operation must reserve the key; `None` if it reserves nothing. That is the first in the
-/// queue whose client is alive and did not let its last reservation expire. While that waiter yields, polls must leave
-/// the key free, and only a hand-over reserves it.
-pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: Instant) -> Option<Turn> {
+/// The waiter for which this operation must reserve the key; `None` if it reserves nothing. That is
+/// the first in the queue whose client is alive and did not let its last reservation expire. While
+/// that waiter yields, polls must leave the key free, and only a hand-over reserves it.
+pub fn whose_turn(
+    node: &mut Node,
+    scope: &Scope,
+    operation: &Operation,
+    now: Instant,
+) -> Option<Turn> {
     let key = scope.key();
     let holder = node.store.holder(&key, now).map(|holder| holder.value);
     let queue = node.store.queue_record(&key, now);
@@ -79,9 +86,10 @@ pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: In
     };
     let yields = |client: ClientId| match operation {
         Operation::Queue { yields, .. } if Some(client) == asks => *yields,
-        Operation::Queue { .. } => {
-            queue.polls.iter().any(|poll| poll.client == client && poll.at * 1_000_000 > now.as_nanos())
-        }
+        Operation::Queue { .. } => queue
+            .polls
+            .iter()
+            .any(|poll| poll.client == client && poll.at * 1_000_000 > now.as_nanos()),
         _ => false,
     };
     // A node learns of a client's death by waking it, which it does not try during a yield.
@@ -90,8 +98,9 @@ pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: In
     Some(Turn { first, waiting: entries.iter().map(|(_, entry, _)| *entry).collect() })
 }
 
-/// Whether a release that frees the key reports the node's waiters, if there are any. A client that came through the
-/// queue is exempt: it hands over directly, or gives up a reservation and stays queued.
+/// Whether a release that frees the key reports the node's waiters, if there are any. A client that
+/// came through the queue is exempt: it hands over directly, or gives up a reservation and stays
+/// queued.
 pub fn hears_of_waiters(
     node: &mut Node,
     scope: &Scope,
@@ -103,14 +112,19 @@ pub fn hears_of_waiters(
     let Operation::Release { owner, .. } = operation else { return true };
     let freed = had_key && node.store.holder(&scope.key(), now).is_none();
     let waited = scope.clients[client_of(*owner)].waits;
-    !freed || waited || *reply == Reply::Awaited || node.store.in_queue(&scope.key(), now).is_empty()
+    !freed
+        || waited
+        || *reply == Reply::Awaited
+        || node.store.in_queue(&scope.key(), now).is_empty()
 }
 
 impl World {
     /// Builds the initial state: the first client holds the lock, and the others wait in order.
     pub(super) fn queue_up(&mut self, mut first: State) -> State {
         let programs = self.scope().clients;
-        for client in (0..programs.len() as u8).filter(|client| !programs[usize::from(*client)].resumes) {
+        for client in
+            (0..programs.len() as u8).filter(|client| !programs[usize::from(*client)].resumes)
+        {
             let mut next = Some(Event::Try(client));
             while let Some(event) = next {
                 first = self.go_on(&first, event).expect("nothing goes wrong");
@@ -122,7 +136,8 @@ impl World {
 
     /// The event that delivers a reply or executes a request, if any is in flight.
     fn under_way(&self, state: &State) -> Option<Event> {
-        let wires = (0..self.clients()).flat_map(|client| (0..NODES).map(move |node| (client, node)));
+        let wires =
+            (0..self.clients()).flat_map(|client| (0..NODES).map(move |node| (client, node)));
         wires.into_iter().find_map(|(client, node)| {
             let (wire, name, place) = (self.wire(state, client, node), client as u8, node as u8);
             let answer = wire.replies.first().map(|_| Event::Deliver(name, place));
@@ -130,8 +145,8 @@ impl World {
         })
     }
 
-    /// Checks liveness from this state: with no further fault, but every wake-up lost, each waiter gets the lock within
-    /// [`SOON`] steps.
+    /// Checks liveness from this state: with no further fault, but every wake-up lost, each waiter
+    /// gets the lock within [`SOON`] steps.
     pub(super) fn serves_all(&mut self, from: State) -> Result<(), Violation> {
         let (mut state, mut way) = (from, Vec::new());
         let last = from.rest().step + SOON;
@@ -144,13 +159,14 @@ impl World {
             let event = self.under_way(&state);
             let event = event.or_else(|| holder.map(|client| Event::Drop(client as u8)));
             let event = event.or_else(|| waits.map(|client| Event::TimeOut(client as u8)));
-            let Some(event) = event
-                .or_else(|| summary.iter().any(|summary| summary.waiter.is_some()).then_some(Event::Step))
-            else {
+            let Some(event) = event.or_else(|| {
+                summary.iter().any(|summary| summary.waiter.is_some()).then_some(Event::Step)
+            }) else {
                 break;
             };
             if state.rest().step == last {
-                let waiter = summary.iter().position(|summary| summary.waiter.is_some()).map_or('?', name);
+                let waiter =
+                    summary.iter().position(|summary| summary.waiter.is_some()).map_or('?', name);
                 return self.demand(Invariant::Progress, || Err(format!("{waiter} waits in vain")));
             }
             state = self.go_on(&state, event)?;

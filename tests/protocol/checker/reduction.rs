@@ -1,16 +1,21 @@
-//! Partial-order reduction: events that the search applies immediately, instead of trying them in every order.
+//! Partial-order reduction: events that the search applies immediately, instead of trying them in
+//! every order.
 //!
-//! That is sound only for an event that is certain to happen, that no invariant can see, and whose result is the same before and
-//! after any other event. The first condition limits the reduction to *reliable* connections, which can no longer be cut and whose
-//! node can no longer restart. On those, two events meet the others:
+//! That is sound only for an event that is certain to happen, that no invariant can see, and whose
+//! result is the same before and after any other event. The first condition limits the reduction to
+//! *reliable* connections, which can no longer be cut and whose node can no longer restart. On
+//! those, two events meet the others:
 //!
-//! - **Delivering a reply to a set or claim that decides nothing.** The client acts only on the deciding reply.
-//! - **Executing a release of a key that the node does not have.** Only the same client can set the key for that owner, and its
-//!   later requests are behind the release.
+//! - **Delivering a reply to a set or claim that decides nothing.** The client acts only on the
+//!   deciding reply.
+//! - **Executing a release of a key that the node does not have.** Only the same client can set the
+//!   key for that owner, and its later requests are behind the release.
 //!
-//! Calls on a reliable connection also lose the cleanups that any reply would settle, so states that differ only in those are merged.
+//! Calls on a reliable connection also lose the cleanups that any reply would settle, so states
+//! that differ only in those are merged.
 //!
-//! The test `reductions_preserve_the_observable_states` compares the search with one that reduces nothing.
+//! The test `reductions_preserve_the_observable_states` compares the search with one that reduces
+//! nothing.
 
 use redquorum::protocol::lock::message::Operation;
 
@@ -53,7 +58,12 @@ impl World {
     }
 
     /// Applies such events on one connection until none is left, since each can expose another.
-    fn reduce_connection(&mut self, state: &mut State, client: u8, node: u8) -> Result<(), Violation> {
+    fn reduce_connection(
+        &mut self,
+        state: &mut State,
+        client: u8,
+        node: u8,
+    ) -> Result<(), Violation> {
         loop {
             let wire = &mut state.words[State::wire_place(client.into(), node.into())];
             *wire = self.transitions.wire_without_cleanups(*wire);
@@ -71,18 +81,23 @@ impl World {
         }
     }
 
-    /// The delivery of the connection's next reply, if that answers a set or claim and decides nothing.
+    /// The delivery of the connection's next reply, if that answers a set or claim and decides
+    /// nothing.
     fn undeciding_delivery(&mut self, state: &State, client: u8, node: u8) -> Option<ClientCase> {
         let (call, reply) = *self.wire(state, client.into(), node.into()).replies.first()?;
         if !self.transitions.calls.get(call).operation.creates() {
             return None;
         }
-        let delivery =
-            (state.client(client.into()), Stimulus::Answer { node, call, reply }, state.rest().step);
+        let delivery = (
+            state.client(client.into()),
+            Stimulus::Answer { node, call, reply },
+            state.rest().step,
+        );
         self.decides_nothing(delivery).then_some(delivery)
     }
 
-    /// Whether the client sends nothing, violates nothing, and keeps its [`Summary`](super::client::Summary).
+    /// Whether the client sends nothing, violates nothing, and keeps its
+    /// [`Summary`](super::client::Summary).
     fn decides_nothing(&mut self, delivery @ (before, ..): ClientCase) -> bool {
         // This is only a trial, so it must not appear in the trace.
         let trace = self.transitions.trace.take();
@@ -93,10 +108,12 @@ impl World {
         !has_effects && self.transitions.summary(after) == self.transitions.summary(before)
     }
 
-    /// The connection's next request, if it releases a key that the node does not have, and no cleanup awaits its reply.
+    /// The connection's next request, if it releases a key that the node does not have, and no
+    /// cleanup awaits its reply.
     fn ineffective_release(&self, state: &State, client: u8, node: u8) -> Option<u32> {
         let wire = self.wire(state, client.into(), node.into());
-        // The owner's key could still be set: by a request from a connection that was cut, or by a client that has resumed the lock.
+        // The owner's key could still be set: by a request from a connection that was cut, or by a
+        // client that has resumed the lock.
         if !wire.strays.is_empty() || self.scope().transfers() {
             return None;
         }
@@ -108,7 +125,8 @@ impl World {
             Operation::HandOver { .. } => !self.scope().keeps_queue(node.into()),
             _ => false,
         };
-        let has_key = self.transitions.holding(state.words[usize::from(node)], call.owner()).is_some();
+        let has_key =
+            self.transitions.holding(state.words[usize::from(node)], call.owner()).is_some();
         let is_awaited = call.cleanup.is_some() || call.settles();
         (is_release && !has_key && !is_awaited).then_some(id)
     }

@@ -1,4 +1,5 @@
-//! What a node reports on a new connection. The library's `Memory` decides from that when the node's grants count.
+//! What a node reports on a new connection. The library's `Memory` decides from that when the
+//! node's grants count.
 
 use std::time::Duration;
 
@@ -51,8 +52,9 @@ impl LossEvidence {
         (scope.restarts + scope.wipes > 0).then_some(known)
     }
 
-    /// Probes the node on this new connection, which increments its probe counter. The node fsyncs every write. If it
-    /// lost its marker, another client is assumed to have set a new one immediately.
+    /// Probes the node on this new connection, which increments its probe counter. The node fsyncs
+    /// every write. If it lost its marker, another client is assumed to have set a new one
+    /// immediately.
     pub fn probe(&mut self, scope: &Scope, node: Present, connection: ConnectionId, step: u8) {
         let (origin, now) = (Instant::default(), scope.moment(step));
         let moment = |step: Option<u8>| step.map_or(origin, |step| scope.moment(step));

@@ -16,8 +16,8 @@ use crate::simulation::injection::bugs::Bug;
 /// The number of nodes in every scope: the fewest that tolerate one failure.
 pub const NODES: usize = 3;
 
-/// Time advances in steps of this length. It exceeds all pauses and margins of the protocol, so a short timer never
-/// lasts beyond the next step.
+/// Time advances in steps of this length. It exceeds all pauses and margins of the protocol, so a
+/// short timer never lasts beyond the next step.
 const STEP: Duration = Duration::from_secs(10);
 
 /// The step length with a wait queue: longer than a reservation's TTL, and than the poll interval.
@@ -97,8 +97,8 @@ pub struct Scope {
     pub steps: u8,
     /// The TTL of a key, in steps.
     pub life: u32,
-    /// The connections that may be cut, once each, as (client, node). If all clients and nodes are symmetric, one
-    /// connection represents all.
+    /// The connections that may be cut, once each, as (client, node). If all clients and nodes are
+    /// symmetric, one connection represents all.
     pub cuts: &'static [(u8, u8)],
     /// The node that may be restarted: `restarts` times with its data, and `wipes` times without.
     pub crashing: u8,
@@ -106,16 +106,18 @@ pub struct Scope {
     pub wipes: u8,
     /// Whether an operator may revoke an exclusive lock on any node at any time.
     pub revokes: bool,
-    /// Shrinks the scope: a reply arrives as its request is executed, and no client gives up before it has the lock.
-    /// A request may still be delayed without limit, which also stands for its loss.
+    /// Shrinks the scope: a reply arrives as its request is executed, and no client gives up before
+    /// it has the lock. A request may still be delayed without limit, which also stands for its
+    /// loss.
     pub is_coarse: bool,
     pub fenced: bool,
     /// Whether the clients have two disjoint node lists, as during a change of nodes.
     pub joint: bool,
-    /// Whether there is a wait queue. If so, the first client starts with the lock, the others are queued in order, and
-    /// one client may die unless the lock is transferred.
+    /// Whether there is a wait queue. If so, the first client starts with the lock, the others are
+    /// queued in order, and one client may die unless the lock is transferred.
     pub queue: bool,
-    /// Whether the hand-over replaces a release that checks for waiters, as it does outside a batch.
+    /// Whether the hand-over replaces a release that checks for waiters, as it does outside a
+    /// batch.
     pub hands_over_at_once: bool,
     /// Turns off the partial-order and symmetry reductions, for comparison.
     pub is_unreduced: bool,
@@ -130,7 +132,8 @@ impl Scope {
         key
     }
 
-    /// The two keys, in the order in which requests take them. The first is a read-write lock's gate.
+    /// The two keys, in the order in which requests take them. The first is a read-write lock's
+    /// gate.
     pub fn keys(&self) -> [Key; 2] {
         if self.is_asked_for(Asks::Permit) {
             return [0, 1].map(|slot| semaphore().slot(slot));
@@ -167,8 +170,8 @@ impl Scope {
         if self.queue { STEP_IN_QUEUE } else { STEP }
     }
 
-    /// The TTL of a key. The key and its validity both end just before a step, so a validity that is slightly too long
-    /// outlasts its keys.
+    /// The TTL of a key. The key and its validity both end just before a step, so a validity that
+    /// is slightly too long outlasts its keys.
     pub fn ttl(&self) -> Ttl {
         Ttl::unchecked(self.step() * self.life - Duration::from_millis(1))
     }
@@ -177,7 +180,11 @@ impl Scope {
     pub fn params(&self, client: u8) -> Params {
         Params {
             quorum: self.quorum(),
-            ttl: if self.clients[usize::from(client)].is_brief { self.short_ttl() } else { self.ttl() },
+            ttl: if self.clients[usize::from(client)].is_brief {
+                self.short_ttl()
+            } else {
+                self.ttl()
+            },
             drift: Drift::default(),
             min_validity: self.ttl().duration() / 10,
             timeouts: redquorum::protocol::lock::Timeouts::fixed(Duration::ZERO),
@@ -186,12 +193,13 @@ impl Scope {
 
     pub fn quorum(&self) -> Quorum {
         let list = |nodes: std::ops::Range<usize>| nodes.map(NodeId::new).collect();
-        let quorum = if self.joint { Quorum::joint(list(0..1), list(1..NODES)) } else { Quorum::of(NODES) };
+        let quorum =
+            if self.joint { Quorum::joint(list(0..1), list(1..NODES)) } else { Quorum::of(NODES) };
         quorum.expect("three nodes")
     }
 
-    /// The TTL of an extension, when `left` more may follow. The last one requests the original TTL, and earlier ones a
-    /// step less.
+    /// The TTL of an extension, when `left` more may follow. The last one requests the original
+    /// TTL, and earlier ones a step less.
     pub fn extension_ttl(&self, left: u8) -> Ttl {
         if left == 0 { self.ttl() } else { self.short_ttl() }
     }
@@ -209,21 +217,26 @@ impl Scope {
         kind.owner(bytes)
     }
 
-    /// Whether a renaming of clients and nodes preserves the scope: the connections that may be cut, and the node that
-    /// may crash.
+    /// Whether a renaming of clients and nodes preserves the scope: the connections that may be
+    /// cut, and the node that may crash.
     pub fn is_same_for(&self, turn: &Turn) -> bool {
         let same = |(client, node): &(u8, u8)| {
-            self.cuts.contains(&(turn.clients[usize::from(*client)], turn.nodes[usize::from(*node)]))
+            self.cuts
+                .contains(&(turn.clients[usize::from(*client)], turn.nodes[usize::from(*node)]))
         };
         let crashes = self.restarts + self.wipes > 0;
-        self.cuts.iter().all(same) && (!crashes || turn.nodes[usize::from(self.crashing)] == self.crashing)
+        self.cuts.iter().all(same)
+            && (!crashes || turn.nodes[usize::from(self.crashing)] == self.crashing)
     }
 
-    /// Whether the search reports a violation of this invariant. With an injected bug, only the invariant that must catch
-    /// it counts; for readers, permits and revocations, so does its effect on exclusion.
+    /// Whether the search reports a violation of this invariant. With an injected bug, only the
+    /// invariant that must catch it counts; for readers, permits and revocations, so does its
+    /// effect on exclusion.
     pub fn checks(&self, invariant: Invariant) -> bool {
-        let excludes = matches!(invariant, Invariant::MutualExclusion | Invariant::ValidityIsCovered);
-        let shares = self.revokes || self.is_asked_for(Asks::Read) || self.is_asked_for(Asks::Permit);
+        let excludes =
+            matches!(invariant, Invariant::MutualExclusion | Invariant::ValidityIsCovered);
+        let shares =
+            self.revokes || self.is_asked_for(Asks::Read) || self.is_asked_for(Asks::Permit);
         self.broken.is_none_or(|bug| bug.invariant() == invariant) || (shares && excludes)
     }
 
@@ -232,14 +245,16 @@ impl Scope {
         self.clients.iter().any(|client| client.resumes)
     }
 
-    /// Whether these two clients are interchangeable: they have the same program and the same clock.
+    /// Whether these two clients are interchangeable: they have the same program and the same
+    /// clock.
     pub fn is_alike(&self, client: usize, other: usize) -> bool {
-        let clocks_differ = self.fenced || matches!(self.broken, Some(Bug::WallClock | Bug::ClockSleeps));
+        let clocks_differ =
+            self.fenced || matches!(self.broken, Some(Bug::WallClock | Bug::ClockSleeps));
         client == other || (self.clients[client] == self.clients[other] && !clocks_differ)
     }
 
-    /// A client's candidate for a fencing token. Only the first client's wall clock is right; all others are far
-    /// behind.
+    /// A client's candidate for a fencing token. Only the first client's wall clock is right; all
+    /// others are far behind.
     pub fn candidate(&self, client: u8, now: Instant) -> u64 {
         if client == 0 { now.as_nanos() / 1_000 } else { u64::from(client) }
     }

@@ -47,7 +47,8 @@ const READS_AND_EXTENDS: Program = Program { extensions: 1, ..READS };
 /// Two readers with different TTLs, and a plain lock.
 const SHARED: Scope =
     Scope { clients: &[READS, READS_BRIEFLY, ONCE], steps: 0, life: 2, is_coarse: true, ..CALM };
-const SHARED_AND_EXTENDED: Scope = Scope { clients: &[READS_AND_EXTENDS, READS_BRIEFLY, ONCE], ..SHARED };
+const SHARED_AND_EXTENDED: Scope =
+    Scope { clients: &[READS_AND_EXTENDS, READS_BRIEFLY, ONCE], ..SHARED };
 
 const WRITES: Program = Program { asks: Asks::Write, ..TWICE };
 const TAKES_BOTH: Program = Program { asks: Asks::Both, ..TWICE };
@@ -84,7 +85,8 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
     use Seen::*;
     let full = size == Size::Full;
     let either = |small: u8, large: u8| if full { large } else { small };
-    let queue = Scope { clients: &[ONCE, WAITS, WAITS], steps: either(0, 1), life: 2, queue: true, ..CALM };
+    let queue =
+        Scope { clients: &[ONCE, WAITS, WAITS], steps: either(0, 1), life: 2, queue: true, ..CALM };
     vec![
         (Scope { name: "two lists", joint: true, ..CALM }, vec![Held, Contended]),
         (
@@ -109,7 +111,11 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
                 steps: either(0, 1),
                 ..CALM
             },
-            if full { vec![Held, SplitVote, Contended] } else { vec![Held, SplitVote, HeldAfterSplit] },
+            if full {
+                vec![Held, SplitVote, Contended]
+            } else {
+                vec![Held, SplitVote, HeldAfterSplit]
+            },
         ),
         (
             Scope {
@@ -118,7 +124,11 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
                 steps: either(1, 1),
                 ..CALM
             },
-            if full { vec![Held, SplitVote, HeldAfterSplit] } else { vec![Held, Contended, Expired] },
+            if full {
+                vec![Held, SplitVote, HeldAfterSplit]
+            } else {
+                vec![Held, Contended, Expired]
+            },
         ),
         (
             Scope {
@@ -202,7 +212,14 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             vec![Held, StraySet, CleanupSettled, CleanupLeftToTtl],
         ),
         (
-            Scope { name: "raised later", clients: &[ONCE, ONCE], steps: 2, life: 2, fenced: true, ..CALM },
+            Scope {
+                name: "raised later",
+                clients: &[ONCE, ONCE],
+                steps: 2,
+                life: 2,
+                fenced: true,
+                ..CALM
+            },
             vec![Held, Raised, Expired],
         ),
         (
@@ -217,7 +234,11 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         ),
         (BARE_QUORUM, vec![Held, ExtensionLost]),
         (
-            Scope { name: "healed without a confirmation", clients: &[EXTENDS_TWICE, ONCE], ..BARE_QUORUM },
+            Scope {
+                name: "healed without a confirmation",
+                clients: &[EXTENDS_TWICE, ONCE],
+                ..BARE_QUORUM
+            },
             vec![HealedUnconfirmed, Extended],
         ),
         (Scope { name: "in the queue", ..queue }, vec![HandedOver, VoteFound, DeadPassedOver]),
@@ -259,14 +280,27 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             vec![HandedOver, VoteFound, Transferred, Resumed],
         ),
         (
-            Scope { name: "a reader and a plain lock", clients: &[READS, ONCE], cuts: &[(0, 0)], ..CALM },
+            Scope {
+                name: "a reader and a plain lock",
+                clients: &[READS, ONCE],
+                cuts: &[(0, 0)],
+                ..CALM
+            },
             vec![Held, Contended, Expired],
         ),
-        (Scope { name: "readers expire", steps: 1, ..SHARED }, vec![TwoReaders, Contended, Expired]),
+        (
+            Scope { name: "readers expire", steps: 1, ..SHARED },
+            vec![TwoReaders, Contended, Expired],
+        ),
         (Scope { name: "readers, restarted", wipes: 1, ..SHARED }, vec![TwoReaders, YoungNode]),
         (Scope { name: "readers, revoked", revokes: true, ..SHARED }, vec![TwoReaders, Revoked]),
         (
-            Scope { name: "readers, extended", steps: 1, wipes: either(0, 1), ..SHARED_AND_EXTENDED },
+            Scope {
+                name: "readers, extended",
+                steps: 1,
+                wipes: either(0, 1),
+                ..SHARED_AND_EXTENDED
+            },
             vec![TwoReaders, Extended, Healed],
         ),
         (

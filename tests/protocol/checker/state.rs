@@ -25,7 +25,8 @@ pub(super) struct Rest {
     pub(super) cuts: u8,
     /// The remaining restarts in the low four bits, and the remaining wipes in the high four.
     pub(super) crashes: u8,
-    /// The index of the last issued token in `Transitions::tokens`, plus one; zero if there is none.
+    /// The index of the last issued token in `Transitions::tokens`, plus one; zero if there is
+    /// none.
     pub(super) token: u8,
 }
 

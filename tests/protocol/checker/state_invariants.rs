@@ -24,8 +24,8 @@ const LEFT_BEHIND: [Invariant; 4] = [
 pub type Violation = (Invariant, String);
 
 impl World {
-    /// The observable state, sorted to hide the clients' names: whether each client holds a valid lock, and on how many
-    /// nodes it has the key.
+    /// The observable state, sorted to hide the clients' names: whether each client holds a valid
+    /// lock, and on how many nodes it has the key.
     pub fn outside(&self, state: &State) -> Vec<(bool, usize)> {
         let now = self.scope().moment(state.rest().step);
         let clients = 0..self.clients();
@@ -43,7 +43,8 @@ impl World {
         seen
     }
 
-    /// Checks an invariant. While a bug is injected, only the invariant that must catch it is checked.
+    /// Checks an invariant. While a bug is injected, only the invariant that must catch it is
+    /// checked.
     pub(super) fn demand(
         &self,
         invariant: Invariant,
@@ -56,7 +57,11 @@ impl World {
         } else {
             invariant
         };
-        if self.scope().checks(invariant) { finding().map_err(|detail| (invariant, detail)) } else { Ok(()) }
+        if self.scope().checks(invariant) {
+            finding().map_err(|detail| (invariant, detail))
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks the invariants that must hold in every state.
@@ -73,7 +78,9 @@ impl World {
         let holders = (0..self.clients()).flat_map(valid);
         let mut sights = Sights::default();
         for (holder, lease) in holders.clone() {
-            for (other, other_lease) in holders.clone().filter(|(_, other)| other.owner != lease.owner) {
+            for (other, other_lease) in
+                holders.clone().filter(|(_, other)| other.owner != lease.owner)
+            {
                 if other_lease.is_on_main_key != lease.is_on_main_key {
                     if other == holder {
                         sights.add(Seen::BothKeys);
@@ -92,7 +99,9 @@ impl World {
                     })?;
                 }
             }
-            self.demand(Invariant::ValidityIsCovered, || self.is_covered(state, holder, lease.owner))?;
+            self.demand(Invariant::ValidityIsCovered, || {
+                self.is_covered(state, holder, lease.owner)
+            })?;
             self.demand(Invariant::TokenStandsAtQuorum, || self.is_stood_at(state, holder, lease))?;
         }
         self.sights.merge(sights);
@@ -105,14 +114,16 @@ impl World {
                 })?;
             }
             for owner in self.transitions.queue(state.words[node]) {
-                self.demand(Invariant::NoLeftoversInQueue, || self.is_accounted_for(state, node, *owner))?;
+                self.demand(Invariant::NoLeftoversInQueue, || {
+                    self.is_accounted_for(state, node, *owner)
+                })?;
             }
         }
         Ok(())
     }
 
-    /// A client with a valid lock has its key on a quorum. A node that has lost its data counts too, because the
-    /// restart delay covers it.
+    /// A client with a valid lock has its key on a quorum. A node that has lost its data counts
+    /// too, because the restart delay covers it.
     fn is_covered(&self, state: &State, client: usize, owner: Owner) -> Result<(), String> {
         let keeps = |node: &usize| {
             let node = state.words[*node];
@@ -126,7 +137,8 @@ impl World {
         Err(format!("{} may act, and {keeping} nodes keep its key", name(client)))
     }
 
-    /// A client with a valid fenced lock has its key, and a counter of at least its token, on a quorum.
+    /// A client with a valid fenced lock has its key, and a counter of at least its token, on a
+    /// quorum.
     fn is_stood_at(&self, state: &State, client: usize, lease: LeaseSummary) -> Result<(), String> {
         let LeaseSummary { owner, token: Some(token), .. } = lease else {
             return Ok(());
@@ -144,8 +156,8 @@ impl World {
         Err(format!("{} has token {token}, and {standing} nodes stand at it", name(client)))
     }
 
-    /// Each key or queue entry on a node is still tracked by its client: by a lease, a release in flight, or a cleanup.
-    /// A set that was in flight for more than a step is exempt.
+    /// Each key or queue entry on a node is still tracked by its client: by a lease, a release in
+    /// flight, or a cleanup. A set that was in flight for more than a step is exempt.
     fn is_accounted_for(&self, state: &State, node: usize, owner: Owner) -> Result<(), String> {
         let clears = |call: &u32| {
             let call = self.transitions.calls.get(*call);

@@ -1,9 +1,11 @@
-//! Symmetry reduction: states that differ only in the names of their nodes and clients count as one.
+//! Symmetry reduction: states that differ only in the names of their nodes and clients count as
+//! one.
 //!
-//! A *turn* is a permutation of nodes and clients, and the *image* of a state is that state after the turn. Renaming a
-//! client in place would need access to the internals of every protocol type. Instead, its image is computed by
-//! replaying its history on a client of the other name, with all names permuted. [`Images::check`] verifies that the
-//! image does not depend on which history is replayed.
+//! A *turn* is a permutation of nodes and clients, and the *image* of a state is that state after
+//! the turn. Renaming a client in place would need access to the internals of every protocol type.
+//! Instead, its image is computed by replaying its history on a client of the other name, with all
+//! names permuted. [`Images::check`] verifies that the image does not depend on which history is
+//! replayed.
 
 use super::client::Stimulus;
 use super::scope::{NODES, Scope};
@@ -23,8 +25,9 @@ impl Turn {
 
     fn inverse(&self) -> Self {
         let inverse = |names: &[u8]| {
-            let place =
-                |name| names.iter().position(|other| usize::from(*other) == name).unwrap_or(name) as u8;
+            let place = |name| {
+                names.iter().position(|other| usize::from(*other) == name).unwrap_or(name) as u8
+            };
             (0..names.len()).map(place).collect()
         };
         Self { nodes: inverse(&self.nodes), clients: inverse(&self.clients) }
@@ -85,31 +88,37 @@ pub struct Images {
 }
 
 impl Images {
-    /// Nodes are interchangeable in a scope with one list and no queue. Clients are if they have the same program.
+    /// Nodes are interchangeable in a scope with one list and no queue. Clients are if they have
+    /// the same program.
     pub fn new(scope: &Scope) -> Self {
         let keeps = |names: &Vec<u8>| {
             let alike = |(place, name): (usize, &u8)| scope.is_alike(place, usize::from(*name));
             names.iter().enumerate().all(alike)
         };
         let clients: Vec<_> = orders(scope.clients.len()).into_iter().filter(keeps).collect();
-        let turn =
-            |nodes: &Vec<u8>, clients: &Vec<u8>| Turn { nodes: nodes.clone(), clients: clients.clone() };
+        let turn = |nodes: &Vec<u8>, clients: &Vec<u8>| Turn {
+            nodes: nodes.clone(),
+            clients: clients.clone(),
+        };
         let mut turns: Vec<_> = orders(NODES)
             .iter()
             .flat_map(|nodes| clients.iter().map(move |clients| turn(nodes, clients)))
             .collect();
-        turns.retain(|turn| scope.is_same_for(turn) && (!(scope.queue || scope.joint) || turn.is_none()));
+        turns.retain(|turn| {
+            scope.is_same_for(turn) && (!(scope.queue || scope.joint) || turn.is_none())
+        });
         // The identity comes first.
         turns.sort_by_key(|turn| !turn.is_none());
-        let place = |turn: &Turn| turns.iter().position(|other| *other == turn.inverse()).unwrap_or(0);
+        let place =
+            |turn: &Turn| turns.iter().position(|other| *other == turn.inverse()).unwrap_or(0);
         let back = turns.iter().map(place).collect();
         let table = || Table { turns: turns.len(), images: Vec::new() };
         let [clients, nodes, calls, replies, wires] = std::array::from_fn(|_| table());
         Self { turns, back, clients, nodes, calls, replies, wires }
     }
 
-    /// Asserts, for each transition computed so far, that renaming and then applying it gives the same result as
-    /// applying it and then renaming. Returns the number of comparisons.
+    /// Asserts, for each transition computed so far, that renaming and then applying it gives the
+    /// same result as applying it and then renaming. Returns the number of comparisons.
     pub fn check(&mut self, transitions: &mut Transitions) -> usize {
         let (clients, nodes) = (transitions.client_cases(), transitions.node_cases());
         for turn in 1..self.turns.len() {
@@ -126,7 +135,8 @@ impl Images {
             for (case, (after, reply)) in &nodes {
                 let turned = self.node_case(transitions, *case, turn);
                 let there = transitions.execute(turned);
-                let image = (self.node(transitions, *after, turn), self.reply(transitions, *reply, turn));
+                let image =
+                    (self.node(transitions, *after, turn), self.reply(transitions, *reply, turn));
                 assert_eq!(image, there, "{case:?} under {:?}", self.turns[turn]);
             }
         }
@@ -151,7 +161,12 @@ impl Images {
         image
     }
 
-    fn client_case(&mut self, transitions: &mut Transitions, case: ClientCase, turn: usize) -> ClientCase {
+    fn client_case(
+        &mut self,
+        transitions: &mut Transitions,
+        case: ClientCase,
+        turn: usize,
+    ) -> ClientCase {
         let (client, stimulus, step) = case;
         let name = |images: &Self, node: u8| images.turns[turn].nodes[usize::from(node)];
         let stimulus = match stimulus {
@@ -161,7 +176,9 @@ impl Images {
                 reply: self.reply(transitions, reply, turn),
             },
             Stimulus::Lose { node } => Stimulus::Lose { node: name(self, node) },
-            Stimulus::Connect { node, present } => Stimulus::Connect { node: name(self, node), present },
+            Stimulus::Connect { node, present } => {
+                Stimulus::Connect { node: name(self, node), present }
+            }
             Stimulus::Try
             | Stimulus::Extend
             | Stimulus::Drop
@@ -170,13 +187,19 @@ impl Images {
             | Stimulus::Die
             | Stimulus::Forget
             | Stimulus::Settle => stimulus,
-            // The owner is not renamed: a client that transfers a lock, or waits in a queue, is symmetric to no other.
+            // The owner is not renamed: a client that transfers a lock, or waits in a queue, is
+            // symmetric to no other.
             Stimulus::Resume(_) | Stimulus::Wake { .. } => stimulus,
         };
         (self.client(transitions, client, turn), stimulus, step)
     }
 
-    fn node_case(&mut self, transitions: &mut Transitions, case: NodeCase, turn: usize) -> NodeCase {
+    fn node_case(
+        &mut self,
+        transitions: &mut Transitions,
+        case: NodeCase,
+        turn: usize,
+    ) -> NodeCase {
         let (node, call, late, step) = case;
         (self.node(transitions, node, turn), self.call(transitions, call, turn), late, step)
     }
@@ -208,8 +231,8 @@ impl Images {
         image
     }
 
-    /// The image of a call: the one that the client's image sends to the renamed node, at the same position among its
-    /// calls to that node.
+    /// The image of a call: the one that the client's image sends to the renamed node, at the same
+    /// position among its calls to that node.
     pub fn call(&mut self, transitions: &mut Transitions, call: u32, turn: usize) -> u32 {
         if let Some(image) = self.calls.get(call, turn) {
             return image;
@@ -225,7 +248,13 @@ impl Images {
         image
     }
 
-    fn sent(&mut self, transitions: &mut Transitions, case: ClientCase, number: usize, turn: usize) -> u32 {
+    fn sent(
+        &mut self,
+        transitions: &mut Transitions,
+        case: ClientCase,
+        number: usize,
+        turn: usize,
+    ) -> u32 {
         let sends = transitions.take(case).sends.clone();
         let node = sends[number].0;
         let before = sends[..number].iter().filter(|(other, _)| *other == node).count();
@@ -257,7 +286,8 @@ impl Images {
         let mut image = transitions.wires.get(wire).clone();
         image.requests.iter_mut().for_each(|call| *call = self.call(transitions, *call, turn));
         for (call, reply) in &mut image.replies {
-            (*call, *reply) = (self.call(transitions, *call, turn), self.reply(transitions, *reply, turn));
+            (*call, *reply) =
+                (self.call(transitions, *call, turn), self.reply(transitions, *reply, turn));
         }
         image.strays.iter_mut().for_each(|(call, _)| *call = self.call(transitions, *call, turn));
         image.strays.sort_unstable();

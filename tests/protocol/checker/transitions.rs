@@ -1,4 +1,5 @@
-//! The transitions of single clients and nodes. Each is computed once, by the protocol itself, and then cached.
+//! The transitions of single clients and nodes. Each is computed once, by the protocol itself, and
+//! then cached.
 
 use redquorum::protocol::lock::message::{Owner, Reply, Unknown};
 
@@ -16,11 +17,12 @@ use crate::search::Map;
 /// The input of a client's transition: its state's ID, the stimulus, and the step.
 pub type ClientCase = (u32, Stimulus, u8);
 
-/// The input of a node's transition: its state's ID, the call's ID, whether the call was in flight for more than a
-/// step, and the step.
+/// The input of a node's transition: its state's ID, the call's ID, whether the call was in flight
+/// for more than a step, and the step.
 pub type NodeCase = (u32, u32, bool, u8);
 
-/// The transition that first produced a node's state. A leading `u32` is the ID of the previous state.
+/// The transition that first produced a node's state. A leading `u32` is the ID of the previous
+/// state.
 #[derive(Clone, Copy, Debug)]
 pub enum NodeOrigin {
     /// The initial state.
@@ -82,7 +84,8 @@ pub struct Transitions {
     executed: Map<NodeCase, (u32, u32)>,
     /// The node transitions that violated an invariant.
     pub node_violations: Map<NodeCase, Violation>,
-    /// The node transitions that woke a waiter: its owner, and whether a dead waiter was skipped for it.
+    /// The node transitions that woke a waiter: its owner, and whether a dead waiter was skipped
+    /// for it.
     pub wake_ups: Map<NodeCase, (Owner, bool)>,
     passed: Map<(u32, u8), u32>,
     taken: Map<ClientCase, u32>,
@@ -231,7 +234,9 @@ impl Transitions {
         let mut effects =
             Effects { trace: self.trace.take(), broken: self.scope.broken, ..Effects::default() };
         let answered = match stimulus {
-            Stimulus::Answer { call, reply, .. } => Some((self.calls.get(call), self.replies.get(reply))),
+            Stimulus::Answer { call, reply, .. } => {
+                Some((self.calls.get(call), self.replies.get(reply)))
+            }
             _ => None,
         };
         changed.take(&self.scope, stimulus, answered, step, &mut effects);
@@ -266,14 +271,21 @@ impl Transitions {
         let woken = changed.store.take_wake_ups().pop();
         self.wake_ups.extend(woken.map(|wake_up| {
             let before = waiting.iter().take_while(|owner| **owner != wake_up.owner);
-            let dead = |owner: &Owner| changed.gone.contains(&Scope::client_id(client_of(*owner) as u8));
+            let dead =
+                |owner: &Owner| changed.gone.contains(&Scope::client_id(client_of(*owner) as u8));
             (case, (wake_up.owner, before.into_iter().any(dead)))
         }));
         if let Some(lines) = &mut self.trace {
-            lines.push(format!("  {}: {}", trace::of_operation(operation), trace::of_reply(&reply)));
+            lines.push(format!(
+                "  {}: {}",
+                trace::of_operation(operation),
+                trace::of_reply(&reply)
+            ));
         }
-        let worked_out =
-            (self.keep_node(changed, NodeOrigin::Executed(case), step), self.keep_reply(reply, Some(case)));
+        let worked_out = (
+            self.keep_node(changed, NodeOrigin::Executed(case), step),
+            self.keep_reply(reply, Some(case)),
+        );
         self.executed.insert(case, worked_out);
         worked_out
     }

@@ -56,14 +56,15 @@ pub struct Wire {
     pub requests: Vec<u32>,
     /// Calls that were executed, with their replies.
     pub replies: Vec<(u32, u32)>,
-    /// Requests from connections that were cut, each with the step of the cut. Each may still be executed at any time,
-    /// or never.
+    /// Requests from connections that were cut, each with the step of the cut. Each may still be
+    /// executed at any time, or never.
     pub strays: Vec<(u32, u8)>,
     /// Wake-ups in flight, by owner. Each may arrive at any time, or never.
     pub wake_ups: Vec<Owner>,
 }
 
-/// The frequent changes of a wire, whose results are cached. Messages are added by ID and taken by index.
+/// The frequent changes of a wire, whose results are cached. Messages are added by ID and taken by
+/// index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Edit {
     AddRequest(u32),
@@ -88,17 +89,20 @@ impl Wire {
         self
     }
 
-    /// Cuts the connection: its requests become strays, and its replies are lost. Returns all unanswered calls.
+    /// Cuts the connection: its requests become strays, and its replies are lost. Returns all
+    /// unanswered calls.
     pub fn cut(&mut self, step: u8) -> Vec<u32> {
         let requests = std::mem::take(&mut self.requests);
         let replies = std::mem::take(&mut self.replies);
-        let unanswered = replies.into_iter().map(|(call, _)| call).chain(requests.iter().copied()).collect();
+        let unanswered =
+            replies.into_iter().map(|(call, _)| call).chain(requests.iter().copied()).collect();
         self.strays.extend(requests.into_iter().map(|call| (call, step)));
         self.strays.sort_unstable();
         unanswered
     }
 
-    /// The node's process exits, so all requests in flight are lost too. Returns all unanswered calls.
+    /// The node's process exits, so all requests in flight are lost too. Returns all unanswered
+    /// calls.
     pub fn vanish(&mut self, step: u8) -> Vec<u32> {
         let unanswered = self.cut(step);
         self.strays.clear();

@@ -1,4 +1,5 @@
-//! An independent record of what happened to a client's lease, and the simulation's invariants checked against it.
+//! An independent record of what happened to a client's lease, and the simulation's invariants
+//! checked against it.
 
 use redquorum::protocol::lock::lease::{End, Event, Failure, Lease, NotExtended};
 use redquorum::protocol::lock::message::{CallId, Operation, Owner};
@@ -20,12 +21,13 @@ use crate::simulation::workload::primitives::exclusive_form;
 pub struct Witness {
     /// Until when its holder relies on the lock.
     pub acts_until: Option<Instant>,
-    /// Whether the lock was reported lost, and its holder still has the guard. It may work until `acts_until`.
+    /// Whether the lock was reported lost, and its holder still has the guard. It may work until
+    /// `acts_until`.
     pub works_after_loss: bool,
     /// The nodes whose grant of a set or claim counted.
     pub granted: NodeSet,
-    /// The current round. The next three fields are the nodes that it was sent to, that have replied or were
-    /// unreachable, and that confirmed the owner.
+    /// The current round. The next three fields are the nodes that it was sent to, that have
+    /// replied or were unreachable, and that confirmed the owner.
     pub round: Option<CallId>,
     pub asked: NodeSet,
     pub answered: NodeSet,
@@ -54,7 +56,8 @@ impl Client {
         let same_round = witness.round == Some(call) && !heals;
         if witness.round != Some(call) && !operation.releases() {
             witness.round = Some(call);
-            (witness.asked, witness.answered, witness.confirmed, witness.has_seen_key) = Default::default();
+            (witness.asked, witness.answered, witness.confirmed, witness.has_seen_key) =
+                Default::default();
         }
         if operation.releases() {
             self.released |= 1 << number_of(owner);
@@ -65,15 +68,19 @@ impl Client {
             return;
         }
         let who = name(self.number.into());
-        let not_after =
-            |holds: bool| require(holds, || format!("{who} sends {} after its release", operation.name()));
+        let not_after = |holds: bool| {
+            require(holds, || format!("{who} sends {} after its release", operation.name()))
+        };
         if operation.creates() {
             effects.demand(Invariant::OwnerIsRetired, not_after(!retired));
         } else {
             effects.demand(Invariant::NothingFollowsRelease, not_after(!retired));
         }
-        let finding =
-            invariants::extension_covers_validity(&exclusive_form(operation), now, witness.acts_until);
+        let finding = invariants::extension_covers_validity(
+            &exclusive_form(operation),
+            now,
+            witness.acts_until,
+        );
         effects.demand(Invariant::ExtensionNeverShortens, finding);
         if heals {
             effects.sights.add(Seen::Healed);
@@ -97,7 +104,8 @@ impl Client {
         witness.asked.insert(node);
     }
 
-    /// Checks after a reply that the round is decided as soon as the outstanding replies cannot change its result.
+    /// Checks after a reply that the round is decided as soon as the outstanding replies cannot
+    /// change its result.
     pub(super) fn see_decision(
         &self,
         scope: &Scope,
@@ -115,8 +123,10 @@ impl Client {
         let granted = if operation.creates() { witness.granted } else { witness.confirmed };
         // A waiter's claim retries the nodes that refuse it.
         let asks_again = self.requester.waiter().is_some();
-        let open = if asks_again { scope.quorum().all() } else { scope.quorum().all() - witness.answered };
-        let certain = scope.quorum().is_reached_by(granted) || !scope.quorum().is_reached_by(granted | open);
+        let open =
+            if asks_again { scope.quorum().all() } else { scope.quorum().all() - witness.answered };
+        let certain =
+            scope.quorum().is_reached_by(granted) || !scope.quorum().is_reached_by(granted | open);
         effects.demand(
             Invariant::DecidedAtOnce,
             require(raises || !certain, || {
@@ -125,12 +135,14 @@ impl Client {
         );
     }
 
-    /// Checks that a request that waits for its first key does not hold the second, so that requests form no cycle.
+    /// Checks that a request that waits for its first key does not hold the second, so that
+    /// requests form no cycle.
     pub(super) fn see_wait(&self, effects: &mut Effects) {
         if !self.requester.request.as_ref().is_some_and(Request::is_waiting) {
             return;
         }
-        let [first, second] = self.drivers.each_ref().map(|driver| driver.witness.acts_until.is_some());
+        let [first, second] =
+            self.drivers.each_ref().map(|driver| driver.witness.acts_until.is_some());
         if first {
             effects.sights.add(Seen::WaitedWithKey);
         }
@@ -148,8 +160,15 @@ impl Client {
         }
     }
 
-    /// Records the validity that the lease reports, and checks each change. A loss does not take back a deadline.
-    pub(super) fn see_validity(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
+    /// Records the validity that the lease reports, and checks each change. A loss does not take
+    /// back a deadline.
+    pub(super) fn see_validity(
+        &mut self,
+        scope: &Scope,
+        index: usize,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
         let driver = &mut self.drivers[index];
         if let (Some(lease), Some(_)) = (&mut driver.lease, driver.witness.acts_until)
             && matches!(lease.end(), Some(End::Lost | End::TakenOver))
@@ -160,16 +179,27 @@ impl Client {
             }
             return;
         }
-        let told =
-            self.drivers[index].lease.as_ref().and_then(Lease::validity).map(|validity| validity.until());
-        let (old, new) =
-            (self.drivers[index].witness.acts_until, self.falsify_validity(scope, index, told, now));
+        let told = self.drivers[index]
+            .lease
+            .as_ref()
+            .and_then(Lease::validity)
+            .map(|validity| validity.until());
+        let (old, new) = (
+            self.drivers[index].witness.acts_until,
+            self.falsify_validity(scope, index, told, now),
+        );
         self.drivers[index].witness.acts_until = new;
         if let (Some(old), Some(new)) = (old, new)
             && old != new
         {
-            effects.demand(Invariant::ExpiredIsNotExtended, invariants::expired_is_not_extended(now, old));
-            effects.demand(Invariant::ExtensionNeverShortens, invariants::extension_never_shortens(old, new));
+            effects.demand(
+                Invariant::ExpiredIsNotExtended,
+                invariants::expired_is_not_extended(now, old),
+            );
+            effects.demand(
+                Invariant::ExtensionNeverShortens,
+                invariants::extension_never_shortens(old, new),
+            );
         }
     }
 
@@ -204,8 +234,9 @@ impl Client {
                     );
                 }
                 let is_gate = index < scope.target(self.number).first_guarded();
-                let millis = if is_gate { SILENT_AFTER } else { scope.params(self.number).ttl.duration() }
-                    .as_millis() as u64;
+                let millis =
+                    if is_gate { SILENT_AFTER } else { scope.params(self.number).ttl.duration() }
+                        .as_millis() as u64;
                 effects.demand(
                     Invariant::MinimumValidity,
                     invariants::minimum_validity(now, validity.until(), millis),
@@ -247,8 +278,8 @@ impl Client {
         let Some(lease) = &mut self.drivers[index].lease else { return Seen::Unavailable };
         let split = lease.round().majority_holder().is_none();
         if scope.clients[usize::from(self.number)].resumes {
-            // An unconfirmed resume leaves the lock as it was. After any other failure, its remaining keys are
-            // released.
+            // An unconfirmed resume leaves the lock as it was. After any other failure, its
+            // remaining keys are released.
             match failure {
                 Failure::Unavailable => {
                     lease.transfer();

@@ -1,4 +1,5 @@
-//! The state space of a scope: the events that are possible in a state, and the states that they lead to.
+//! The state space of a scope: the events that are possible in a state, and the states that they
+//! lead to.
 
 use redquorum::protocol::lock::NodeId;
 use redquorum::protocol::lock::message::Operation;
@@ -46,7 +47,8 @@ impl World {
     /// The initial state.
     pub fn first(&mut self) -> State {
         let mut first = State::default();
-        let (node, idle) = (self.transitions.new_node(), self.transitions.wires.number(Wire::default()));
+        let (node, idle) =
+            (self.transitions.new_node(), self.transitions.wires.number(Wire::default()));
         first.words[..NODES].fill(node);
         first.words[NODES + CLIENTS..WORDS - 1].fill(idle);
         for client in 0..self.clients() {
@@ -67,7 +69,8 @@ impl World {
         self.transitions.wires.get(state.wire(client, node))
     }
 
-    /// The canonical representative of a state's symmetry class, and the turn that maps the state to it.
+    /// The canonical representative of a state's symmetry class, and the turn that maps the state
+    /// to it.
     pub fn fold(&mut self, state: &State) -> (State, usize) {
         if self.scope().is_unreduced {
             return (*state, 0);
@@ -102,7 +105,8 @@ impl World {
                 self.images.client(&mut self.transitions, state.client(client), turn);
             for node in 0..NODES {
                 let place = State::wire_place(there, self.images.turns[turn].nodes[node].into());
-                image.words[place] = self.images.wire(&mut self.transitions, state.wire(client, node), turn);
+                image.words[place] =
+                    self.images.wire(&mut self.transitions, state.wire(client, node), turn);
             }
         }
         image
@@ -154,14 +158,18 @@ impl World {
             let can = [
                 (summary.can_try, Event::Try(name)),
                 (summary.can_extend, Event::Extend(name)),
-                (summary.owners().next().is_some() && (is_fine || summary.holds()), Event::Drop(name)),
+                (
+                    summary.owners().next().is_some() && (is_fine || summary.holds()),
+                    Event::Drop(name),
+                ),
                 (summary.waits && is_fine, Event::TimeOut(name)),
                 (summary.can_transfer, Event::Transfer(name)),
                 (rest.cuts & MAY_DIE != 0 && !summary.dead, Event::Die(name)),
             ];
             events.extend(can.iter().filter(|(can, _)| *can).map(|(_, event)| *event));
             if summary.can_resume {
-                let all_parts = (0..self.clients()).filter(|from| self.summary(state, *from).parts.is_some());
+                let all_parts =
+                    (0..self.clients()).filter(|from| self.summary(state, *from).parts.is_some());
                 events.extend(all_parts.map(|from| Event::Resume(name, from as u8)));
             }
             for node in 0..NODES {
@@ -175,7 +183,9 @@ impl World {
                 if !wire.wake_ups.is_empty() {
                     events.push(Event::Wake(name, place));
                 }
-                events.extend(wire.strays.iter().map(|(call, cut)| Event::Stray(name, place, *call, *cut)));
+                events.extend(
+                    wire.strays.iter().map(|(call, cut)| Event::Stray(name, place, *call, *cut)),
+                );
                 let idle = wire.is_idle() && summary.owners().next().is_none();
                 if summary.dead {
                     continue;
@@ -198,8 +208,8 @@ impl World {
             events.push(Event::Fault(self.scope().crashing, Fault::Wipe));
         }
         let is_exclusive = |holding: &Holding| !self.scope().reads(client_of(holding.owner));
-        let revocable =
-            (0..NODES).filter(|node| self.transitions.holdings(state.words[*node]).iter().any(is_exclusive));
+        let revocable = (0..NODES)
+            .filter(|node| self.transitions.holdings(state.words[*node]).iter().any(is_exclusive));
         events.extend(
             revocable
                 .filter(|_| self.scope().revokes)
@@ -296,8 +306,9 @@ impl World {
             Event::Cut(client, node) => {
                 rest.cuts &= !self.cut_bit(client, node);
                 next.set_rest(rest);
-                self.transitions
-                    .record(|| format!("{}'s connection to n{} ends", name(client.into()), node + 1));
+                self.transitions.record(|| {
+                    format!("{}'s connection to n{} ends", name(client.into()), node + 1)
+                });
                 self.disconnect(&mut next, client, node, Wire::cut)?;
             }
             Event::Connect(client, node) => {
@@ -349,10 +360,16 @@ impl World {
     }
 
     /// Applies a stimulus to a client, and puts the resulting calls on its wires.
-    fn stimulate(&mut self, next: &mut State, client: u8, stimulus: Stimulus) -> Result<(), Violation> {
+    fn stimulate(
+        &mut self,
+        next: &mut State,
+        client: u8,
+        stimulus: Stimulus,
+    ) -> Result<(), Violation> {
         let place = usize::from(client);
         let case = (next.client(place), stimulus, next.rest().step);
-        let Taken { client: changed, sends, sights, token, violation } = self.transitions.take(case);
+        let Taken { client: changed, sends, sights, token, violation } =
+            self.transitions.take(case);
         let (changed, sends, sights, token) = (*changed, sends.clone(), *sights, *token);
         if let Some(violation) = violation.clone() {
             self.demand(violation.0, || Err(violation.1))?;
@@ -390,7 +407,8 @@ impl World {
         let own = next.client(client.into());
         loop {
             let mut replies = self.wire(next, client.into(), node.into()).replies.iter();
-            let Some(index) = replies.position(|(call, _)| !self.transitions.is_heard(own, *call)) else {
+            let Some(index) = replies.position(|(call, _)| !self.transitions.is_heard(own, *call))
+            else {
                 return;
             };
             self.edit_wire(next, client, node, Edit::TakeReply(index));
@@ -403,7 +421,8 @@ impl World {
     }
 
     fn set_wire(&mut self, next: &mut State, client: u8, node: u8, wire: Wire) {
-        next.words[State::wire_place(client.into(), node.into())] = self.transitions.wires.number(wire);
+        next.words[State::wire_place(client.into(), node.into())] =
+            self.transitions.wires.number(wire);
     }
 
     pub(super) fn execute(
@@ -416,7 +435,10 @@ impl World {
         let step = next.rest().step;
         self.transitions.record(|| format!("n{}:", node + 1));
         let case = (next.words[usize::from(node)], call, late, step);
-        if matches!(self.transitions.calls.get(call).operation, Operation::Queue { yields: true, .. }) {
+        if matches!(
+            self.transitions.calls.get(call).operation,
+            Operation::Queue { yields: true, .. }
+        ) {
             self.sights.add(Seen::Yielded);
         }
         let (after, reply) = self.transitions.execute(case);

@@ -1,7 +1,7 @@
 //! Searches every order of actions for one group and two clients.
 //!
-//! States are compared with times relative to now, so the search covers histories of any length and with any number of
-//! locks. Only the changes of the topology are limited.
+//! States are compared with times relative to now, so the search covers histories of any length and
+//! with any number of locks. Only the changes of the topology are limited.
 
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ use super::servers::{Change, Server, first_history};
 use super::world::{Action, Confirming, Connection, Route, World};
 use crate::search::Frontier;
 
-/// A confirmation lasts two ticks and a lock three. The extra millisecond covers the protocol's 2 ms of rounding, so that each
-/// wait ends on the first tick that is safe and no slack hides a mistake.
+/// A confirmation lasts two ticks and a lock three. The extra millisecond covers the protocol's
+/// 2 ms of rounding, so that each wait ends on the first tick that is safe and no slack hides a
+/// mistake.
 const TICK: Duration = Duration::from_millis(1_501);
 
 /// After this many ticks, nothing depends on an age.
@@ -65,14 +66,17 @@ pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
             None if changes < scope.changes.len() + scope.any_changes => &any_change[..],
             listed => listed.unwrap_or_default(),
         };
-        let next_changes = next_changes.iter().map(|change| (Action::Change(0, *change), changes + 1));
-        for (action, changes) in actions.iter().map(|action| (*action, changes)).chain(next_changes) {
+        let next_changes =
+            next_changes.iter().map(|change| (Action::Change(0, *change), changes + 1));
+        for (action, changes) in actions.iter().map(|action| (*action, changes)).chain(next_changes)
+        {
             if !world.allows(action) {
                 continue;
             }
             let next = successor(&world, action, scope);
             let mover = &next.clients[0].connections[0];
-            let lease = next.clients[0].lease.as_ref().filter(|_| mover.server != 0 && next.holds(0));
+            let lease =
+                next.clients[0].lease.as_ref().filter(|_| mover.server != 0 && next.holds(0));
             let has_succeeded = lease.is_some_and(|lease| !lease.round().granted().is_empty());
             search.saw_grant_by_successor |= has_succeeded && action == Action::Acquire(0);
             search.saw_lock_survive |= has_succeeded
@@ -100,7 +104,12 @@ fn all_changes(scope: Scope) -> Vec<Change> {
 fn client_actions(scope: Scope) -> Vec<Action> {
     let [mover, stayer] = [0, 1].map(|client| Route { client, node: 0 });
     let mut actions = vec![Action::Wait(TICK), Action::Confirm(mover), Action::Confirm(stayer)];
-    actions.extend([Action::Acquire(0), Action::Extend(0), Action::Acquire(1), Action::StepCall(stayer)]);
+    actions.extend([
+        Action::Acquire(0),
+        Action::Extend(0),
+        Action::Acquire(1),
+        Action::StepCall(stayer),
+    ]);
     actions.extend((0..scope.setup.servers).map(|server| Action::Connect(mover, server)));
     actions.extend(scope.slow_confirmations.then_some(Action::StepConfirmation(stayer)));
     actions
@@ -116,7 +125,8 @@ fn successor(world: &World, action: Action, scope: Scope) -> World {
     next
 }
 
-/// Everything on which the future of a world depends, with times relative to now and counters relative to the server's.
+/// Everything on which the future of a world depends, with times relative to now and counters
+/// relative to the server's.
 struct Fingerprint<'a> {
     world: &'a World,
     parts: Vec<u8>,
@@ -154,13 +164,18 @@ impl Fingerprint<'_> {
     fn server(&mut self, server: &Server) {
         let World { now, clients, groups, .. } = self.world;
         let key = server.key.filter(|(_, expiry)| now < expiry);
-        let holds =
-            |owner| clients.iter().position(|it| it.lease.as_ref().is_some_and(|it| it.owner() == owner));
+        let holds = |owner| {
+            clients.iter().position(|it| it.lease.as_ref().is_some_and(|it| it.owner() == owner))
+        };
         let holder = key.and_then(|(owner, _)| holds(owner));
-        self.add([key.map_or(0, |(_, expiry)| self.left(expiry)), holder.map_or(0, |it| it as u64 + 1)]);
+        self.add([
+            key.map_or(0, |(_, expiry)| self.left(expiry)),
+            holder.map_or(0, |it| it as u64 + 1),
+        ]);
 
         let history = server.counters.history;
-        let first_with_history = groups[0].servers.iter().position(|it| it.counters.history == history);
+        let first_with_history =
+            groups[0].servers.iter().position(|it| it.counters.history == history);
         self.add([
             server.is_primary.into(),
             first_with_history.unwrap_or(0) as u64,
@@ -183,7 +198,8 @@ impl Fingerprint<'_> {
         };
         self.add([1, server.counters.syncs.wrapping_sub(term.links), self.age_of_date(term.since)]);
         self.add(term.verified.map_or([0, 0], |verified| {
-            let old_links = server.links.iter().filter(|link| link.id <= verified.newest_link).count();
+            let old_links =
+                server.links.iter().filter(|link| link.id <= verified.newest_link).count();
             [1 + u64::from(verified.full_syncs == server.counters.full_syncs), old_links as u64]
         }));
     }
@@ -192,21 +208,29 @@ impl Fingerprint<'_> {
         let client = &self.world.clients[client];
         let connection = &client.connections[0];
         // An expired confirmation only matters to a bug that applies it to a round in flight.
-        let round =
-            client.lease.as_ref().filter(|_| connection.call.is_some()).map(|it| it.round().started());
-        let confirmation =
-            Some(connection.monitor.confirmation).filter(|it| round.unwrap_or(self.world.now) < it.until);
+        let round = client
+            .lease
+            .as_ref()
+            .filter(|_| connection.call.is_some())
+            .map(|it| it.round().started());
+        let confirmation = Some(connection.monitor.confirmation)
+            .filter(|it| round.unwrap_or(self.world.now) < it.until);
         self.add([confirmation.is_some().into(), connection.server as u64]);
         let confirmation = confirmation.unwrap_or_default();
         self.add(
-            [confirmation.until, confirmation.grants_from, confirmation.extends_from].map(|it| self.left(it)),
+            [confirmation.until, confirmation.grants_from, confirmation.extends_from]
+                .map(|it| self.left(it)),
         );
         self.confirmer(connection);
-        self.add(match client.lease.as_ref().map(|lease| (lease.validity(), lease.round().started())) {
-            None => [0, 0],
-            Some((None, started)) => [3 + u64::from(started < confirmation.grants_from), self.age(started)],
-            Some((Some(validity), _)) => [2, self.left(validity.until())],
-        });
+        self.add(
+            match client.lease.as_ref().map(|lease| (lease.validity(), lease.round().started())) {
+                None => [0, 0],
+                Some((None, started)) => {
+                    [3 + u64::from(started < confirmation.grants_from), self.age(started)]
+                }
+                Some((Some(validity), _)) => [2, self.left(validity.until())],
+            },
+        );
         self.add([match &connection.call {
             None => 0,
             Some((_, None)) => 1,

@@ -1,6 +1,7 @@
 //! Replicated groups with two live primaries: the shipped `Confirmer` and `Lease`, model-checked.
 //!
-//! The restart delay's own evidence is left out. It only postpones votes, and would mask mistakes in the group rules.
+//! The restart delay's own evidence is left out. It only postpones votes, and would mask mistakes
+//! in the group rules.
 
 mod checker;
 pub mod monitor;
@@ -30,9 +31,11 @@ const FAILOVER: Scope = Scope {
     slow_confirmations: false,
     slow_calls: false,
 };
-const SLOW_CONFIRMATIONS: Scope = Scope { name: "slow confirmations", slow_confirmations: true, ..FAILOVER };
+const SLOW_CONFIRMATIONS: Scope =
+    Scope { name: "slow confirmations", slow_confirmations: true, ..FAILOVER };
 const SLOW_CALLS: Scope = Scope { name: "slow calls", slow_calls: true, ..FAILOVER };
-const ANY_THREE: Scope = Scope { name: "any three changes", changes: &[], any_changes: 3, ..FAILOVER };
+const ANY_THREE: Scope =
+    Scope { name: "any three changes", changes: &[], any_changes: 3, ..FAILOVER };
 const AFTER_FAILOVER: Scope = Scope { name: "failover, any two more", any_changes: 2, ..FAILOVER };
 
 /// A replica returns to the first primary, which still lists the dead link of the other.
@@ -47,8 +50,11 @@ const BACK_AND_FORTH: Scope = Scope {
     changes: &[Promote(1), Follow(2, 1), Follow(2, 0), Follow(2, 1)],
     ..FAILOVER
 };
-const NO_PERMISSIONS: Scope =
-    Scope { name: "no permissions", setup: Setup { has_permissions: false, ..RETURN.setup }, ..RETURN };
+const NO_PERMISSIONS: Scope = Scope {
+    name: "no permissions",
+    setup: Setup { has_permissions: false, ..RETURN.setup },
+    ..RETURN
+};
 const OLD_SNAPSHOT: Scope = Scope {
     name: "old snapshot",
     changes: &[Promote(1), Follow(2, 1), Restore(2), Follow(2, 0)],
@@ -67,7 +73,8 @@ const FIVE: Scope = Scope {
     ..FAILOVER
 };
 /// Four servers break T1, but a primary that still lists the others needs a majority of them.
-const SURPLUS: Scope = Scope { name: "surplus", setup: Setup { servers: 4, ..RETURN.setup }, ..FAILOVER };
+const SURPLUS: Scope =
+    Scope { name: "surplus", setup: Setup { servers: 4, ..RETURN.setup }, ..FAILOVER };
 
 const fn beside_released(client: usize, scope: Scope) -> Scope {
     Scope { setup: Setup { released_client: Some(client), ..scope.setup }, ..scope }
@@ -104,7 +111,15 @@ fn check(scopes: impl IntoIterator<Item = Scope>) {
 
 #[test]
 fn failovers_never_give_two_holders() {
-    check([SLOW_CONFIRMATIONS, SLOW_CALLS, RETURN, NO_PERMISSIONS, OLD_SNAPSHOT, SLOW_SYNC, SURPLUS]);
+    check([
+        SLOW_CONFIRMATIONS,
+        SLOW_CALLS,
+        RETURN,
+        NO_PERMISSIONS,
+        OLD_SNAPSHOT,
+        SLOW_SYNC,
+        SURPLUS,
+    ]);
 }
 
 #[test]
@@ -122,10 +137,15 @@ fn maintenance_during_a_failover_never_gives_two_holders() {
 
 #[test]
 fn clients_of_different_versions_never_hold_a_lock_together() {
-    check([0, 1].into_iter().flat_map(|client| [RETURN, OLD_SNAPSHOT].map(|it| beside_released(client, it))));
+    check(
+        [0, 1]
+            .into_iter()
+            .flat_map(|client| [RETURN, OLD_SNAPSHOT].map(|it| beside_released(client, it))),
+    );
 }
 
-/// A client that arrives after the maintenance gets the lock at its first attempt, if it has the permissions.
+/// A client that arrives after the maintenance gets the lock at its first attempt, if it has the
+/// permissions.
 #[test]
 fn replica_maintenance_does_not_pause_locking() {
     let two = Setup { servers: 2, ..Setup::THREE };
@@ -137,10 +157,19 @@ fn replica_maintenance_does_not_pause_locking() {
         (two, vec![change(Follow(1, 0))]),
         (Setup::THREE, vec![change(Backup(0)), change(Backup(0)), change(Follow(1, 0))]),
         (Setup::THREE, vec![change(Follow(1, 0)), change(Follow(2, 0))]),
-        (Setup::THREE, vec![change(Join(1, 0)), witness, change(Synchronise(1)), change(Join(2, 0))]),
         (
             Setup::THREE,
-            vec![change(Restore(1)), change(Follow(1, 0)), wait, change(Restore(2)), change(Follow(2, 0))],
+            vec![change(Join(1, 0)), witness, change(Synchronise(1)), change(Join(2, 0))],
+        ),
+        (
+            Setup::THREE,
+            vec![
+                change(Restore(1)),
+                change(Follow(1, 0)),
+                wait,
+                change(Restore(2)),
+                change(Follow(2, 0)),
+            ],
         ),
         (
             Setup::FIVE,
@@ -168,27 +197,38 @@ fn the_model_checker_catches_every_injected_bug() {
     }
 }
 
-/// In a quorum, a successor with a slow clock may keep a key that its predecessor has already given to another client.
+/// In a quorum, a successor with a slow clock may keep a key that its predecessor has already given
+/// to another client.
 #[test]
 fn a_new_primary_in_a_quorum_confirms_no_extension_during_its_delay() {
     let has_two_holders = |bug| {
         let mut world = World::new(Setup::THREE, 3, 2, bug);
         world.group_mut(0).servers[0].clock_ahead = Duration::from_secs(5);
         let [holder, rival] = [0, 1].map(|client| [0, 1, 2].map(|node| Route { client, node }));
-        let confirm = |routes: &[Route]| routes.iter().copied().map(Action::Confirm).collect::<Vec<_>>();
+        let confirm =
+            |routes: &[Route]| routes.iter().copied().map(Action::Confirm).collect::<Vec<_>>();
         let call = |route| vec![Action::StepCall(route); 2];
         let wait = |millis| vec![Action::Wait(Duration::from_millis(millis))];
         let history = [
             // The holder acquires on all nodes, but renews only on the second and third.
-            [confirm(&holder), vec![Action::Acquire(0)], call(holder[0]), call(holder[1]), call(holder[2])]
-                .concat(),
+            [
+                confirm(&holder),
+                vec![Action::Acquire(0)],
+                call(holder[0]),
+                call(holder[1]),
+                call(holder[2]),
+            ]
+            .concat(),
             [wait(2_000), vec![Action::Change(0, Cut(1)), Action::Extend(0)]].concat(),
             [call(holder[1]), call(holder[2]), wait(1_000), confirm(&rival[..1])].concat(),
-            // The first node fails over. Its old primary, still confirmed, gives the expired key to the rival.
+            // The first node fails over. Its old primary, still confirmed, gives the expired key to
+            // the rival.
             vec![Action::Change(0, Promote(1)), Action::Change(0, Follow(2, 1))],
             vec![Action::Connect(holder[0], 1), Action::Confirm(holder[0])],
-            [wait(2_000), vec![Action::Acquire(1)], call(rival[0]), wait(1_100), confirm(&holder)].concat(),
-            // The holder renews on the successor and the second node; the third expires and votes for the rival.
+            [wait(2_000), vec![Action::Acquire(1)], call(rival[0]), wait(1_100), confirm(&holder)]
+                .concat(),
+            // The holder renews on the successor and the second node; the third expires and votes
+            // for the rival.
             [vec![Action::Extend(0)], call(holder[0]), call(holder[1])].concat(),
             [wait(500), confirm(&rival[2..]), call(rival[2])].concat(),
         ];
@@ -200,10 +240,12 @@ fn a_new_primary_in_a_quorum_confirms_no_extension_during_its_delay() {
     assert!(has_two_holders(Some(Bug::EarlyExtensionInQuorum)));
 }
 
-/// Another machine does not know the old deadline, so a successor's copy of the key is no proof that the lock never expired.
+/// Another machine does not know the old deadline, so a successor's copy of the key is no proof
+/// that the lock never expired.
 #[test]
 fn a_resume_during_a_new_primarys_delay_counts_only_with_a_known_deadline() {
-    let (now, ttl, quorum) = (Instant::default(), Ttl::unchecked(TTL), Quorum::of(1).expect("one node"));
+    let (now, ttl, quorum) =
+        (Instant::default(), Ttl::unchecked(TTL), Quorum::of(1).expect("one node"));
     let params = Params {
         quorum,
         ttl,
@@ -222,7 +264,14 @@ fn a_resume_during_a_new_primarys_delay_counts_only_with_a_known_deadline() {
                 has_uncounted_key: false,
             },
         );
-        let lease = Lease::resume(params, key, Owner::from_bytes([1; 16]), resumed, Options::default(), now);
+        let lease = Lease::resume(
+            params,
+            key,
+            Owner::from_bytes([1; 16]),
+            resumed,
+            Options::default(),
+            now,
+        );
         let answer = Answer {
             node: NodeId::new(0),
             call: lease.call(),

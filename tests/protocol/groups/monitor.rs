@@ -1,5 +1,5 @@
-//! The confirmations of one connection: the shipped `Confirmer`, and the bugs that are injected around it. The model
-//! checker and the main simulation both use it.
+//! The confirmations of one connection: the shipped `Confirmer`, and the bugs that are injected
+//! around it. The model checker and the main simulation both use it.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ pub enum Bug {
     EarlyExtension,
     TermWithoutLinks,
     ConfirmTakenFromServer,
-    /// Keeps the term's date after a replica reconnects, if the client's previous confirmation is still running.
+    /// Keeps the term's date after a replica reconnects, if the client's previous confirmation is
+    /// still running.
     TermKeptWhileConfirmed,
     /// Applies the single node's wait for extensions in a quorum.
     EarlyExtensionInQuorum,
@@ -77,7 +78,13 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(setup: Setup, client: usize, quorum: Quorum, delay: RestartDelay, bug: Option<Bug>) -> Self {
+    pub fn new(
+        setup: Setup,
+        client: usize,
+        quorum: Quorum,
+        delay: RestartDelay,
+        bug: Option<Bug>,
+    ) -> Self {
         let alone = Quorum::of(1).filter(|_| bug == Some(Bug::EarlyExtensionInQuorum));
         let confirm = if bug == Some(Bug::OneAckSuffices) { 1 } else { setup.confirm };
         Self {
@@ -91,7 +98,9 @@ impl Monitor {
     }
 
     pub fn request(&self) -> Request {
-        self.released.map_or(self.confirmer.request(), |released| released.request(self.setup.confirm.into()))
+        self.released.map_or(self.confirmer.request(), |released| {
+            released.request(self.setup.confirm.into())
+        })
     }
 
     /// Abandons the confirmation in progress, if there is one.
@@ -100,8 +109,8 @@ impl Monitor {
         self.released = self.released.map(|_| Released::default());
     }
 
-    /// Returns whether the primary is confirmed, or `None` if another round trip is needed. `uptimes` asks the
-    /// replicas.
+    /// Returns whether the primary is confirmed, or `None` if another round trip is needed.
+    /// `uptimes` asks the replicas.
     pub fn handle_reading(
         &mut self,
         mut reading: Reading,
@@ -114,7 +123,10 @@ impl Monitor {
                 // Both releases derive the same waits from a term.
                 released::Outcome::Confirmed(term) => {
                     reading.record = Some(Term {
-                        verified: Some(Verified { full_syncs: reading.counters.full_syncs, newest_link: 0 }),
+                        verified: Some(Verified {
+                            full_syncs: reading.counters.full_syncs,
+                            newest_link: 0,
+                        }),
                         ..term
                     });
                 }
@@ -136,7 +148,9 @@ impl Monitor {
             }
         };
         self.confirmation = match self.bug {
-            Some(Bug::EarlyExtension) => Confirmation { extends_from: Instant::default(), ..confirmation },
+            Some(Bug::EarlyExtension) => {
+                Confirmation { extends_from: Instant::default(), ..confirmation }
+            }
             Some(Bug::DelayWithoutConfirmationValidity) => Confirmation {
                 grants_from: confirmation.grants_from.before(predecessor_wait(self.drift)),
                 ..confirmation
@@ -160,10 +174,14 @@ impl Monitor {
             (Some(Bug::ConfirmTakenFromServer), _) if replicas == 0 => reading.acks = confirm,
             (Some(Bug::ConfirmationCountedFromReply), _) => reading.sent = reading.received,
             (Some(Bug::TermWithoutLinks), _) => reading.record = without_new_links,
-            (Some(Bug::TermKeptWhileConfirmed), _) if reading.received < self.confirmation.until => {
+            (Some(Bug::TermKeptWhileConfirmed), _)
+                if reading.received < self.confirmation.until =>
+            {
                 reading.record = without_new_links;
             }
-            (Some(Bug::NoVerification), _) if has_enough_listed => reading.record = without_new_links,
+            (Some(Bug::NoVerification), _) if has_enough_listed => {
+                reading.record = without_new_links
+            }
             (Some(Bug::VerificationAlwaysPasses), _) if is_verifying && reading.acks >= confirm => {
                 reading.acks = self.confirmer.request().acks;
             }
@@ -171,7 +189,9 @@ impl Monitor {
                 reading.links.iter_mut().for_each(|links| links.truncate(reading.acks as usize));
             }
             (Some(Bug::EveryLinkVerified), Some(verified)) => verified.newest_link = u64::MAX,
-            (Some(Bug::FullSyncIgnored), Some(verified)) => verified.full_syncs = counters.full_syncs,
+            (Some(Bug::FullSyncIgnored), Some(verified)) => {
+                verified.full_syncs = counters.full_syncs
+            }
             (Some(Bug::SurplusIgnored), _) => reading.replicas = replicas.min(2 * confirm),
             _ => {}
         }

@@ -41,8 +41,9 @@ impl Released {
         let history = counters.history;
         let links = counters.links();
         let new_term = Term { history, links, since: time, verified: None };
-        let is_current =
-            |term: &Term| term.history == history && term.since <= time && term.links <= counters.syncs;
+        let is_current = |term: &Term| {
+            term.history == history && term.since <= time && term.links <= counters.syncs
+        };
         *self = match reading.record.filter(is_current) {
             None => Self::Record(new_term),
             Some(term) if links <= term.links => return Outcome::Confirmed(term),

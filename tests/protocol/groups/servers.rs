@@ -1,4 +1,5 @@
-//! The servers of one group. Nothing coordinates them: any replica may be promoted, moved or restarted at any time.
+//! The servers of one group. Nothing coordinates them: any replica may be promoted, moved or
+//! restarted at any time.
 
 use std::time::Duration;
 
@@ -53,7 +54,8 @@ pub struct Server {
 #[derive(Clone, Debug)]
 pub struct Group {
     pub servers: Vec<Server>,
-    /// Whether a link stays listed after its replica has left, as in a partition, until [`Change::Prune`].
+    /// Whether a link stays listed after its replica has left, as in a partition, until
+    /// [`Change::Prune`].
     keeps_dead_links: bool,
     /// The source of link IDs and replication IDs.
     serial: u64,
@@ -88,7 +90,9 @@ impl Group {
     }
 
     pub fn primary_of(&self, replica: usize) -> Option<usize> {
-        self.servers.iter().position(|server| server.links.iter().any(|link| link.replica == Some(replica)))
+        self.servers
+            .iter()
+            .position(|server| server.links.iter().any(|link| link.replica == Some(replica)))
     }
 
     pub fn allows(&self, change: Change) -> bool {
@@ -104,7 +108,9 @@ impl Group {
                 .flat_map(|it| &it.links)
                 .any(|it| it.replica == Some(server) && it.is_syncing),
             Change::Cut(server) => self.primary_of(server).is_some(),
-            Change::Prune(server) => self.servers[server].links.iter().any(|link| link.replica.is_none()),
+            Change::Prune(server) => {
+                self.servers[server].links.iter().any(|link| link.replica.is_none())
+            }
             Change::Backup(server) => is_primary(server),
         }
     }
@@ -118,9 +124,11 @@ impl Group {
                 self.servers[server].counters.history = Id::of(&self.serial.to_le_bytes());
             }
             Change::Follow(server, primary) => {
-                // A real successor also accepts its predecessor's ID for a partial synchronisation, but only from a replica
-                // that has acknowledged nothing since the promotion. Such a replica is loyal, so this hides no fault.
-                let is_full = self.servers[server].counters.history != self.servers[primary].counters.history;
+                // A real successor also accepts its predecessor's ID for a partial synchronisation,
+                // but only from a replica that has acknowledged nothing since the promotion. Such a
+                // replica is loyal, so this hides no fault.
+                let is_full =
+                    self.servers[server].counters.history != self.servers[primary].counters.history;
                 self.join(server, primary, is_full, now);
                 self.synchronise(server);
             }
@@ -130,10 +138,13 @@ impl Group {
             Change::Restore(server) => {
                 self.cut(server);
                 let server = &mut self.servers[server];
-                server.counters = Counters { history: first_history(), syncs: 0, full_syncs: 0, syncing: 0 };
+                server.counters =
+                    Counters { history: first_history(), syncs: 0, full_syncs: 0, syncing: 0 };
                 server.started = now;
             }
-            Change::Prune(server) => self.servers[server].links.retain(|link| link.replica.is_some()),
+            Change::Prune(server) => {
+                self.servers[server].links.retain(|link| link.replica.is_some())
+            }
             Change::Backup(server) => {
                 self.servers[server].counters.syncs += 1;
                 self.servers[server].counters.full_syncs += 1;
@@ -143,7 +154,10 @@ impl Group {
 
     fn cut(&mut self, replica: usize) {
         for server in &mut self.servers {
-            server.links.iter_mut().for_each(|link| link.replica = link.replica.filter(|it| *it != replica));
+            server
+                .links
+                .iter_mut()
+                .for_each(|link| link.replica = link.replica.filter(|it| *it != replica));
             server.links.retain(|link| link.replica.is_some() || self.keeps_dead_links);
         }
     }
@@ -155,7 +169,12 @@ impl Group {
         let leader = &mut self.servers[primary];
         leader.counters.syncs += 1;
         leader.counters.full_syncs += u64::from(is_full);
-        leader.links.push(Listed { id: self.serial, started: now, replica: Some(server), is_syncing: true });
+        leader.links.push(Listed {
+            id: self.serial,
+            started: now,
+            replica: Some(server),
+            is_syncing: true,
+        });
     }
 
     fn synchronise(&mut self, server: usize) {
@@ -182,7 +201,13 @@ impl Group {
     }
 
     /// Executes one round trip of a confirmation. `None` on a replica, which refuses the write.
-    pub fn read(&mut self, index: usize, request: Request, sent: Instant, now: Instant) -> Option<Reading> {
+    pub fn read(
+        &mut self,
+        index: usize,
+        request: Request,
+        sent: Instant,
+        now: Instant,
+    ) -> Option<Reading> {
         let server = Some(&mut self.servers[index]).filter(|server| server.is_primary)?;
         server.record = request.record.or(server.record);
         // `WAIT` returns as soon as it has the requested number.
@@ -208,7 +233,8 @@ impl Group {
 
     /// The uptimes of all replicas with this replication ID, whether or not they are linked.
     pub fn uptimes(&self, history: Id, now: Instant) -> Vec<Duration> {
-        let replicas = self.servers.iter().filter(|it| !it.is_primary && it.counters.history == history);
+        let replicas =
+            self.servers.iter().filter(|it| !it.is_primary && it.counters.history == history);
         replicas.map(|replica| now.since(replica.started)).collect()
     }
 }

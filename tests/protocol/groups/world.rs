@@ -74,18 +74,22 @@ pub struct World {
 }
 
 impl World {
-    /// Healthy groups in a term that is old enough to vote. Every client is connected to the primaries.
+    /// Healthy groups in a term that is old enough to vote. Every client is connected to the
+    /// primaries.
     pub fn new(setup: Setup, nodes: usize, clients: usize, bug: Option<Bug>) -> Self {
         let mut world = Self {
             now: Instant::default().after(Duration::from_secs(1_000)),
-            groups: (0..nodes).map(|_| Rc::new(Group::new(setup.servers, setup.keeps_dead_links))).collect(),
+            groups: (0..nodes)
+                .map(|_| Rc::new(Group::new(setup.servers, setup.keeps_dead_links)))
+                .collect(),
             clients: Vec::new(),
             setup,
             bug,
             quorum: Quorum::of(nodes).expect("a few nodes"),
             serial: 0,
         };
-        let client = |client| Client { connections: vec![world.connection(client, 0); nodes], lease: None };
+        let client =
+            |client| Client { connections: vec![world.connection(client, 0); nodes], lease: None };
         world.clients = (0..clients).map(client).map(Rc::new).collect();
         world
     }
@@ -106,7 +110,8 @@ impl World {
             Action::Wait(_) => true,
             Action::Change(node, change) => self.groups[node].allows(change),
             Action::Connect(route, server) => {
-                self.route(route).server != server && self.groups[route.node].servers[server].is_primary
+                self.route(route).server != server
+                    && self.groups[route.node].servers[server].is_primary
             }
             Action::Confirm(route) => self.route(route).confirming.is_none(),
             Action::StepConfirmation(_) => true,
@@ -120,11 +125,15 @@ impl World {
         match action {
             Action::Wait(time) => self.wait(time),
             Action::Change(node, change) => self.change(node, change),
-            Action::Connect(route, server) => *self.route_mut(route) = self.connection(route.client, server),
+            Action::Connect(route, server) => {
+                *self.route_mut(route) = self.connection(route.client, server)
+            }
             Action::Confirm(route) => self.confirm(route),
             Action::StepConfirmation(route) => drop(self.step_confirmation(route)),
             Action::Acquire(client) => self.acquire(client),
-            Action::Extend(client) => self.drive(client, |lease, now| lease.extend(Ttl::unchecked(TTL), now)),
+            Action::Extend(client) => {
+                self.drive(client, |lease, now| lease.extend(Ttl::unchecked(TTL), now))
+            }
             Action::StepCall(route) => self.step_call(route),
         }
     }
@@ -170,8 +179,9 @@ impl World {
     fn wait(&mut self, time: Duration) {
         self.now = self.now.after(time);
         for client in &mut self.clients {
-            let end =
-                |lease: &Lease| lease.validity().map_or(lease.round().started().after(TTL), |it| it.until());
+            let end = |lease: &Lease| {
+                lease.validity().map_or(lease.round().started().after(TTL), |it| it.until())
+            };
             if client.lease.as_ref().is_some_and(|lease| end(lease) <= self.now) {
                 let client = Rc::make_mut(client);
                 client.lease = None;
@@ -182,10 +192,13 @@ impl World {
 
     fn change(&mut self, node: usize, change: Change) {
         Rc::make_mut(&mut self.groups[node]).apply(change, self.now);
-        let (Change::Follow(server, _) | Change::Join(server, _) | Change::Restore(server)) = change else {
+        let (Change::Follow(server, _) | Change::Join(server, _) | Change::Restore(server)) =
+            change
+        else {
             return;
         };
-        // The probes notice that a server's data was replaced. They are not modelled, so its clients start afresh instead.
+        // The probes notice that a server's data was replaced. They are not modelled, so its
+        // clients start afresh instead.
         for route in (0..self.clients.len()).map(|client| Route { client, node }) {
             if self.route(route).server == server {
                 *self.route_mut(route) = self.connection(route.client, server);
@@ -209,9 +222,10 @@ impl World {
         let server = connection.server;
         let next = match connection.confirming.take() {
             None => Some(Confirming::Sent(now, connection.monitor.request())),
-            Some(Confirming::Sent(sent, request)) => {
-                self.group_mut(route.node).read(server, request, sent, now).map(Confirming::Executed)
-            }
+            Some(Confirming::Sent(sent, request)) => self
+                .group_mut(route.node)
+                .read(server, request, sent, now)
+                .map(Confirming::Executed),
             Some(Confirming::Executed(reading)) => return self.handle_reading(route, reading),
         };
         let has_ended = next.is_none();
@@ -222,22 +236,28 @@ impl World {
     fn handle_reading(&mut self, route: Route, reading: Reading) -> bool {
         let history = reading.counters.history;
         let uptimes = || self.groups[route.node].uptimes(history, self.now);
-        let monitor = &mut Rc::make_mut(&mut self.clients[route.client]).connections[route.node].monitor;
+        let monitor =
+            &mut Rc::make_mut(&mut self.clients[route.client]).connections[route.node].monitor;
         monitor.handle_reading(Reading { received: self.now, ..reading }, uptimes).is_some()
     }
 
     fn acquire(&mut self, client: usize) {
         let (ttl, timeouts) = (Ttl::unchecked(TTL), Timeouts::fixed(TTL));
-        let params =
-            Params { quorum: self.quorum, ttl, drift: DRIFT, min_validity: Duration::ZERO, timeouts };
+        let params = Params {
+            quorum: self.quorum,
+            ttl,
+            drift: DRIFT,
+            min_validity: Duration::ZERO,
+            timeouts,
+        };
         let (key, owner) = (Key::new(&b"lock"[..]), Owner::from_bytes(self.next_serial()));
         self.client_mut(client).lease =
             Some(Lease::acquire(params, key, owner, Asking::Set, Options::default(), self.now));
         self.drive(client, |_, _| {});
     }
 
-    /// Mutates the lease, then drains it. A new call replaces one in flight, which is lost. Releases execute at once, since an
-    /// early release is the dangerous one.
+    /// Mutates the lease, then drains it. A new call replaces one in flight, which is lost.
+    /// Releases execute at once, since an early release is the dangerous one.
     fn drive(&mut self, client: usize, change: impl FnOnce(&mut Lease, Instant)) {
         let Some(mut lease) = self.client_mut(client).lease.take() else { return };
         change(&mut lease, self.now);
@@ -251,7 +271,10 @@ impl World {
             }
         }
         if lease.end().is_some() {
-            self.client_mut(client).connections.iter_mut().for_each(|connection| connection.call = None);
+            self.client_mut(client)
+                .connections
+                .iter_mut()
+                .for_each(|connection| connection.call = None);
         } else {
             self.client_mut(client).lease = Some(lease);
         }
@@ -273,8 +296,10 @@ impl World {
                 connection: ConnectionId(1),
                 creates: send.operation.creates(),
                 reply,
-                eligibility: confirmation
-                    .apply(Eligibility::COUNTS, if is_early { lease.round().started() } else { now }),
+                eligibility: confirmation.apply(
+                    Eligibility::COUNTS,
+                    if is_early { lease.round().started() } else { now },
+                ),
                 read: now,
             };
             lease.handle_answer(answer, now);

@@ -1,7 +1,8 @@
-//! Jobs on one replicated group, through a failover or the loss of a replica. Times are in milliseconds.
+//! Jobs on one replicated group, through a failover or the loss of a replica. Times are in
+//! milliseconds.
 //!
-//! The lock and the confirmation are ideal: a primary votes for 3 s after it last had a majority, and its successor grants no
-//! lock that is still valid.
+//! The lock and the confirmation are ideal: a primary votes for 3 s after it last had a majority,
+//! and its successor grants no lock that is still valid.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,9 @@ use std::time::Duration;
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::message::{Auxiliary, Data, Key, Operation, Reply};
 use redquorum::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
-use redquorum::protocol::primitives::once::{Acks, Call, Context, End, Followers, Job, Params, Step};
+use redquorum::protocol::primitives::once::{
+    Acks, Call, Context, End, Followers, Job, Params, Step,
+};
 
 use super::invariants::{Invariant, Witness};
 use crate::simulation::engine::draw::Draw;
@@ -87,7 +90,12 @@ impl World {
         let confirm = servers as u8 / 2;
         let max_attempts = draw.pick(&[None, Some(1), Some(1)]);
         let mut world = Self {
-            fault: draw.pick(&[Fault::Planned, Fault::Planned, Fault::Isolation, Fault::ReplicaDown]),
+            fault: draw.pick(&[
+                Fault::Planned,
+                Fault::Planned,
+                Fault::Isolation,
+                Fault::ReplicaDown,
+            ]),
             draw,
             bug,
             confirm,
@@ -105,7 +113,9 @@ impl World {
         for name in 0..JOBS {
             let first = world.draw.between(FAULT_AT - 4_000, FAULT_AT + 4_000);
             let standby = first + world.draw.below(20_000);
-            [first, standby, CALM].into_iter().for_each(|start| world.add_client(start, name, max_attempts));
+            [first, standby, CALM]
+                .into_iter()
+                .for_each(|start| world.add_client(start, name, max_attempts));
         }
         world
     }
@@ -180,7 +190,8 @@ impl World {
 
     /// Applies a change to the primary and its replicas, and returns the primary's result.
     fn apply<T>(&mut self, mut change: impl FnMut(&mut Store) -> T) -> T {
-        let replicas = self.servers.iter_mut().filter(|server| server.follows == Some(self.primary));
+        let replicas =
+            self.servers.iter_mut().filter(|server| server.follows == Some(self.primary));
         replicas.for_each(|replica| drop(change(&mut replica.store)));
         change(&mut self.servers[self.primary].store)
     }
@@ -224,7 +235,9 @@ impl World {
             groups: NodeSet::first(usize::from(self.bug != Some(Bug::IgnoresReplicas))),
             now,
             wall: self.now,
-            validity: Duration::from_millis(self.clients[client].valid_until.saturating_sub(self.now)),
+            validity: Duration::from_millis(
+                self.clients[client].valid_until.saturating_sub(self.now),
+            ),
         };
         let step = handle(&mut self.clients[client].job, context);
         let delay = if let Step::Send(batch) = &step { batch.delay.as_millis() as u64 } else { 0 };
@@ -263,7 +276,8 @@ impl World {
         if std::mem::take(&mut self.clients[client].valid_until) != 0 {
             self.witness.seen.insert("relock");
         }
-        let is_held = self.clients.iter().any(|other| other.name == name && other.valid_until > self.now);
+        let is_held =
+            self.clients.iter().any(|other| other.name == name && other.valid_until > self.now);
         if is_held || !self.is_confirmed() {
             return self.after(500, Event::Step(client, Step::Lock));
         }
@@ -315,8 +329,8 @@ fn job_invariants_hold_through_failovers() {
 fn an_unreplicated_record_lets_a_job_start_twice() {
     for bug in [Bug::IgnoresReplicas, Bug::MajoritySuffices] {
         for invariant in [Invariant::StartsWithinLimit, Invariant::NoStartAfterSuccess] {
-            let is_found =
-                (0..SEEDS).any(|seed| World::new(seed, Some(bug)).run().violation == Some(invariant));
+            let is_found = (0..SEEDS)
+                .any(|seed| World::new(seed, Some(bug)).run().violation == Some(invariant));
             assert!(is_found, "{bug:?} did not break {invariant:?}");
         }
     }

@@ -60,7 +60,10 @@ impl Witness {
         let is_due = now >= period.done_until;
         period.starts.push(locked_at);
         self.require(Invariant::NoStartAfterSuccess, is_due);
-        self.require(Invariant::StartsWithinLimit, self.limit.is_none_or(|limit| earlier < limit as usize));
+        self.require(
+            Invariant::StartsWithinLimit,
+            self.limit.is_none_or(|limit| earlier < limit as usize),
+        );
         self.seen.insert("start");
     }
 
@@ -68,7 +71,8 @@ impl Witness {
         self.periods.entry(period).or_default().has_succeeded = true;
     }
 
-    /// A quorum has confirmed the success of work that ended at this time, and the lock is still valid.
+    /// A quorum has confirmed the success of work that ended at this time, and the lock is still
+    /// valid.
     pub fn confirmed(&mut self, period: u8, ended_at: u64) {
         self.periods.entry(period).or_default().done_until = ended_at + self.retention;
     }
@@ -88,7 +92,8 @@ impl Witness {
         self.require(invariant, holds);
     }
 
-    /// A node has executed a write, and the record now `expires`. `repair_took` is set if the writer only copied it.
+    /// A node has executed a write, and the record now `expires`. `repair_took` is set if the
+    /// writer only copied it.
     pub fn write(&mut self, key: &Key, expires: u64, repair_took: Option<u64>, now: u64) {
         let horizon = self.horizons.entry(key.clone()).or_default();
         *horizon = repair_took.map_or((*horizon).max(now + self.retention), |took| *horizon + took);

@@ -1,7 +1,8 @@
-//! Scheduled jobs: the shipped `Job` machine against `Store` nodes, with lost and late calls, crashes, pauses and data loss.
+//! Scheduled jobs: the shipped `Job` machine against `Store` nodes, with lost and late calls,
+//! crashes, pauses and data loss.
 //!
-//! The lock is an ideal lease here. The main simulation runs jobs under the real one, but there no record expires, and data
-//! loss excuses a second start.
+//! The lock is an ideal lease here. The main simulation runs jobs under the real one, but there no
+//! record expires, and data loss excuses a second start.
 
 mod group;
 mod invariants;
@@ -22,7 +23,8 @@ fn job_invariants_hold_under_faults() {
         assert_eq!(witness.violation, None, "seed {seed}");
         seen.extend(witness.seen);
     }
-    let expected = ["done", "exhausted", "in progress", "repair", "start", "start unrecorded", "unknown"];
+    let expected =
+        ["done", "exhausted", "in progress", "repair", "start", "start unrecorded", "unknown"];
     assert_eq!(Vec::from_iter(seen), expected);
 }
 
@@ -35,7 +37,8 @@ fn every_injected_job_bug_is_caught() {
         (Bug::FailureCountsAsSuccess, Invariant::SkipsHaveAReason),
         (Bug::RepairRenewsRetention, Invariant::RecordsExpire),
     ] {
-        let is_found = (0..SEEDS).any(|seed| World::new(seed, Some(bug)).run().violation == Some(invariant));
+        let is_found =
+            (0..SEEDS).any(|seed| World::new(seed, Some(bug)).run().violation == Some(invariant));
         assert!(is_found, "{bug:?} went unnoticed");
     }
 }

@@ -37,16 +37,33 @@ pub enum Bug {
 enum Faults {
     /// Any call may be lost or late.
     Network,
-    /// Of three nodes, the first is unreachable for some clients, the second loses its data, and the third connects slowly.
+    /// Of three nodes, the first is unreachable for some clients, the second loses its data, and
+    /// the third connects slowly.
     DataLoss,
 }
 
 enum Event {
     Step(usize, Step),
     Connected(usize),
-    Execute { client: usize, batch: u32, index: usize, node: usize, call: Call, repair_sent: Option<u64> },
-    Reply { client: usize, batch: u32, index: usize, node: usize, reply: Reply },
-    Timeout { client: usize, batch: u32 },
+    Execute {
+        client: usize,
+        batch: u32,
+        index: usize,
+        node: usize,
+        call: Call,
+        repair_sent: Option<u64>,
+    },
+    Reply {
+        client: usize,
+        batch: u32,
+        index: usize,
+        node: usize,
+        reply: Reply,
+    },
+    Timeout {
+        client: usize,
+        batch: u32,
+    },
     Result(usize),
     Wipe,
 }
@@ -85,7 +102,8 @@ pub struct World {
 impl World {
     pub fn new(seed: u64, bug: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed);
-        let (faults, nodes) = draw.pick(&[(Faults::Network, 3), (Faults::Network, 5), (Faults::DataLoss, 3)]);
+        let (faults, nodes) =
+            draw.pick(&[(Faults::Network, 3), (Faults::Network, 5), (Faults::DataLoss, 3)]);
         let (max_attempts, retention) =
             (draw.pick(&[None, Some(1), Some(2), Some(3)]), draw.pick(&[2_000, 60_000]));
         let mut world = Self {
@@ -104,8 +122,9 @@ impl World {
             let (start, period) = (world.draw.below(STORM), world.draw.below(PERIODS.into()) as u8);
             world.add_client(start, period, max_attempts);
         }
-        (0..PERIODS)
-            .for_each(|period| world.add_client(CALM + 1_000 * u64::from(period), period, max_attempts));
+        (0..PERIODS).for_each(|period| {
+            world.add_client(CALM + 1_000 * u64::from(period), period, max_attempts)
+        });
         for _ in (0..20).filter(|_| faults == Faults::DataLoss) {
             let at = world.draw.below(STORM);
             world.after(at, Event::Wipe);
@@ -166,11 +185,14 @@ impl World {
             groups: NodeSet::EMPTY,
             now: Instant::default().after(Duration::from_millis(self.now)),
             wall: self.now,
-            validity: Duration::from_millis(self.clients[client].valid_until.saturating_sub(self.now)),
+            validity: Duration::from_millis(
+                self.clients[client].valid_until.saturating_sub(self.now),
+            ),
         }
     }
 
-    /// Reports an event to a client's machine. The client may crash or be paused before it takes the next step.
+    /// Reports an event to a client's machine. The client may crash or be paused before it takes
+    /// the next step.
     fn advance(&mut self, client: usize, handle: impl FnOnce(&mut Job, Context) -> Step) {
         let context = self.context(client);
         self.clients[client].decided_at = self.now;
@@ -190,7 +212,9 @@ impl World {
                 let reply = self.execute(node, call, repair_sent);
                 self.transmit(Event::Reply { client, batch, index, node, reply });
             }
-            Event::Reply { client, batch, index, node, reply } if self.clients[client].batch == batch => {
+            Event::Reply { client, batch, index, node, reply }
+                if self.clients[client].batch == batch =>
+            {
                 let quorum = self.context(client).quorum;
                 let Client { replies, pending, until, .. } = &mut self.clients[client];
                 (replies[index][node], *pending) = (reply, *pending - 1);
@@ -198,7 +222,9 @@ impl World {
                     self.end_batch(client);
                 }
             }
-            Event::Timeout { client, batch } if self.clients[client].batch == batch => self.end_batch(client),
+            Event::Timeout { client, batch } if self.clients[client].batch == batch => {
+                self.end_batch(client)
+            }
             Event::Reply { .. } | Event::Timeout { .. } => {}
             Event::Result(client) => {
                 let succeeds = !self.is_faulty(750);
@@ -232,7 +258,9 @@ impl World {
                 } else if self.draw.chance(950) {
                     return self.after(20, Event::Step(client, Step::Lock));
                 }
-                self.advance(client, |job, context| job.handle_lock(is_free.then_some(b"owner"), context));
+                self.advance(client, |job, context| {
+                    job.handle_lock(is_free.then_some(b"owner"), context)
+                });
             }
             Step::Send(batch) => self.send(client, batch),
             Step::Start if is_valid => {
@@ -262,8 +290,10 @@ impl World {
                     *ttl = self.retention
                 }
                 (Some(Bug::CountCanFall), Auxiliary::RaiseCount { count, ttl }) => {
-                    call.request =
-                        Auxiliary::WriteRecord { value: count.to_string().as_bytes().into(), ttl: *ttl };
+                    call.request = Auxiliary::WriteRecord {
+                        value: count.to_string().as_bytes().into(),
+                        ttl: *ttl,
+                    };
                 }
                 _ => {}
             }
@@ -308,10 +338,16 @@ impl World {
         self.advance(client, |job, context| job.handle_replies(&replies, context));
     }
 
-    fn execute(&mut self, node: usize, Call { key, request, .. }: Call, repair_sent: Option<u64>) -> Reply {
+    fn execute(
+        &mut self,
+        node: usize,
+        Call { key, request, .. }: Call,
+        repair_sent: Option<u64>,
+    ) -> Reply {
         let (now, writes) = (self.context(0).now, request.writes_record());
-        let mut execute =
-            |request| self.nodes[node].execute(&Operation::Auxiliary { key: key.clone(), request }, now);
+        let mut execute = |request| {
+            self.nodes[node].execute(&Operation::Auxiliary { key: key.clone(), request }, now)
+        };
         let reply = execute(request);
         if let (true, Reply::Data(Data::Ttl(left))) = (writes, execute(Auxiliary::ReadTtl)) {
             let took = repair_sent.map(|sent| self.now - sent);

@@ -1,11 +1,15 @@
-//! Simulation of the protocol: the real leases and cleanups over the real stores, in a world generated from one seed.
+//! Simulation of the protocol: the real leases and cleanups over the real stores, in a world
+//! generated from one seed.
 //!
-//! There is no real clock, socket or task, only a queue of events in true time, which no client or node can read. Each
-//! history begins with faults, and the invariants of `checks/` are checked at every step. Then all faults end,
-//! and every task must make progress. `docs/testing.md` says how to replay a seed and how to add an invariant.
+//! There is no real clock, socket or task, only a queue of events in true time, which no client or
+//! node can read. Each history begins with faults, and the invariants of `checks/` are checked at
+//! every step. Then all faults end, and every task must make progress. `docs/testing.md` says how
+//! to replay a seed and how to add an invariant.
 //!
-//! - `REDQUORUM_SEEDS`: the number of seeds of the ordinary run. `REDQUORUM_FROM`: the first of them.
-//! - `REDQUORUM_SEED`: replays this one seed with its trace, with `REDQUORUM_BROKEN` under that injected bug.
+//! - `REDQUORUM_SEEDS`: the number of seeds of the ordinary run. `REDQUORUM_FROM`: the first of
+//!   them.
+//! - `REDQUORUM_SEED`: replays this one seed with its trace, with `REDQUORUM_BROKEN` under that
+//!   injected bug.
 //!
 //! The model must respect these points, or it reports violations that the protocol does not have:
 //!
@@ -16,11 +20,12 @@
 //! - A node between the two commands of a fenced set has not closed that connection.
 //! - No client can notice a foreign delete between those two commands.
 //!
-//! A holder may rely on any deadline that its guard has ever reported, so a lock counts as held until the latest of them.
+//! A holder may rely on any deadline that its guard has ever reported, so a lock counts as held
+//! until the latest of them.
 //!
-//! Queue order and the use of free permits are checked only in histories without faults. If a client's clock was paused, the
-//! invariants ignore that client until it has had a chance to detect the pause. They also accept that a failover undoes a
-//! deletion or a revocation.
+//! Queue order and the use of free permits are checked only in histories without faults. If a
+//! client's clock was paused, the invariants ignore that client until it has had a chance to detect
+//! the pause. They also accept that a failover undoes a deletion or a revocation.
 
 pub mod checks;
 mod client;
@@ -42,11 +47,12 @@ use crate::features::Feature;
 /// Seeds of the ordinary run. `make soak` runs many more.
 const SEEDS: u64 = 10_000;
 
-/// At most one of so many histories has a shortfall. Fresh seeds may have twice as many, and the fixed ones none.
+/// At most one of so many histories has a shortfall. Fresh seeds may have twice as many, and the
+/// fixed ones none.
 const SEEDS_PER_SHORTFALL: u64 = 25_000;
 
-/// Every invariant holds in every history, under all faults that the protocol must survive, all coverage events
-/// occur, and each pair of features acts on the same key.
+/// Every invariant holds in every history, under all faults that the protocol must survive, all
+/// coverage events occur, and each pair of features acts on the same key.
 #[test]
 fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = env_number("REDQUORUM_SEED") {
@@ -58,7 +64,10 @@ fn every_invariant_holds_under_every_seed() {
         }
         return replay(seed);
     }
-    assert!(std::env::var_os("REDQUORUM_BROKEN").is_none(), "REDQUORUM_BROKEN needs REDQUORUM_SEED");
+    assert!(
+        std::env::var_os("REDQUORUM_BROKEN").is_none(),
+        "REDQUORUM_BROKEN needs REDQUORUM_SEED"
+    );
     let first = env_number("REDQUORUM_FROM").unwrap_or(0);
     let count = env_number("REDQUORUM_SEEDS").unwrap_or(SEEDS);
     let run = run_seeds(first..first + count, None);
@@ -70,9 +79,13 @@ fn every_invariant_holds_under_every_seed() {
     }
     let tolerated = if first == 0 { 0 } else { 2 * count.div_ceil(SEEDS_PER_SHORTFALL) };
     let shortfalls = run.failures.iter().filter(|it| it.violation.invariant.is_shortfall()).count();
-    writeln!(std::io::stdout(), "shortfalls from seed {first}: {shortfalls} ({tolerated} are tolerated)")
-        .unwrap();
-    let broken_promise = run.failures.iter().find(|failure| !failure.violation.invariant.is_shortfall());
+    writeln!(
+        std::io::stdout(),
+        "shortfalls from seed {first}: {shortfalls} ({tolerated} are tolerated)"
+    )
+    .unwrap();
+    let broken_promise =
+        run.failures.iter().find(|failure| !failure.violation.invariant.is_shortfall());
     if let Some(failure) = broken_promise.or(run.failures.get(tolerated as usize)) {
         panic!("{}", failure.explain());
     }
@@ -95,7 +108,11 @@ fn every_injected_bug_is_caught() {
         let run = run_seeds(0..MOST_SEEDS, Some(*bug));
         match run.failures.first() {
             Some(failure) => {
-                println!("{:>6} seeds  {name}: {what} Found by {:?}", failure.seed + 1, bug.invariant())
+                println!(
+                    "{:>6} seeds  {name}: {what} Found by {:?}",
+                    failure.seed + 1,
+                    bug.invariant()
+                )
             }
             None => unnoticed.push(*name),
         }

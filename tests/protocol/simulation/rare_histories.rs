@@ -1,4 +1,5 @@
-//! Histories that are too rare for the fixed seeds, and that a check could mistake for a broken promise.
+//! Histories that are too rare for the fixed seeds, and that a check could mistake for a broken
+//! promise.
 
 use super::checks::invariants::Invariant;
 use super::engine::draw::{Draw, PerMille};
@@ -9,14 +10,15 @@ fn world(seed: u64) -> World {
     World::new(seed, None, Trace::new(true))
 }
 
-/// The same plan with other random choices. When a change alters a history, these find its situation again far sooner than
-/// new seeds do.
+/// The same plan with other random choices. When a change alters a history, these find its
+/// situation again far sooner than new seeds do.
 fn redrawn(mut world: World, choices: u64) -> World {
     world.draw = Draw::new(choices);
     world
 }
 
-/// For a history that is known only with holders that heal when they extend. Any further command would alter it.
+/// For a history that is known only with holders that heal when they extend. Any further command
+/// would alter it.
 fn without_early_healing(mut world: World) -> World {
     world.plan.heals_early = false;
     world
@@ -37,11 +39,15 @@ fn assert_world_passes(mut world: World, steps: &[&str]) {
     assert_eq!(world.run(), None);
     let mut lines = world.trace.lines().iter();
     for step in steps {
-        assert!(lines.any(|line| line.contains(step)), "the history has lost its situation: {step}");
+        assert!(
+            lines.any(|line| line.contains(step)),
+            "the history has lost its situation: {step}"
+        );
     }
 }
 
-/// One of two granting nodes loses its data before the first renewal, while the third has only reserved the key.
+/// One of two granting nodes loses its data before the first renewal, while the third has only
+/// reserved the key.
 #[test]
 fn a_stray_reservation_does_not_widen_a_bare_quorum() {
     assert_world_passes(
@@ -89,7 +95,10 @@ fn a_release_skips_a_client_whose_reservation_has_expired() {
 fn the_release_of_a_transferred_lock_may_reserve_the_key_for_its_own_owner() {
     let mut world = redrawn(world(356_452_466_525_855), 8_416);
     world.plan.transfers = PerMille(1_000);
-    assert_world_passes(world, &["is o61 at n3", "n3: Promote", "resumes o61", "hand over o61: HandedOver"]);
+    assert_world_passes(
+        world,
+        &["is o61 at n3", "n3: Promote", "resumes o61", "hand over o61: HandedOver"],
+    );
 }
 
 #[test]
@@ -108,7 +117,8 @@ fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
     );
 }
 
-/// In the first, two clients disagree on the queue node. In the second, one waits for a slot and one for any permit.
+/// In the first, two clients disagree on the queue node. In the second, one waits for a slot and
+/// one for any permit.
 #[test]
 fn waiters_that_keep_waking_each_other_still_get_the_lock() {
     let untraced = |seed| World::new(seed, None, Trace::default());
@@ -117,13 +127,18 @@ fn waiters_that_keep_waking_each_other_still_get_the_lock() {
     for (name, mut world) in [("two nodes", two_nodes), ("two queues", two_queues)] {
         let violation = world.run();
 
-        assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet), "{name}");
+        assert_eq!(
+            violation.map(|it| it.invariant),
+            Some(Invariant::SplitQueuesStayQuiet),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn a_cleanup_outlasts_a_poll_that_was_sent_together_with_its_release() {
-    let steps = ["#11: queue o24", "#11: hand over o24", "hand over o24: Absent", "executes queue o24"];
+    let steps =
+        ["#11: queue o24", "#11: hand over o24", "hand over o24: Absent", "executes queue o24"];
     assert_world_passes(without_standing_aside(world(216_883_159_110_835)), &steps);
 }
 

@@ -11,7 +11,8 @@ use tempfile::{NamedTempFile, TempPath};
 
 const KEY: &str = "k";
 
-/// In seconds: far more than the ten seconds by which a client's clock may be ahead of the nodes' clocks.
+/// In seconds: far more than the ten seconds by which a client's clock may be ahead of the nodes'
+/// clocks.
 const BEHIND: i64 = 60;
 
 /// A clock file, and servers of which those in `late` are behind by it. `None` without libfaketime.
@@ -53,8 +54,9 @@ async fn without(proxies: &[Proxy], away: usize, redlock: &Redlock) {
     until_votes(redlock, |outcomes| matches!(outcomes[away], Outcome::NotSent(_))).await;
 }
 
-/// Tokens rise after a node lost its counters, although the clocks of all nodes that grant are a minute behind. If the
-/// client has seen one node with the right clock, the other nodes do not hold its tokens back.
+/// Tokens rise after a node lost its counters, although the clocks of all nodes that grant are a
+/// minute behind. If the client has seen one node with the right clock, the other nodes do not hold
+/// its tokens back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_even_if_all_granting_nodes_have_lagging_clocks() {
     use clients::undelayed::client;
@@ -81,7 +83,8 @@ async fn fencing_tokens_increase_even_if_all_granting_nodes_have_lagging_clocks(
     assert!(last > next, "{last} after {next}");
 }
 
-/// If a client's clock is years ahead, tokens are at most ten seconds ahead of the latest clock of all nodes.
+/// If a client's clock is years ahead, tokens are at most ten seconds ahead of the latest clock of
+/// all nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_most_advanced_node_clock_bounds_the_token() {
     let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
@@ -94,7 +97,8 @@ async fn the_most_advanced_node_clock_bounds_the_token() {
     assert!(token <= now + 10_000_000 && token > now + 5_000_000, "{token} at {now}");
 }
 
-/// Tokens rise when clients change to nodes whose clocks are a minute behind. The clocks of the earlier nodes still count.
+/// Tokens rise when clients change to nodes whose clocks are a minute behind. The clocks of the
+/// earlier nodes still count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_after_migrating_to_nodes_with_lagging_clocks() {
     let Some((_clock, cluster)) = with_late_clocks(6, 3..6) else { return };

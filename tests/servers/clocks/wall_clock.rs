@@ -1,7 +1,8 @@
-//! Validity, waiting and tokens do not depend on a process's wall clock, which here jumps or is wrong.
+//! Validity, waiting and tokens do not depend on a process's wall clock, which here jumps or is
+//! wrong.
 //!
-//! libfaketime shifts the clock of a child process. `scripts/faketime.sh` installs it; without it, these
-//! tests are skipped.
+//! libfaketime shifts the clock of a child process. `scripts/faketime.sh` installs it; without it,
+//! these tests are skipped.
 
 #![cfg(target_os = "linux")]
 
@@ -23,9 +24,15 @@ const YEAR: i64 = 365 * 24 * HOUR;
 /// Long enough to be renewed on a busy machine, and short enough to wait for its expiry.
 const TTL: Duration = Duration::from_secs(4);
 
-/// Starts this program again, as the child that the test `role` needs. If there is a library for it, the child's clock is in
-/// a file.
-fn child(role: &str, nodes: &[String], folder: &Path, library: Option<&Path>, seconds: i64) -> Child {
+/// Starts this program again, as the child that the test `role` needs. If there is a library for
+/// it, the child's clock is in a file.
+fn child(
+    role: &str,
+    nodes: &[String],
+    folder: &Path,
+    library: Option<&Path>,
+    seconds: i64,
+) -> Child {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
     command
         .args(["--exact", &format!("clocks::wall_clock::{role}"), "--ignored", "--nocapture"])
@@ -57,21 +64,27 @@ fn seen() -> i64 {
     i64::try_from(now.as_secs()).expect("a date")
 }
 
-/// The true time of day in microseconds. It comes directly from the kernel, which libfaketime does not change.
+/// The true time of day in microseconds. It comes directly from the kernel, which libfaketime does
+/// not change.
 fn real_micros() -> u64 {
     let now = clock_gettime(ClockId::Realtime);
     u64::try_from(now.tv_sec * 1_000_000 + now.tv_nsec / 1_000).expect("after 1970")
 }
 
-/// The wall clock jumps an hour ahead or back. No lock ends early or late, extensions and waits work, and there is
-/// never a second holder.
+/// The wall clock jumps an hour ahead or back. No lock ends early or late, extensions and waits
+/// work, and there is never a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wall_clock_step_does_not_affect_locks() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let cluster = ServerSet::start(3);
     let folder = tempfile::tempdir().expect("a folder");
-    let child =
-        child("child_process_steps_its_wall_clock", &cluster.urls(), folder.path(), Some(&library), 0);
+    let child = child(
+        "child_process_steps_its_wall_clock",
+        &cluster.urls(),
+        folder.path(),
+        Some(&library),
+        0,
+    );
     tokio::task::spawn_blocking(move || ended_well(child)).await.expect("a thread");
     eventually(SOON, "nothing left", || clients::keys_left(&cluster) == 0).await;
 }
@@ -91,9 +104,14 @@ async fn child_process_steps_its_wall_clock() {
         set_clock(&folder.join("clock0"), step as f64);
 
         let stepped = seen() - before;
-        assert!((stepped - step).abs() < 60, "stepped by {stepped} s instead of {step} s: nothing is tested");
         assert!(
-            plain.is_valid() && plain.remaining() <= left && plain.remaining() + started.elapsed() > left,
+            (stepped - step).abs() < 60,
+            "stepped by {stepped} s instead of {step} s: nothing is tested"
+        );
+        assert!(
+            plain.is_valid()
+                && plain.remaining() <= left
+                && plain.remaining() + started.elapsed() > left,
             "{left:?}"
         );
         let waited = Instant::now();
@@ -107,7 +125,11 @@ async fn child_process_steps_its_wall_clock() {
         assert!(started.elapsed() + ms(50) > TTL, "two hold: {:?}", started.elapsed());
         rival.release().await.expect("held");
         while started.elapsed() < 2 * TTL {
-            assert!(renewed.is_valid(), "the auto-renewed lock ended after {:?}", started.elapsed());
+            assert!(
+                renewed.is_valid(),
+                "the auto-renewed lock ended after {:?}",
+                started.elapsed()
+            );
             tokio::time::sleep(ms(20)).await;
         }
         let first = renewed.fencing_token().expect("fenced");
@@ -120,14 +142,15 @@ async fn child_process_steps_its_wall_clock() {
     assert!(redlock.close(SOON).await, "all debts settled");
 }
 
-/// Four processes take the lock in turn, while the nodes lose their data one after the other. Each token is
-/// greater than all earlier ones.
+/// Four processes take the lock in turn, while the nodes lose their data one after the other. Each
+/// token is greater than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_across_processes_while_nodes_are_wiped() {
     tokens_rise(300, 2, None).await;
 }
 
-/// The same with one process's clock ten years ahead. Tokens are never more than ten seconds ahead of the time.
+/// The same with one process's clock ten years ahead. Tokens are never more than ten seconds ahead
+/// of the time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_clock_ten_years_ahead_advances_tokens_by_at_most_ten_seconds() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
@@ -143,14 +166,19 @@ async fn fencing_tokens_increase_across_processes_while_nodes_are_wiped_long_run
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute"]
 async fn a_process_clock_ten_years_ahead_advances_tokens_by_at_most_ten_seconds_long_run() {
-    tokens_rise(harness::soak_size(10_000), 10, Some(&faketime().expect("libfaketime is installed"))).await;
+    tokens_rise(
+        harness::soak_size(10_000),
+        10,
+        Some(&faketime().expect("libfaketime is installed")),
+    )
+    .await;
 }
 
-/// Four processes take the same fenced lock until there were `count` holders and `wipes` nodes lost their
-/// data.
+/// Four processes take the same fenced lock until there were `count` holders and `wipes` nodes lost
+/// their data.
 ///
-/// Each holder appends its token to one file while it holds the lock. So the order in the file is the order
-/// of holders.
+/// Each holder appends its token to one file while it holds the lock. So the order in the file is
+/// the order of holders.
 async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
     const PROCESSES: usize = 4;
     let cluster = ServerSet::start(5);
@@ -164,11 +192,15 @@ async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
                 Some(library),
                 10 * YEAR,
             ),
-            _ => child("child_process_takes_fencing_tokens", &cluster.urls(), folder.path(), None, 0),
+            _ => {
+                child("child_process_takes_fencing_tokens", &cluster.urls(), folder.path(), None, 0)
+            }
         })
         .collect();
-    let written =
-        || std::fs::metadata(folder.path().join("tokens")).map_or(0, |file| file.len()) as usize / LINE_BYTES;
+    let written = || {
+        std::fs::metadata(folder.path().join("tokens")).map_or(0, |file| file.len()) as usize
+            / LINE_BYTES
+    };
     let watcher = delayed(cluster.urls()).await;
 
     let (mut wiped, mut progress) = (0, (Instant::now(), 0));
@@ -177,7 +209,8 @@ async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
         if wiped < wipes && written() >= due {
             cluster[wiped % cluster.len()].wipe();
             wiped += 1;
-            // The next node is wiped only after this one votes again: the promise is for the loss of one node at a time.
+            // The next node is wiped only after this one votes again: the promise is for the loss
+            // of one node at a time.
             tokio::time::sleep(YOUNG).await;
             all_vote(&watcher).await;
         }
@@ -192,14 +225,17 @@ async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
         tokio::time::sleep(ms(10)).await;
     }
     File::create(folder.path().join("enough")).expect("a file");
-    tokio::task::spawn_blocking(move || children.into_iter().for_each(ended_well)).await.expect("a thread");
+    tokio::task::spawn_blocking(move || children.into_iter().for_each(ended_well))
+        .await
+        .expect("a thread");
 
     let file = std::fs::read_to_string(folder.path().join("tokens")).expect("tokens");
     let mut last = 0;
     let (mut foremost, mut by) = (0_i64, [0; PROCESSES]);
     let mut processes = Vec::new();
     for line in file.lines() {
-        let numbers: Vec<u64> = line.split_whitespace().map(|word| word.parse().expect("a number")).collect();
+        let numbers: Vec<u64> =
+            line.split_whitespace().map(|word| word.parse().expect("a number")).collect();
         let [token, at, process] = numbers[..] else { panic!("{line}") };
         assert!(token > last, "{token} after {last}: {line}");
         last = token;

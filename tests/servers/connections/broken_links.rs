@@ -1,11 +1,13 @@
-//! Faults of the connections: silence, black holes, refused and slow connections. Also what a client leaves behind when it
-//! ends.
+//! Faults of the connections: silence, black holes, refused and slow connections. Also what a
+//! client leaves behind when it ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use clients::{NEVER, SOON, all_vote, builder, client, connected, keys_left, ms, soon, without_timeouts};
+use clients::{
+    NEVER, SOON, all_vote, builder, client, connected, keys_left, ms, soon, without_timeouts,
+};
 use harness::{Poller, Proxy, Server, ServerSet, eventually, eventually_blocking};
 use redquorum::Redlock;
 
@@ -31,7 +33,8 @@ async fn no_call_waits_for_a_node_that_is_still_connecting() {
     let cluster = ServerSet::start(3);
     let proxy = Proxy::start(&cluster[0]);
     proxy.black_hole();
-    let building = without_timeouts([proxy.url(), cluster[1].url(), cluster[2].url()]).connect_timeout(NEVER);
+    let building =
+        without_timeouts([proxy.url(), cluster[1].url(), cluster[2].url()]).connect_timeout(NEVER);
 
     let redlock = soon(building.build()).await.expect("two nodes are enough");
     let guard = soon(redlock.acquire("k")).await.expect("two nodes grant");
@@ -47,7 +50,8 @@ async fn reconnect_attempts_are_rate_limited() {
     let cluster = ServerSet::start_with(3, |_| Server::builder().args(["--requirepass", "one"]));
     let redlock = connected(without_timeouts(cluster.urls_as("default", "one"))).await;
     let (started, before) = (Instant::now(), cluster[0].total_connections_received());
-    // After this error to HELLO, the client does not try the old protocol, so each attempt is one connection.
+    // After this error to HELLO, the client does not try the old protocol, so each attempt is one
+    // connection.
     let attempts = || cluster[0].total_connections_received() - before;
 
     cluster[0].command(&["CONFIG", "SET", "requirepass", "another"]);
@@ -64,8 +68,8 @@ async fn reconnect_attempts_are_rate_limited() {
     all_vote(&redlock).await;
 }
 
-/// A server that takes connections, but is too slow to serve them in time, does work for each. So the attempts become rarer, and
-/// many clients together do not keep each other out.
+/// A server that takes connections, but is too slow to serve them in time, does work for each. So
+/// the attempts become rarer, and many clients together do not keep each other out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reconnects_to_an_overloaded_server_back_off() {
     let server = Server::start();
@@ -81,8 +85,8 @@ async fn reconnects_to_an_overloaded_server_back_off() {
     clients::all_vote(&redlock).await;
 }
 
-/// Dropped clients leave no connection and no task, in whatever state their nodes are. A runtime ends without waiting for
-/// them.
+/// Dropped clients leave no connection and no task, in whatever state their nodes are. A runtime
+/// ends without waiting for them.
 #[test]
 fn dropped_clients_leak_no_resources() {
     let cluster = ServerSet::start(3);
@@ -90,7 +94,8 @@ fn dropped_clients_leak_no_resources() {
     dead.refuse();
     let hole = Proxy::start(&cluster[0]);
     hole.black_hole();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let tasks = runtime.metrics().num_alive_tasks();
 
     runtime.block_on(async {
@@ -199,7 +204,8 @@ async fn restarts_under_load_leave_no_key() {
     over.store(true, Ordering::Relaxed);
 
     for task in tasks {
-        let acquired: usize = tokio::time::timeout(SOON, task).await.expect("no hang").expect("no panic");
+        let acquired: usize =
+            tokio::time::timeout(SOON, task).await.expect("no hang").expect("no panic");
         assert!(acquired > 0);
     }
     eventually(SOON, "no key is left", || keys_left(&cluster) == 0).await;

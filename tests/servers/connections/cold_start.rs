@@ -39,8 +39,10 @@ async fn a_new_client_waits_for_a_distant_node_whose_vote_it_needs() {
     let proxy = Proxy::start(&cluster[2]);
     proxy.replies(Mode::Delay(ms(200)));
 
-    let redlock =
-        builder([cluster[0].url(), cluster[1].url(), proxy.url()]).connect_timeout(SOON).build().await;
+    let redlock = builder([cluster[0].url(), cluster[1].url(), proxy.url()])
+        .connect_timeout(SOON)
+        .build()
+        .await;
 
     let _guard = redlock.expect("connected").try_acquire("k").await.expect("two nodes vote");
 }
@@ -76,7 +78,8 @@ async fn checks_pipelined_with_the_first_request_take_effect() {
     guard.release().await.expect("released");
 }
 
-/// A process that exits cannot resend its release as text, so the handshake must notice the loss of the scripts.
+/// A process that exits cannot resend its release as text, so the handshake must notice the loss of
+/// the scripts.
 #[test]
 fn a_release_at_exit_works_after_a_script_flush() {
     let cluster = ServerSet::start(1);
@@ -84,8 +87,9 @@ fn a_release_at_exit_works_after_a_script_flush() {
         if flushes {
             cluster.command(&["SCRIPT", "FLUSH"]);
         }
-        let runtime =
-            || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = || {
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
+        };
 
         runtime().block_on(async {
             let redlock = start(cluster[0].url()).await;
@@ -96,7 +100,8 @@ fn a_release_at_exit_works_after_a_script_flush() {
             drop((lock, permit, reader, writer));
         });
 
-        runtime().block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
+        runtime()
+            .block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
     }
 }
 
@@ -104,29 +109,35 @@ fn a_release_at_exit_works_after_a_script_flush() {
 #[test]
 fn a_release_at_exit_works_if_scripts_were_flushed_while_the_lock_was_held() {
     let cluster = ServerSet::start(1);
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     for count in [1, 40] {
         runtime().block_on(async {
             let redlock = start(cluster[0].url()).await;
-            let acquire = || try_join_all((0..count).map(|key| redlock.try_acquire(format!("k{key}"))));
+            let acquire =
+                || try_join_all((0..count).map(|key| redlock.try_acquire(format!("k{key}"))));
             let guards = acquire().await.expect("free");
             try_join_all(guards.into_iter().map(LockGuard::release)).await.expect("released");
             let _guards = acquire().await.expect("free");
             cluster.command(&["SCRIPT", "FLUSH"]);
         });
 
-        runtime().block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
+        runtime()
+            .block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
     }
 }
 
-/// A server drops a closed connection when it fails to write a reply, with all that it has not read yet.
+/// A server drops a closed connection when it fails to write a reply, with all that it has not read
+/// yet.
 #[test]
 fn many_permits_and_read_locks_are_released_at_exit_after_a_script_flush() {
     let cluster = ServerSet::start(1);
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime().block_on(async {
         let redlock = start(cluster[0].url()).await;
-        let permits = (0..100).map(|key| redlock.semaphore(format!("s{key}"), 2).acquire().into_future());
+        let permits =
+            (0..100).map(|key| redlock.semaphore(format!("s{key}"), 2).acquire().into_future());
         let readers = (0..100).map(|key| redlock.rw_lock(format!("r{key}")).read().into_future());
         let _guards = try_join(try_join_all(permits), try_join_all(readers)).await.expect("free");
         cluster.command(&["SCRIPT", "FLUSH"]);
@@ -138,10 +149,12 @@ fn many_permits_and_read_locks_are_released_at_exit_after_a_script_flush() {
 #[test]
 fn a_frozen_server_delays_the_exit_only_briefly() {
     let server = Server::start();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let redlock = client([server.url()]).await;
-        let _guards = try_join(redlock.try_acquire("a"), redlock.try_acquire("b")).await.expect("free");
+        let _guards =
+            try_join(redlock.try_acquire("a"), redlock.try_acquire("b")).await.expect("free");
         server.freeze();
     });
     let started = std::time::Instant::now();

@@ -37,7 +37,8 @@ async fn locks_work_on_distant_nodes() {
     let at = async |round_trip: u64| {
         let cluster = ServerSet::start(3);
         let proxies = distant(&cluster, &[round_trip; 3]);
-        let redlock = all_up(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).ttl(ms(3_000))).await;
+        let redlock =
+            all_up(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).ttl(ms(3_000))).await;
         let mut guard = redlock.lock("k").wait(SOON).await.expect("granted");
         guard.extend(ms(3_000)).await.expect("extended");
         assert!(redlock.try_acquire("k").await.is_err_and(|error| error.is_contention()));
@@ -64,7 +65,8 @@ async fn an_acquire_waits_for_a_distant_node_if_a_near_one_refuses() {
 async fn renewal_survives_a_slowdown() {
     let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
-    let redlock = all_up(defaults(proxies.iter().map(Proxy::url)).ttl(ms(3_000)).keep_alive()).await;
+    let redlock =
+        all_up(defaults(proxies.iter().map(Proxy::url)).ttl(ms(3_000)).keep_alive()).await;
     let guard = held_on_all(&redlock, "k").await;
 
     proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(ms(250))));
@@ -79,7 +81,8 @@ async fn renewal_survives_a_slowdown() {
 async fn replies_received_while_the_runtime_is_blocked_do_not_time_out() {
     let cluster = ServerSet::start(1);
     let proxies = cluster.proxies();
-    let redlock = all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000)).on_current_runtime()).await;
+    let redlock =
+        all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000)).on_current_runtime()).await;
     proxies[0].replies(Mode::Hold);
     let block = async {
         eventually(SOON, "the key is set", || cluster[0].exists("k")).await;
@@ -89,7 +92,8 @@ async fn replies_received_while_the_runtime_is_blocked_do_not_time_out() {
     drop(tokio::join!(redlock.try_acquire("k"), block).0.expect("granted"));
 }
 
-/// Requests wait for one reconnect, whether or not the client has noticed that the connections ended.
+/// Requests wait for one reconnect, whether or not the client has noticed that the connections
+/// ended.
 #[tokio::test]
 async fn requests_wait_for_a_reconnect() {
     let cluster = ServerSet::start(3);
@@ -148,7 +152,8 @@ async fn a_wrong_password_fails_at_once() {
         let urls = cluster.iter().map(|server| server.url_with(None, password, 0));
         let building = defaults(urls).connect_timeout(Duration::from_secs(3_600)).build();
 
-        let error = tokio::time::timeout(SOON, building).await.expect("no waiting").expect_err("rejected");
+        let error =
+            tokio::time::timeout(SOON, building).await.expect("no waiting").expect_err("rejected");
 
         assert!(matches!(error, BuildError::NotConnected { .. }), "{error:#}");
         assert!(format!("{error:#}").to_lowercase().contains("password"), "{error:#}");
@@ -164,7 +169,11 @@ async fn timeout_errors_name_the_round_trip_time_and_the_setting() {
     for (builder, setting) in
         [(builder().reply_timeout(ms(20)), "reply timeout"), (builder().ttl(ms(50)), "TTL")]
     {
-        let error = all_up(builder).await.try_acquire(setting).await.expect_err("too far").to_string();
-        assert!(error.contains("round trip") && error.contains(&format!("{setting} of at least")), "{error}");
+        let error =
+            all_up(builder).await.try_acquire(setting).await.expect_err("too far").to_string();
+        assert!(
+            error.contains("round trip") && error.contains(&format!("{setting} of at least")),
+            "{error}"
+        );
     }
 }

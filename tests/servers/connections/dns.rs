@@ -17,7 +17,8 @@ async fn the_client_follows_a_dns_change() {
     network.resolve(NAME, &[Ipv4Addr::LOCALHOST]);
     let cluster = ServerSet::start(3);
     let port = cluster[0].port().to_string();
-    let second = Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
+    let second =
+        Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
     let nodes = [format!("redis://{NAME}:{port}"), cluster[1].url(), cluster[2].url()];
     let redlock = connected(clients::undelayed::builder(nodes)).await;
     assert_eq!(sets(&second), 0);
@@ -38,7 +39,14 @@ async fn each_ip_address_of_a_host_name_is_used_as_a_seed() {
     let others = ["127.0.0.2", "127.0.0.3"]
         .map(|ip| Server::builder().sentinel().args(["--bind", ip, "--port", &port]).start());
     for (sentinel, primary) in [(&first, &theirs), (&others[0], &ours), (&others[1], &ours)] {
-        sentinel.command(&["SENTINEL", "MONITOR", "locks", "127.0.0.1", &primary.port().to_string(), "9"]);
+        sentinel.command(&[
+            "SENTINEL",
+            "MONITOR",
+            "locks",
+            "127.0.0.1",
+            &primary.port().to_string(),
+            "9",
+        ]);
     }
     network.resolve(NAME, &[1, 2, 3].map(|host| Ipv4Addr::new(127, 0, 0, host)));
     let url = format!("redis+sentinel://{NAME}:{port}/locks?confirm=0");
@@ -62,8 +70,10 @@ async fn build_waits_for_a_name_that_resolves_seconds_later() {
         network.resolve(NAME, &[Ipv4Addr::LOCALHOST]);
     };
 
-    let (built, ()) =
-        tokio::join!(clients::builder([format!("redis://{NAME}:{}", server.port())]).build(), publish);
+    let (built, ()) = tokio::join!(
+        clients::builder([format!("redis://{NAME}:{}", server.port())]).build(),
+        publish
+    );
 
     built.expect("connected");
 }

@@ -10,7 +10,9 @@ use clients::{
     NEVER, SOON, TTL, all_vote, builder, connected, held_on_all, ms, sets, undelayed, until_votes,
     without_timeouts,
 };
-use harness::{Group, Lookups, Mode, NameServer, Network, Proxy, Server, ServerSet, Sharded, eventually};
+use harness::{
+    Group, Lookups, Mode, NameServer, Network, Proxy, Server, ServerSet, Sharded, eventually,
+};
 use redquorum::{Credentials, Health, Outcome, Redlock};
 
 pub(super) const NAME: &str = "node.redquorum.test";
@@ -18,7 +20,8 @@ pub(super) const NAME: &str = "node.redquorum.test";
 /// Where a name moves to.
 pub(super) const NEW_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
-/// A name server that leads [`NAME`] to the local servers. `None` in the test's outer run, as for [`Network::enter`].
+/// A name server that leads [`NAME`] to the local servers. `None` in the test's outer run, as for
+/// [`Network::enter`].
 pub(super) fn name_server() -> Option<NameServer> {
     let dns = NameServer::start(&Network::enter()?);
     dns.publish(NAME, Ipv4Addr::LOCALHOST);
@@ -107,7 +110,8 @@ async fn a_lock_survives_a_dead_resolver_while_a_new_password_is_refused() {
     assert_lock_survives(&dns, &redlock, &[server]).await;
 }
 
-/// The servers are healthy, so an error that only blamed them would send the operator the wrong way.
+/// The servers are healthy, so an error that only blamed them would send the operator the wrong
+/// way.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_error_of_a_lock_that_is_lost_for_lack_of_names_says_so() {
     let Some(dns) = name_server() else { return };
@@ -139,7 +143,8 @@ async fn a_lost_query_does_not_prolong_a_network_cut() {
 
     dns.set(Lookups::Held);
     link.black_hole();
-    let awaits_lookup = || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("lookup"));
+    let awaits_lookup =
+        || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("lookup"));
     eventually(2 * SOON, "the client tries to reconnect", awaits_lookup).await;
     link.pass();
 
@@ -147,7 +152,8 @@ async fn a_lost_query_does_not_prolong_a_network_cut() {
     guard.extend(TTL).await.expect("still held");
 }
 
-/// The client gives the connection up because its confirmations get no reply, which says nothing against the server.
+/// The client gives the connection up because its confirmations get no reply, which says nothing
+/// against the server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmed_primary_is_found_again_after_a_network_cut() {
     let Some(dns) = name_server() else { return };
@@ -165,7 +171,8 @@ async fn a_confirmed_primary_is_found_again_after_a_network_cut() {
     all_vote(&redlock).await;
 }
 
-/// Calls wait for an immediate reconnection, so each refusal at the last address must not prolong that attempt.
+/// Calls wait for an immediate reconnection, so each refusal at the last address must not prolong
+/// that attempt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_server_behind_a_lost_query_is_given_up_at_the_usual_timeout() {
     let Some(dns) = name_server() else { return };
@@ -175,7 +182,8 @@ async fn a_dead_server_behind_a_lost_query_is_given_up_at_the_usual_timeout() {
     dns.set(Lookups::Held);
     drop(server);
 
-    let is_stall = |why: &str| why.contains("lookup has not returned") && !why.contains("within 10s");
+    let is_stall =
+        |why: &str| why.contains("lookup has not returned") && !why.contains("within 10s");
     let has_stalled = || matches!(&redlock.nodes()[0].health, Health::Down(why) if is_stall(why));
     eventually(2 * SOON, "the attempt ends as stalled", has_stalled).await;
 }
@@ -194,7 +202,11 @@ async fn another_server_at_the_last_address_is_not_used_and_starts_no_restart_de
     address.reset();
     assert_stays_down(&dns, &redlock).await;
 
-    assert_eq!(stranger.total_connections_received(), connections + 1, "it is asked once who it is");
+    assert_eq!(
+        stranger.total_connections_received(),
+        connections + 1,
+        "it is asked once who it is"
+    );
     assert_eq!(stranger.commandstats_of(["set", "eval", "evalsha"]), [0; 3]);
     assert_eq!(redlock.nodes()[0].run_id, run_id);
 
@@ -208,7 +220,8 @@ async fn a_server_that_hides_its_run_id_is_reached_only_by_its_name() {
     let Some(dns) = name_server() else { return };
     let server = Server::start();
     server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-info"]);
-    let redlock = undelayed::client([by_name(server.url_with(Some("app"), Some("secret"), 0))]).await;
+    let redlock =
+        undelayed::client([by_name(server.url_with(Some("app"), Some("secret"), 0))]).await;
     let connections = server.total_connections_received();
 
     dns.set(Lookups::Failed);
@@ -263,7 +276,8 @@ async fn a_silent_last_address_does_not_delay_a_failover_by_dns() {
         let address = Proxy::start(&old);
         let new = successor(address.port());
         dns.publish(NAME, Ipv4Addr::LOCALHOST);
-        let redlock = connected(undelayed::builder([by_name(address.url())]).connect_timeout(NEVER)).await;
+        let redlock =
+            connected(undelayed::builder([by_name(address.url())]).connect_timeout(NEVER)).await;
         let connections = old.total_connections_received();
         dns.set(outage);
         address.replies(Mode::Hold);
@@ -291,7 +305,8 @@ async fn a_lock_survives_a_dead_resolver_if_the_sentinel_and_the_primary_have_na
     let primary = Server::start();
     let sentinel = sentinel_of(NAME, &primary);
     let redlock =
-        undelayed::client([format!("redis+sentinel://{NAME}:{}/locks?confirm=0", sentinel.port())]).await;
+        undelayed::client([format!("redis+sentinel://{NAME}:{}/locks?confirm=0", sentinel.port())])
+            .await;
     let mut guard = held_on_all(&redlock, "k").await;
 
     // A held query would also stall the Sentinel, which resolves the primary's name.
@@ -323,7 +338,8 @@ async fn another_sentinel_at_the_last_address_has_no_vote() {
     let [sentinel, stranger] = [&ours, &theirs].map(|primary| sentinel_of("127.0.0.1", primary));
     let address = Proxy::start(&sentinel);
     let redlock =
-        undelayed::client([format!("redis+sentinel://{NAME}:{}/locks?confirm=0", address.port())]).await;
+        undelayed::client([format!("redis+sentinel://{NAME}:{}/locks?confirm=0", address.port())])
+            .await;
     dns.set(Lookups::Failed);
     break_connections(&ours);
     all_vote(&redlock).await;
@@ -341,7 +357,8 @@ async fn a_lock_on_a_cluster_survives_a_dead_resolver() {
     let Some(cluster) = Sharded::start() else { return };
     // The client would remember the replicas' IP addresses, and find the primary through them.
     cluster[1..3].iter().for_each(Server::kill9);
-    let has_no_replicas = || cluster[0].info("replication", "connected_slaves").as_deref() == Some("0");
+    let has_no_replicas =
+        || cluster[0].info("replication", "connected_slaves").as_deref() == Some("0");
     eventually(SOON, "the primary has lost its replicas", has_no_replicas).await;
     // The seed is the primary itself, so its name is also the primary's.
     let url = format!("redis+cluster://{NAME}:{}?confirm=0", cluster[0].port());

@@ -1,6 +1,8 @@
-//! The table of `docs/addresses.md`: what the real C library lets a client tell apart, with each common `hosts:` line.
+//! The table of `docs/addresses.md`: what the real C library lets a client tell apart, with each
+//! common `hosts:` line.
 //!
-//! Each line meets a deleted name and each kind of outage, first directly and then behind a real DNS cache.
+//! Each line meets a deleted name and each kind of outage, first directly and then behind a real
+//! DNS cache.
 
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
@@ -51,7 +53,9 @@ async fn assert_row(sources: &str, in_outage: LastAddress) {
     let Some(tools) = std::env::var_os("REDQUORUM_DNS_TOOLS").map(PathBuf::from) else {
         return harness::skip("needs dnsmasq and libnss-myhostname (REDQUORUM_DNS_TOOLS)");
     };
-    let Some(network) = Network::enter_with(&[("LD_LIBRARY_PATH", &modules_in(&tools))]) else { return };
+    let Some(network) = Network::enter_with(&[("LD_LIBRARY_PATH", &modules_in(&tools))]) else {
+        return;
+    };
     let dns = NameServer::start(&network);
     dns.use_sources(sources);
     assert_eq!(resolves("any.localhost"), sources.contains("myhostname"), "the module loads");
@@ -85,14 +89,21 @@ fn resolves(name: &str) -> bool {
     tokio::task::block_in_place(|| (name, 0).to_socket_addrs().is_ok())
 }
 
-/// A dnsmasq in front of the [`NameServer`]. It cannot keep an address, whose TTL is 0, but keeps "no IPv6 address".
+/// A dnsmasq in front of the [`NameServer`]. It cannot keep an address, whose TTL is 0, but keeps
+/// "no IPv6 address".
 struct Cache(Child);
 
 impl Cache {
     fn start(tools: &Path) -> Self {
         let mut dnsmasq = Command::new(tools.join("bin/dnsmasq"));
         // With `--no-daemon`, it writes no pid file and keeps its user.
-        dnsmasq.args(["--no-daemon", "--conf-file=", "--no-resolv", "--no-hosts", "--server=127.0.0.1"]);
+        dnsmasq.args([
+            "--no-daemon",
+            "--conf-file=",
+            "--no-resolv",
+            "--no-hosts",
+            "--server=127.0.0.1",
+        ]);
         dnsmasq.args(["--bind-interfaces", &format!("--listen-address={CACHE_ADDRESS}")]);
         Self(dnsmasq.stdout(Stdio::null()).spawn().expect("dnsmasq runs"))
     }
@@ -124,7 +135,8 @@ impl<'a> Holder<'a> {
         Self { name, server, redlock, guard }
     }
 
-    /// A slow lookup ends only after the client has reconnected, so it takes a second break to show that the address is kept.
+    /// A slow lookup ends only after the client has reconnected, so it takes a second break to show
+    /// that the address is kept.
     async fn assert_last_address(mut self, expected: LastAddress) {
         let name = self.name.clone();
         break_connections(self.server);
@@ -139,7 +151,8 @@ impl<'a> Holder<'a> {
                 let health = || self.redlock.nodes().remove(0).health;
                 let is_unresolved =
                     || matches!(health(), Health::Down(why) if why.contains("failed to lookup"));
-                eventually(SOON, &format!("{name} is down for lack of an address"), is_unresolved).await;
+                eventually(SOON, &format!("{name} is down for lack of an address"), is_unresolved)
+                    .await;
                 assert!(self.guard.extend(TTL).await.is_err(), "{name}");
             }
         }

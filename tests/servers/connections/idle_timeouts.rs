@@ -14,9 +14,15 @@ async fn an_idle_timeout_is_named_once_and_hides_no_outage() {
     let lines = |text: &str| logs.text().lines().filter(|line| line.contains(text)).count();
 
     let before = server.total_connections_received();
-    eventually(12 * SOON, "five reconnects", || server.total_connections_received() >= before + 5).await;
+    eventually(12 * SOON, "five reconnects", || server.total_connections_received() >= before + 5)
+        .await;
 
-    assert_eq!((lines("not connected, trying again"), lines("idle timeout")), (1, 1), "{}", logs.text());
+    assert_eq!(
+        (lines("not connected, trying again"), lines("idle timeout")),
+        (1, 1),
+        "{}",
+        logs.text()
+    );
     redlock.lock("k").wait(SOON).await.expect("acquired").release().await.expect("released");
 
     server.kill9();

@@ -1,4 +1,5 @@
-//! What a client must not do with a name's last address: outrank the resolver, or trust whoever is there.
+//! What a client must not do with a name's last address: outrank the resolver, or trust whoever is
+//! there.
 
 #![cfg(target_os = "linux")]
 
@@ -22,13 +23,15 @@ async fn after_more_lookups(dns: &NameServer) {
 }
 
 async fn until_unresolved(redlock: &Redlock) {
-    let is_unresolved = || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("lookup"));
+    let is_unresolved =
+        || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("lookup"));
     eventually(SOON, "the node is down for lack of an address", is_unresolved).await;
 }
 
 fn is_connected_to(redlock: &Redlock, server: &Server) -> bool {
     let node = redlock.nodes().remove(0);
-    node.health == Health::Up && node.run_id.as_deref() == server.info("server", "run_id").as_deref()
+    node.health == Health::Up
+        && node.run_id.as_deref() == server.info("server", "run_id").as_deref()
 }
 
 async fn cluster_client(seed_port: u16, confirm: usize) -> Redlock {
@@ -38,7 +41,8 @@ async fn cluster_client(seed_port: u16, confirm: usize) -> Redlock {
 
 async fn until_cluster_state(servers: &[Server], state: &str) {
     let has_state = |server: &Server| {
-        let info: String = redis::from_redis_value(server.command(&["CLUSTER", "INFO"])).expect("a text");
+        let info: String =
+            redis::from_redis_value(server.command(&["CLUSTER", "INFO"])).expect("a text");
         info.contains(&format!("cluster_state:{state}"))
     };
     eventually(3 * SOON, "the cluster's state changes", || servers.iter().all(has_state)).await;
@@ -64,10 +68,11 @@ async fn a_holder_does_not_return_to_a_server_whose_name_is_deleted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_address_of_a_deleted_name_gets_no_password_even_if_the_resolver_dies_later() {
     let Some(dns) = name_server() else { return };
-    let [ours, stranger] =
-        ["ours", "theirs"].map(|password| Server::builder().args(["--requirepass", password]).start());
+    let [ours, stranger] = ["ours", "theirs"]
+        .map(|password| Server::builder().args(["--requirepass", password]).start());
     let address = Proxy::start(&ours);
-    let redlock = undelayed::client([by_name(ours.url_at(address.port(), None, Some("ours"), 0))]).await;
+    let redlock =
+        undelayed::client([by_name(ours.url_at(address.port(), None, Some("ours"), 0))]).await;
     let connections = address.traffic().accepted;
 
     dns.delete(NAME);
@@ -82,13 +87,15 @@ async fn the_address_of_a_deleted_name_gets_no_password_even_if_the_resolver_die
 
 /// The C library then reports a system error in place of "no such name".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_address_of_a_deleted_name_gets_no_password_if_the_last_source_of_names_is_not_installed() {
+async fn the_address_of_a_deleted_name_gets_no_password_if_the_last_source_of_names_is_not_installed()
+ {
     let Some(dns) = name_server() else { return };
     dns.use_sources("files dns not_installed");
-    let [ours, stranger] =
-        ["ours", "theirs"].map(|password| Server::builder().args(["--requirepass", password]).start());
+    let [ours, stranger] = ["ours", "theirs"]
+        .map(|password| Server::builder().args(["--requirepass", password]).start());
     let address = Proxy::start(&ours);
-    let redlock = undelayed::client([by_name(ours.url_at(address.port(), None, Some("ours"), 0))]).await;
+    let redlock =
+        undelayed::client([by_name(ours.url_at(address.port(), None, Some("ours"), 0))]).await;
     let connections = address.traffic().accepted;
 
     dns.delete(NAME);
@@ -201,11 +208,14 @@ async fn announce_primary_as(cluster: &Sharded, host: &str, port: u16, asked: &S
     cluster[0].command(&["CONFIG", "SET", "cluster-announce-hostname", host]);
     asked.command(&["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]);
     let redirect = || format!("{:?}", asked.try_command(&["GET", Sharded::PREFIX]));
-    eventually(3 * SOON, "the cluster learns the name", || redirect().contains(&format!("{host}:{port}")))
-        .await;
+    eventually(3 * SOON, "the cluster learns the name", || {
+        redirect().contains(&format!("{host}:{port}"))
+    })
+    .await;
 }
 
-/// The seed names itself, and its replica names it differently. Without DNS, the client cannot see that they agree.
+/// The seed names itself, and its replica names it differently. Without DNS, the client cannot see
+/// that they agree.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_survives_a_dead_resolver_if_the_cluster_announces_another_name_for_the_only_seed() {
     const ANNOUNCED: &str = "pod.redquorum.test";
@@ -214,7 +224,8 @@ async fn a_lock_survives_a_dead_resolver_if_the_cluster_announces_another_name_f
     dns.publish(ANNOUNCED, Ipv4Addr::LOCALHOST);
     announce_primary_as(&cluster, ANNOUNCED, cluster[0].port(), &cluster[1]).await;
     cluster[2].kill9();
-    let has_one_replica = || cluster[0].info("replication", "connected_slaves").as_deref() == Some("1");
+    let has_one_replica =
+        || cluster[0].info("replication", "connected_slaves").as_deref() == Some("1");
     eventually(SOON, "the primary has lost a replica", has_one_replica).await;
     let redlock = cluster_client(cluster[0].port(), 1).await;
     let mut guard = held_on_all(&redlock, "k").await;
@@ -244,23 +255,27 @@ async fn a_redirect_from_a_last_address_is_not_followed_before_the_run_id_is_sho
     address.replace_replies(move |_| Some(redirect.clone().into_bytes()));
     address.reset();
 
-    let has_retried = || address.traffic().accepted >= connections + 3 || target.traffic().accepted > 0;
+    let has_retried =
+        || address.traffic().accepted >= connections + 3 || target.traffic().accepted > 0;
     eventually(3 * SOON, "the client tries the last address several times", has_retried).await;
     assert_eq!(target.traffic().accepted, 0);
 }
 
-/// The client disconnects from a primary that reports `CLUSTERDOWN`, but nothing speaks against that server.
+/// The client disconnects from a primary that reports `CLUSTERDOWN`, but nothing speaks against
+/// that server.
 async fn assert_primary_is_used_again(dns: &NameServer, replicas: usize) {
     let Some(cluster) = Sharded::start() else { return };
     cluster[1 + replicas..3].iter().for_each(Server::kill9);
-    let are_gone = || cluster[0].info("replication", "connected_slaves") == Some(replicas.to_string());
+    let are_gone =
+        || cluster[0].info("replication", "connected_slaves") == Some(replicas.to_string());
     eventually(SOON, "the primary has lost the other replicas", are_gone).await;
     let redlock = cluster_client(cluster[0].port(), replicas).await;
 
     dns.set(Lookups::Failed);
     cluster[3].freeze();
     until_cluster_state(&cluster[..1], "fail").await;
-    eventually(2 * SOON, "the client disconnects", || redlock.nodes()[0].health != Health::Up).await;
+    eventually(2 * SOON, "the client disconnects", || redlock.nodes()[0].health != Health::Up)
+        .await;
     cluster[3].thaw();
     until_cluster_state(&cluster[..=replicas], "ok").await;
 
@@ -281,14 +296,16 @@ async fn a_primary_that_is_known_only_by_name_is_used_again_after_another_shard_
     assert_primary_is_used_again(&dns, 0).await;
 }
 
-/// A client may open several connections to a last address, and the address may change hands between any two.
+/// A client may open several connections to a last address, and the address may change hands
+/// between any two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_connection_to_a_last_address_checks_the_run_id() {
     let Some(dns) = name_server() else { return };
     let Some(cluster) = Sharded::start() else { return };
     // The client would find the primary through its replicas.
     cluster[1..3].iter().for_each(Server::kill9);
-    let has_no_replicas = || cluster[0].info("replication", "connected_slaves").as_deref() == Some("0");
+    let has_no_replicas =
+        || cluster[0].info("replication", "connected_slaves").as_deref() == Some("0");
     eventually(SOON, "the primary has lost its replicas", has_no_replicas).await;
     let stranger = Server::builder().just_started().start();
     for (scheme, most_connections) in [("redis", 2), ("redis+cluster", 4)] {
@@ -297,16 +314,18 @@ async fn each_connection_to_a_last_address_checks_the_run_id() {
             dns.set(Lookups::Answered);
             let url = format!("{scheme}://{NAME}:{}?confirm=0", address.port());
             let redlock = connected(undelayed::builder([url]).prefix(Sharded::PREFIX)).await;
-            let (accepted, strangers) = (address.traffic().accepted, stranger.total_connections_received());
+            let (accepted, strangers) =
+                (address.traffic().accepted, stranger.total_connections_received());
 
             dns.set(Lookups::Failed);
             address.leads_to_after(connections, &stranger);
             address.reset();
             eventually(SOON, "the client reconnects or gives up", || {
-                let is_back =
-                    address.traffic().accepted > accepted && redlock.nodes()[0].health == Health::Up;
+                let is_back = address.traffic().accepted > accepted
+                    && redlock.nodes()[0].health == Health::Up;
                 let has_met_stranger = stranger.total_connections_received() > strangers;
-                is_back || (has_met_stranger && matches!(redlock.nodes()[0].health, Health::Down(_)))
+                is_back
+                    || (has_met_stranger && matches!(redlock.nodes()[0].health, Health::Down(_)))
             })
             .await;
             after_more_lookups(&dns).await;
@@ -345,8 +364,9 @@ async fn new_credentials_are_tried_at_the_address_of_the_open_connection() {
     }
     let is_rotated = Arc::<AtomicBool>::default();
     let seen = is_rotated.clone();
-    let builder =
-        builder([by_name(server.url())]).credentials_interval(ms(20)).credentials_provider(move |_| {
+    let builder = builder([by_name(server.url())])
+        .credentials_interval(ms(20))
+        .credentials_provider(move |_| {
             let user = if seen.load(Ordering::SeqCst) { "new" } else { "old" };
             std::future::ready(Ok::<_, String>(Credentials::new(user, "secret")))
         });

@@ -9,22 +9,23 @@ use redquorum::{LockGuard, Redlock};
 /// Long enough for a cleanup to come before the expiry of a leftover key.
 const TTL: Duration = Duration::from_secs(5);
 
-/// Longer than a pending cleanup would last if it counted from the set, or from the last extension sent to
-/// the node.
+/// Longer than a pending cleanup would last if it counted from the set, or from the last extension
+/// sent to the node.
 const HELD: Duration = Duration::from_millis(10_500);
 
 async fn extended_by_hand(guard: &mut LockGuard) {
     let started = Instant::now();
     while started.elapsed() < HELD {
-        // On a busy machine a reply may come late. The next extension follows long before the lock ends.
+        // On a busy machine a reply may come late. The next extension follows long before the lock
+        // ends.
         let _ = guard.extend(TTL).await;
         assert!(guard.is_valid(), "two of three nodes are well");
         tokio::time::sleep(ms(500)).await;
     }
 }
 
-/// Takes a lock, holds it for long, and ends it in one of the ways in which a lock ends. A release may be confirmed
-/// late.
+/// Takes a lock, holds it for long, and ends it in one of the ways in which a lock ends. A release
+/// may be confirmed late.
 async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
     let request = redlock.lock(&key).ttl(TTL);
     match kind {
@@ -58,8 +59,8 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
     }
 }
 
-/// A set that a frozen node executes when it resumes is deleted, however long the lock was held and however it ended. The
-/// lock can then be acquired with another node down.
+/// A set that a frozen node executes when it resumes is deleted, however long the lock was held and
+/// however it ended. The lock can then be acquired with another node down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
     let each: usize = harness::repeats(3, 50);
@@ -85,10 +86,16 @@ async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
 
     cluster[0].thaw();
 
-    eventually(SOON, "the sets are executed", || sets(&cluster[0]) >= before + keys.len() as u64).await;
+    eventually(SOON, "the sets are executed", || sets(&cluster[0]) >= before + keys.len() as u64)
+        .await;
     // Unlike `KEYS`, `EXISTS` makes the server count a key that has expired.
-    eventually(SOON, "no key is left", || keys.iter().all(|(_, key)| !cluster[0].exists(key))).await;
-    assert_eq!(cluster[0].info("stats", "expired_keys").as_deref(), Some("0"), "keys were left to their TTL");
+    eventually(SOON, "no key is left", || keys.iter().all(|(_, key)| !cluster[0].exists(key)))
+        .await;
+    assert_eq!(
+        cluster[0].info("stats", "expired_keys").as_deref(),
+        Some("0"),
+        "keys were left to their TTL"
+    );
     // No cleanup is pending for longer than a TTL after the node resumed.
     eventually(TTL + SOON, "no cleanup is pending", || {
         redlock.pending_cleanups() + other.pending_cleanups() == 0
@@ -102,8 +109,9 @@ async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
 
 /// Acquires and releases a lock while n1 is frozen, which leaves its set without a reply.
 async fn leave_a_set_unanswered(cluster: &ServerSet, redlock: &Redlock, ttl: Duration) {
-    // The lock that checked the nodes' votes has a longer TTL, so its release must be answered first. A server writes
-    // replies at the end of each turn of its event loop, so one more command shows that it has.
+    // The lock that checked the nodes' votes has a longer TTL, so its release must be answered
+    // first. A server writes replies at the end of each turn of its event loop, so one more command
+    // shows that it has.
     eventually(SOON, "n1 has no lock", || lock_keys(&cluster[0]).is_empty()).await;
     cluster[0].command(&["PING"]);
     eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
@@ -120,8 +128,8 @@ async fn leave_a_set_unanswered(cluster: &ServerSet, redlock: &Redlock, ttl: Dur
     eventually(2 * SOON, "the outcome is open", || redlock.pending_cleanups() > 0).await;
 }
 
-/// Once a node confirms that the earlier connection is closed, one reply completes the pending cleanup,
-/// whatever the key's TTL.
+/// Once a node confirms that the earlier connection is closed, one reply completes the pending
+/// cleanup, whatever the key's TTL.
 #[tokio::test]
 async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
     let cluster = ServerSet::start(3);

@@ -1,4 +1,5 @@
-//! A node that has its maximum of clients. The refused clients cause little load, and are back soon after there is room.
+//! A node that has its maximum of clients. The refused clients cause little load, and are back soon
+//! after there is room.
 
 use std::time::Duration;
 
@@ -8,11 +9,15 @@ use harness::{Server, ServerSet, eventually};
 use redquorum::{Health, Redlock};
 
 fn rejected(server: &Server) -> u64 {
-    server.info("stats", "rejected_connections").and_then(|count| count.parse().ok()).expect("a number")
+    server
+        .info("stats", "rejected_connections")
+        .and_then(|count| count.parse().ok())
+        .expect("a number")
 }
 
-/// A node that refuses connections gets one connection per attempt, and in the end one attempt in two seconds from each
-/// client. The client names the node, and locks go on without it. Every client is back once there is room.
+/// A node that refuses connections gets one connection per attempt, and in the end one attempt in
+/// two seconds from each client. The client names the node, and locks go on without it. Every
+/// client is back once there is room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_at_maxclients_is_retried_with_backoff() {
     full_of_clients(5, Duration::from_secs(15)).await;
@@ -57,8 +62,8 @@ async fn full_of_clients(number: u64, time: Duration) {
     assert_eq!(full.connected_clients(), number, "one connection each");
 }
 
-/// An error that cannot be a reply to HELLO causes no second connection, whatever its text. After an error
-/// that can be one, the client tries the old protocol once.
+/// An error that cannot be a reply to HELLO causes no second connection, whatever its text. After
+/// an error that can be one, the client tries the old protocol once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_possible_hello_error_causes_a_second_connection() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -66,7 +71,9 @@ async fn only_a_possible_hello_error_causes_a_second_connection() {
     let url = format!("redis://{}", listener.local_addr().expect("bound"));
     let redlock = builder([url]).build_lazy().expect("lazy");
     let (mut accepted, began) = (0, tokio::time::Instant::now());
-    while let Ok(Ok((mut stream, _))) = tokio::time::timeout_at(began + ms(6_000), listener.accept()).await {
+    while let Ok(Ok((mut stream, _))) =
+        tokio::time::timeout_at(began + ms(6_000), listener.accept()).await
+    {
         accepted += 1;
         tokio::spawn(async move {
             let mut bytes = [0; 1_024];
@@ -75,8 +82,11 @@ async fn only_a_possible_hello_error_causes_a_second_connection() {
             let _ = stream.shutdown().await;
         });
     }
-    // Pauses of 0.3 s, 0.6 s, 1.2 s, then 1.8 s and more, and one connection for the old protocol: a slow machine makes fewer.
+    // Pauses of 0.3 s, 0.6 s, 1.2 s, then 1.8 s and more, and one connection for the old protocol:
+    // a slow machine makes fewer.
     assert!(accepted <= 8, "{accepted} connections in 6 s");
-    eventually(SOON, "it is told why", || redlock.nodes()[0].health.to_string().contains("out of order"))
-        .await;
+    eventually(SOON, "it is told why", || {
+        redlock.nodes()[0].health.to_string().contains("out of order")
+    })
+    .await;
 }

@@ -1,7 +1,8 @@
-//! Rule 11: a reply that is omitted or repeated never gives a false grant, extension, release or record.
+//! Rule 11: a reply that is omitted or repeated never gives a false grant, extension, release or
+//! record.
 //!
-//! The client has one node, so that a single misread reply decides a call. Calls with opposite results are sent together,
-//! so that each would get the other's reply.
+//! The client has one node, so that a single misread reply decides a call. Calls with opposite
+//! results are sent together, so that each would get the other's reply.
 
 use std::time::Duration;
 
@@ -80,7 +81,8 @@ impl Scenario<'_> {
     }
 
     async fn take_shared_locks(&mut self) {
-        let [written, read, full, led] = ["written", "read", "full", "led"].map(|name| self.key(name));
+        let [written, read, full, led] =
+            ["written", "read", "full", "led"].map(|name| self.key(name));
         let (rival, redlock) = (self.rival, &self.redlock);
         let _writer = rival.rw_lock(&written).write().await.expect("free");
         let _reader = rival.rw_lock(&read).read().await.expect("free");
@@ -100,23 +102,27 @@ impl Scenario<'_> {
         self.outcomes.forbid(beside_reader.is_ok(), "a writer beside a reader");
         self.outcomes.forbid(further_permit.is_ok(), "a permit too many");
         self.outcomes.forbid(second_leader.is_ok(), "a second leader");
-        for (is_granted, key) in
-            [(reader.is_ok(), "unread"), (permit.is_ok(), "empty:slot:0"), (leader.is_ok(), "unled")]
-        {
+        for (is_granted, key) in [
+            (reader.is_ok(), "unread"),
+            (permit.is_ok(), "empty:slot:0"),
+            (leader.is_ok(), "unled"),
+        ] {
             self.outcomes.expect(is_granted.then(|| self.server.exists(&self.key(key))), key);
         }
     }
 
     /// Every second lock has been taken over. Two calls are sent singly, and six as a batch.
     async fn extend_and_release(&mut self, count: usize) {
-        let keys: Vec<_> = (0..count).map(|number| self.key(&format!("{number}-of-{count}"))).collect();
+        let keys: Vec<_> =
+            (0..count).map(|number| self.key(&format!("{number}-of-{count}"))).collect();
         let guards = join_all(keys.iter().map(|key| self.redlock.try_acquire(key))).await;
         let Ok(mut guards) = guards.into_iter().collect::<Result<Vec<_>, _>>() else {
             return self.outcomes.expect(None, "locks to extend");
         };
         let take_over = |key: &String| self.server.command(&["SET", key, "other"]);
         let (extended, released) = guards.split_at_mut(count / 2);
-        for lost in [&*extended, &*released].into_iter().flat_map(|guards| guards.iter().step_by(2)) {
+        for lost in [&*extended, &*released].into_iter().flat_map(|guards| guards.iter().step_by(2))
+        {
             take_over(&String::from_utf8_lossy(lost.key()).into_owned());
         }
 
@@ -125,12 +131,16 @@ impl Scenario<'_> {
             if number % 2 == 0 {
                 self.outcomes.forbid(result.is_ok(), "an extension of a lost lock");
             } else {
-                self.outcomes
-                    .expect(result.is_ok().then(|| self.server.pttl(key) > Some(TTL)), "an extension");
+                self.outcomes.expect(
+                    result.is_ok().then(|| self.server.pttl(key) > Some(TTL)),
+                    "an extension",
+                );
             }
         }
-        // The proxy counts a connection before its handshake, so the count would miss a reconnection that is under way.
-        let is_connected = || matches!(self.redlock.nodes()[0].health, Health::Up | Health::Suspect);
+        // The proxy counts a connection before its handshake, so the count would miss a
+        // reconnection that is under way.
+        let is_connected =
+            || matches!(self.redlock.nodes()[0].health, Health::Up | Health::Suspect);
         let mut connections = 0;
         eventually(3 * SOON, "the client has a connection", || {
             connections = self.proxy.traffic().accepted;
@@ -138,7 +148,8 @@ impl Scenario<'_> {
         })
         .await;
         let releases = join_all(guards.drain(count / 2..).map(LockGuard::release)).await;
-        // As documented, a missing key counts as released if the client reconnects during the release.
+        // As documented, a missing key counts as released if the client reconnects during the
+        // release.
         let was_repeated = self.proxy.traffic().accepted > connections;
         for (number, (result, key)) in releases.iter().zip(&keys[count / 2..]).enumerate() {
             if number % 2 == 0 {
@@ -152,7 +163,11 @@ impl Scenario<'_> {
 
     async fn run_jobs(&mut self) {
         let run = |redlock: &Redlock, name: &str| {
-            redlock.lock(self.key(name)).without_waiting().once_per("1", NEVER).run(async |_| anyhow::Ok(()))
+            redlock
+                .lock(self.key(name))
+                .without_waiting()
+                .once_per("1", NEVER)
+                .run(async |_| anyhow::Ok(()))
         };
         assert!(matches!(run(self.rival, "done").await, Ok(Once::Ran { .. })));
         let (due, done) = tokio::join!(run(&self.redlock, "due"), run(&self.redlock, "done"));
@@ -169,13 +184,17 @@ impl Scenario<'_> {
         let _kept = self.rival.acquire(&kept).await.expect("free");
         let guard = self.rival.acquire(&revoked).await.expect("free");
         let (value, redlock) = (guard.value().expect("held"), &self.redlock);
-        let (held, free) = tokio::join!(redlock.inspect(&kept), redlock.inspect(self.key("unused")));
+        let (held, free) =
+            tokio::join!(redlock.inspect(&kept), redlock.inspect(self.key("unused")));
         let (wrongly, rightly) =
             tokio::join!(redlock.revoke(&kept, &value), redlock.revoke(&revoked, &value));
 
+        self.outcomes.forbid(
+            held.is_ok_and(|it| matches!(it.state(), LockState::Free)),
+            "a held lock shown as free",
+        );
         self.outcomes
-            .forbid(held.is_ok_and(|it| matches!(it.state(), LockState::Free)), "a held lock shown as free");
-        self.outcomes.forbid(free.is_ok_and(|it| it.value().is_some()), "a free lock shown as held");
+            .forbid(free.is_ok_and(|it| it.value().is_some()), "a free lock shown as held");
         self.outcomes.forbid(wrongly.is_ok(), "a revocation of another value");
         let is_revoked = || self.server.get(&revoked) == Some(format!("revoked:{value}"));
         self.outcomes.expect(rightly.is_ok().then(is_revoked), "a revocation");
@@ -183,11 +202,18 @@ impl Scenario<'_> {
 }
 
 /// Runs the scenario through `proxy`, from the client's handshake on.
-async fn run(server: &Server, rival: &Redlock, proxy: &Proxy, name: String, timeout: Duration) -> Outcomes {
+async fn run(
+    server: &Server,
+    rival: &Redlock,
+    proxy: &Proxy,
+    name: String,
+    timeout: Duration,
+) -> Outcomes {
     let url = server.url_at(proxy.port(), Some("app"), Some("secret"), 0);
     let redlock = builder([url]).reply_timeout(timeout).build_lazy().expect("a client");
     eventually(3 * SOON, "the client connects", || redlock.has_quorum()).await;
-    let mut scenario = Scenario { server, proxy, rival, redlock, name, outcomes: Outcomes::default() };
+    let mut scenario =
+        Scenario { server, proxy, rival, redlock, name, outcomes: Outcomes::default() };
     scenario.take_locks().await;
     scenario.take_shared_locks().await;
     scenario.extend_and_release(4).await;
@@ -201,8 +227,11 @@ async fn run(server: &Server, rival: &Redlock, proxy: &Proxy, name: String, time
     proxy.pass();
     // The client must recover, and delete what it may have written.
     drop(clients::acquired(&scenario.redlock, &scenario.key("last"), 3 * SOON).await);
-    let are_gone =
-        || ["free", "fenced", "a", "b", "c", "d"].iter().all(|name| !server.exists(&scenario.key(name)));
+    let are_gone = || {
+        ["free", "fenced", "a", "b", "c", "d"]
+            .iter()
+            .all(|name| !server.exists(&scenario.key(name)))
+    };
     eventually(SOON, "no key is left", are_gone).await;
     scenario.outcomes.failed.extend((!is_reached).then_some(NOT_REACHED));
     scenario.outcomes
@@ -226,7 +255,8 @@ async fn miscount_each_reply(miscount: Miscount, rule: &str) {
         run(server, rival, &proxy, reply.to_string(), ms(500)).await
     });
     // A run whose calls have timed out has fewer replies than a sound one.
-    let is_within_scenario = |outcomes: &Outcomes| std::future::ready(outcomes.failed != [NOT_REACHED]);
+    let is_within_scenario =
+        |outcomes: &Outcomes| std::future::ready(outcomes.failed != [NOT_REACHED]);
     let replies = runs.buffered(AT_ONCE).take_while(is_within_scenario).count().await;
 
     assert!(replies > 100, "only {replies} replies");

@@ -1,4 +1,5 @@
-//! Replies that never come, commands that are executed late, and callers that do not wait: no key is left behind.
+//! Replies that never come, commands that are executed late, and callers that do not wait: no key
+//! is left behind.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +19,8 @@ fn is_down(health: &Health) -> bool {
 }
 
 async fn until_health(redlock: &Redlock, node: usize, wanted: fn(&Health) -> bool) {
-    eventually(3 * SOON, "the node's health changes", || wanted(&redlock.nodes()[node].health)).await;
+    eventually(3 * SOON, "the node's health changes", || wanted(&redlock.nodes()[node].health))
+        .await;
 }
 
 fn urls(proxies: &[Proxy]) -> Vec<String> {
@@ -44,8 +46,8 @@ async fn lost_replies_leave_no_key() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A release goes to every node that may have the key, also to one that does not reply. It waits only for a
-/// quorum.
+/// A release goes to every node that may have the key, also to one that does not reply. It waits
+/// only for a quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_reaches_the_node_whose_reply_was_lost() {
     let cluster = ServerSet::start(3);
@@ -59,20 +61,25 @@ async fn release_reaches_the_node_whose_reply_was_lost() {
     cluster.no_key("k", SOON).await;
 }
 
-/// While a client believes that it holds the lock, a quorum of the nodes has its value, and no other client believes the
-/// same.
+/// While a client believes that it holds the lock, a quorum of the nodes has its value, and no
+/// other client believes the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
     const CLIENTS: usize = 10;
     let rounds: usize = harness::repeats(12, 100);
     let cluster = Arc::new(ServerSet::start(5));
-    // For each client, until when its present hold is valid. On a busy machine a hold may outlast that.
+    // For each client, until when its present hold is valid. On a busy machine a hold may outlast
+    // that.
     let holders = Arc::new(std::sync::Mutex::new([None; CLIENTS]));
     let held = Arc::new(AtomicU64::new(0));
     let mut tasks = Vec::new();
     for number in 0..CLIENTS {
-        let redlock =
-            builder(cluster.urls()).ttl(SOON).retry_delay(ms(2), ms(15)).build().await.expect("nodes");
+        let redlock = builder(cluster.urls())
+            .ttl(SOON)
+            .retry_delay(ms(2), ms(15))
+            .build()
+            .await
+            .expect("nodes");
         let (cluster, holders, held) = (cluster.clone(), holders.clone(), held.clone());
         tasks.push(tokio::spawn(async move {
             for _ in 0..rounds {
@@ -89,7 +96,11 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
                 let second = quorum_value(&cluster, "k");
                 // Only values that were read while the lock was valid count.
                 if guard.is_valid() {
-                    assert!(first.is_some(), "no quorum carries the holder: {:?}", cluster.values("k"));
+                    assert!(
+                        first.is_some(),
+                        "no quorum carries the holder: {:?}",
+                        cluster.values("k")
+                    );
                     assert_eq!(first, second, "another value in the middle of a hold");
                     held.fetch_add(1, Ordering::Relaxed);
                 }
@@ -159,7 +170,8 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
     let proxies = cluster.proxies();
     let redlock = connected(builder(urls(&proxies)).reply_timeout(SOON / 4)).await;
     let guard = held_on_all(&redlock, "k").await;
-    // A native release can have two replies. Losing only one would reset the connection, and the release would be repeated.
+    // A native release can have two replies. Losing only one would reset the connection, and the
+    // release would be repeated.
     proxies[..2].iter().for_each(|proxy| proxy.drop_next_replies(u64::MAX));
 
     let released = guard.release().await;
@@ -172,7 +184,8 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
     guard.release().await.expect("released");
 }
 
-/// A set that a frozen node executes after the thaw is undone, on the same connection or on the next.
+/// A set that a frozen node executes after the thaw is undone, on the same connection or on the
+/// next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_executed_after_a_node_unfreezes_is_released() {
     for stage in STAGES {
@@ -195,8 +208,8 @@ async fn a_set_executed_after_a_node_unfreezes_is_released() {
     }
 }
 
-/// A release is not skipped for a node that is known to be silent. It becomes a pending cleanup, and reaches
-/// the node once that replies again.
+/// A release is not skipped for a node that is known to be silent. It becomes a pending cleanup,
+/// and reaches the node once that replies again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pending_release_reaches_a_node_that_recovers() {
     for stage in STAGES {
@@ -215,8 +228,8 @@ async fn a_pending_release_reaches_a_node_that_recovers() {
     }
 }
 
-/// A set may still be in flight on an abandoned connection. It is undone when it arrives, although the first
-/// undo on the new connection found no key.
+/// A set may still be in flight on an abandoned connection. It is undone when it arrives, although
+/// the first undo on the new connection found no key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_overtook_its_set_is_repeated() {
     let cluster = ServerSet::start(3);
@@ -238,8 +251,8 @@ async fn a_release_that_overtook_its_set_is_repeated() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A connection breaks before the reply to a set. The next connection carries the undo, and an attempt with a
-/// new owner.
+/// A connection breaks before the reply to a set. The next connection carries the undo, and an
+/// attempt with a new owner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reset_connection_leaves_no_key() {
     let cluster = ServerSet::start(3);
@@ -253,7 +266,8 @@ async fn a_reset_connection_leaves_no_key() {
         let redlock = redlock.clone();
         async move { redlock.try_acquire("k").await }
     });
-    eventually(SOON, "the set has arrived", || cluster[0].exists("k") && cluster[1].exists("k")).await;
+    eventually(SOON, "the set has arrived", || cluster[0].exists("k") && cluster[1].exists("k"))
+        .await;
     let first = cluster[0].get("k");
     for proxy in &proxies[..2] {
         proxy.reset();
@@ -269,7 +283,8 @@ async fn a_reset_connection_leaves_no_key() {
 #[test]
 fn a_guard_dropped_on_a_plain_thread_releases() {
     let cluster = ServerSet::start(3);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let (redlock, guard) = runtime.block_on(async {
         let redlock = client(cluster.urls()).await;
         let guard = redlock.try_acquire("k").await.expect("acquired");
@@ -305,8 +320,8 @@ async fn guards_of_panicking_and_aborted_tasks_release() {
     cluster.no_key("aborted", SOON).await;
 }
 
-/// Calls that are sent together each get their own reply: granted, held by a named client, or an error. If a
-/// server forgot its scripts, only the calls that need one are sent again.
+/// Calls that are sent together each get their own reply: granted, held by a named client, or an
+/// error. If a server forgot its scripts, only the calls that need one are sent again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_commands_get_their_own_replies() {
     const KEYS: usize = 120;
@@ -326,7 +341,8 @@ async fn pipelined_commands_get_their_own_replies() {
     // Servers before 7.0 do not name the holder in a refusal.
     let named = cluster[0].version().at_least((7, 0), (7, 2));
     // All calls come in one turn of the runtime, and are more than fit into one request.
-    let attempts = (0..KEYS).map(|key| redlock.lock(format!("k{key}")).without_waiting().into_future());
+    let attempts =
+        (0..KEYS).map(|key| redlock.lock(format!("k{key}")).without_waiting().into_future());
     let mut guards = Vec::new();
     for (key, result) in futures::future::join_all(attempts).await.into_iter().enumerate() {
         match (key % 3, result) {
@@ -348,15 +364,21 @@ async fn pipelined_commands_get_their_own_replies() {
     }
 
     cluster.command(&["SCRIPT", "FLUSH"]);
-    for released in futures::future::join_all(guards.into_iter().map(|guard| guard.release())).await {
+    for released in futures::future::join_all(guards.into_iter().map(|guard| guard.release())).await
+    {
         released.expect("every node confirms, by text if the digest is unknown");
     }
     for key in 0..KEYS {
         let name = format!("k{key}");
         match key % 3 {
             0 => cluster.no_key(&name, SOON).await,
-            1 => assert!(cluster.iter().all(|server| server.get(&name) == Some(format!("other{key}")))),
-            _ => assert!(cluster.iter().all(|server| server.exists(&name)), "{name} is not ours to delete"),
+            1 => assert!(
+                cluster.iter().all(|server| server.get(&name) == Some(format!("other{key}")))
+            ),
+            _ => assert!(
+                cluster.iter().all(|server| server.exists(&name)),
+                "{name} is not ours to delete"
+            ),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Changes in a running client's environment: ACL permissions and passwords are revoked and restored, its
-//! process runs out of file descriptors, or the network delivers one byte at a time.
+//! Changes in a running client's environment: ACL permissions and passwords are revoked and
+//! restored, its process runs out of file descriptors, or the network delivers one byte at a time.
 
 use std::process::Command;
 use std::time::Instant;
@@ -11,8 +11,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const KEY: &str = "surrounded";
 
-/// While an ACL permission is revoked, operations that need it fail promptly with an error that names it.
-/// They work again on the same client once it is restored. Revoking it on a single node has no effect.
+/// While an ACL permission is revoked, operations that need it fail promptly with an error that
+/// names it. They work again on the same client once it is restored. Revoking it on a single node
+/// has no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permissions_can_be_revoked_and_restored_at_runtime() {
     let cluster = ServerSet::start(3);
@@ -29,7 +30,8 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
     assert!(!renewed.is_valid(), "valid after its keys have expired");
     soon(renewed.lost()).await;
     drop(renewed);
-    let refused = soon(redlock.lock("another").wait_forever()).await.expect_err("waiting does not help");
+    let refused =
+        soon(redlock.lock("another").wait_forever()).await.expect_err("waiting does not help");
     let told = format!("{refused:?}");
     let named = told.contains("EVALSHA") || told.contains("run the 'set' command");
     assert!(named && !told.contains("s3cret"), "{told}");
@@ -46,8 +48,8 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
     eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
 }
 
-/// If the password is changed, the client cannot connect. The error says why, without the password. When the old one is
-/// set again, the client connects by itself.
+/// If the password is changed, the client cannot connect. The error says why, without the password.
+/// When the old one is set again, the client connects by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_reconnects_once_its_password_is_valid_again() {
     let cluster = ServerSet::start(3);
@@ -71,7 +73,8 @@ async fn the_client_reconnects_once_its_password_is_valid_again() {
     guard.release().await.expect("still ours");
 }
 
-/// Two clients take two locks in opposite orders. They wait for each other only until the limits of their waits.
+/// Two clients take two locks in opposite orders. They wait for each other only until the limits of
+/// their waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locking_in_opposite_orders_times_out() {
     let cluster = ServerSet::start(3);
@@ -93,22 +96,30 @@ async fn child_process_exhausts_its_file_descriptors() {
     let redlock = connected(builder(nodes.split(','))).await;
     let mut administrators = Vec::new();
     for node in nodes.split(',') {
-        let config =
-            redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        let config = redis::AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(None);
         let client = redis::Client::open(node).expect("an address");
-        administrators
-            .push(client.get_multiplexed_async_connection_with_config(&config).await.expect("a connection"));
+        administrators.push(
+            client
+                .get_multiplexed_async_connection_with_config(&config)
+                .await
+                .expect("a connection"),
+        );
     }
-    // The three standard streams use all numbers that are left. So no connection that ends makes room for another.
+    // The three standard streams use all numbers that are left. So no connection that ends makes
+    // room for another.
     let before = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(3), ..before }).expect("a lower limit");
     assert!(std::fs::File::open("/dev/null").is_err(), "there are descriptors left");
-    // A connection that a server has not accepted yet cannot be killed: so each is asked until it has no other client.
+    // A connection that a server has not accepted yet cannot be killed: so each is asked until it
+    // has no other client.
     for administrator in &mut administrators {
         loop {
             for kind in ["normal", "pubsub"] {
                 let kill = redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg(kind).clone();
-                let _: i64 = kill.query_async(administrator).await.expect("a number of connections");
+                let _: i64 =
+                    kill.query_async(administrator).await.expect("a number of connections");
             }
             let list: String =
                 redis::cmd("CLIENT").arg("LIST").query_async(administrator).await.expect("a list");
@@ -127,7 +138,8 @@ async fn child_process_exhausts_its_file_descriptors() {
     println!("and with them again");
 }
 
-/// A process without a free file descriptor reports that no node is reachable, and recovers once it has some.
+/// A process without a free file descriptor reports that no node is reachable, and recovers once it
+/// has some.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_recovers_from_file_descriptor_exhaustion() {
     let cluster = ServerSet::start(3);
@@ -139,7 +151,8 @@ async fn the_client_recovers_from_file_descriptor_exhaustion() {
         "--nocapture",
     ]);
     command.env("REDQUORUM_SURROUNDED_NODES", cluster.urls().join(","));
-    let output = tokio::task::spawn_blocking(move || command.output().expect("another process")).await;
+    let output =
+        tokio::task::spawn_blocking(move || command.output().expect("another process")).await;
     let output = output.expect("no panic");
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && said.contains("and with them again"), "{said}\n{output:?}");

@@ -1,4 +1,5 @@
-//! Clients that come and go must leave nothing on a server. It remembers who has tracked the marker until that key is written.
+//! Clients that come and go must leave nothing on a server. It remembers who has tracked the marker
+//! until that key is written.
 
 use clients::{SOON, TTL, all_vote, builder, connected, without_timeouts};
 use harness::{Group, Mode, Proxy, Server, eventually};
@@ -32,7 +33,11 @@ async fn a_rewrite_of_the_marker_makes_the_server_forget_closed_connections() {
 
     assert_eq!(tracking_entries(&server), 1);
     assert_eq!(server.get(MARKER), marker);
-    assert_eq!(server.pttl(MARKER), Some(std::time::Duration::MAX), "an expiry would look like a flush");
+    assert_eq!(
+        server.pttl(MARKER),
+        Some(std::time::Duration::MAX),
+        "an expiry would look like a flush"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,13 +53,18 @@ async fn after_a_rewrite_all_clients_notice_a_loss_before_the_next_grant() {
         proxy.replies(Mode::Hold);
         server.command(loss);
         let deliver = async {
-            eventually(SOON, "both keys are set", || server.exists("a") && server.exists("b")).await;
+            eventually(SOON, "both keys are set", || server.exists("a") && server.exists("b"))
+                .await;
             proxy.pass();
         };
-        let (first, second, ()) = tokio::join!(bystander.try_acquire("a"), writer.try_acquire("b"), deliver);
+        let (first, second, ()) =
+            tokio::join!(bystander.try_acquire("a"), writer.try_acquire("b"), deliver);
 
         for tried in [first, second] {
-            assert!(matches!(tried, Err(AcquireError::NodesTooYoung { .. })), "{loss:?}: {tried:?}");
+            assert!(
+                matches!(tried, Err(AcquireError::NodesTooYoung { .. })),
+                "{loss:?}: {tried:?}"
+            );
         }
     }
 }
@@ -97,7 +107,8 @@ async fn a_rewrite_keeps_a_groups_term_and_also_clears_its_replicas() {
     eventually(SOON, "the replica forgets too", || tracking_entries(&group[1]) == 0).await;
 }
 
-/// Memory rises and falls with the rewrites, so this judges its lowest value among the last clients.
+/// Memory rises and falls with the rewrites, so this judges its lowest value among the last
+/// clients.
 #[tokio::test]
 #[ignore = "takes minutes; part of make soak"]
 async fn a_servers_memory_levels_off_under_short_lived_clients() {

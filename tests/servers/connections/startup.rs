@@ -21,7 +21,8 @@ async fn build_waits_for_a_node_that_starts_seconds_later() {
     built.expect("connected");
 }
 
-/// A port that closes each connection may be a proxy without its server, so TLS is not the only advice.
+/// A port that closes each connection may be a proxy without its server, so TLS is not the only
+/// advice.
 #[tokio::test]
 async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
     let server = Server::start();
@@ -29,7 +30,8 @@ async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
     let sidecar = Proxy::start(&server);
     let started = Instant::now();
 
-    let builds = async { tokio::join!(builder([server.url()]).build(), builder([sidecar.url()]).build()) };
+    let builds =
+        async { tokio::join!(builder([server.url()]).build(), builder([sidecar.url()]).build()) };
     let errors = tokio::time::timeout(2 * SOON, builds).await.expect("both give up");
 
     assert!(started.elapsed() >= ms(10_000), "{:?}", started.elapsed());

@@ -17,24 +17,28 @@ async fn holder(url: String) -> (Redlock, LockGuard) {
     (redlock, guard)
 }
 
-/// Waits until the lock is renewed after this call, and returns whether that happened before it was lost.
+/// Waits until the lock is renewed after this call, and returns whether that happened before it was
+/// lost.
 async fn is_renewed(guard: &LockGuard) -> bool {
     let deadline = || std::time::Instant::now() + guard.remaining();
     let before = deadline();
-    eventually(TIMEOUT, "renewed or lost", || !guard.is_valid() || deadline() > before + ms(1_000)).await;
+    eventually(TIMEOUT, "renewed or lost", || !guard.is_valid() || deadline() > before + ms(1_000))
+        .await;
     guard.is_valid()
 }
 
-/// Fails over `count` times among the shard's three servers. Returns how often a lock with `confirm=0` and one with
-/// `confirm=1` were lost.
+/// Fails over `count` times among the shard's three servers. Returns how often a lock with
+/// `confirm=0` and one with `confirm=1` were lost.
 async fn planned_failovers(count: usize) -> Option<[usize; 2]> {
     let clusters = [Sharded::start()?, Sharded::start()?];
     let url = |confirm: usize| format!("{}?confirm={confirm}", clusters[confirm].url());
-    let (mut holders, mut lost) = (<[_; 2]>::from(tokio::join!(holder(url(0)), holder(url(1)))), [0; 2]);
+    let (mut holders, mut lost) =
+        (<[_; 2]>::from(tokio::join!(holder(url(0)), holder(url(1)))), [0; 2]);
     for round in 1..=count {
         // Back to an earlier primary, too.
         let next = [0, 1, 0, 2][round % 4];
-        for (confirm, (cluster, (redlock, guard))) in clusters.iter().zip(&mut holders).enumerate() {
+        for (confirm, (cluster, (redlock, guard))) in clusters.iter().zip(&mut holders).enumerate()
+        {
             cluster.fail_over(next);
             if !is_renewed(guard).await {
                 lost[confirm] += 1;
@@ -56,7 +60,9 @@ async fn a_holder_keeps_its_lock_through_a_planned_failover_and_back() {
 async fn no_lock_is_lost_in_many_planned_failovers() {
     let count = harness::soak_size(20);
     let lost = planned_failovers(count).await.expect("a server with cluster-port");
-    println!("locks lost in {count} planned failovers each, with confirm=0 and confirm=1: {lost:?}");
+    println!(
+        "locks lost in {count} planned failovers each, with confirm=0 and confirm=1: {lost:?}"
+    );
     assert_eq!(lost, [0, 0]);
 }
 
@@ -84,14 +90,17 @@ async fn a_holder_keeps_its_lock_when_the_slot_is_migrated() {
     assert!(is_renewed(&guard).await);
     until_primary_is(&redlock, &cluster[3]).await;
 
-    let next = builder(confirmed).ttl(TTL).prefix(Sharded::PREFIX).build().await.expect("connected");
+    let next =
+        builder(confirmed).ttl(TTL).prefix(Sharded::PREFIX).build().await.expect("connected");
     cluster.migrate(3, 0);
     until_primary_is(&next, &cluster[0]).await;
     let parts = guard.into_parts().await.expect("held");
     let mut guard = loop {
         match next.resume(parts.clone()).await {
             Ok(guard) => break guard,
-            Err(error) => assert!(matches!(error, redquorum::ResumeError::Unconfirmed { .. }), "{error}"),
+            Err(error) => {
+                assert!(matches!(error, redquorum::ResumeError::Unconfirmed { .. }), "{error}")
+            }
         }
         tokio::time::sleep(ms(100)).await;
     };
@@ -104,7 +113,8 @@ async fn a_client_keeps_working_after_its_only_seed_dies() {
     let url = format!("redis+cluster://{}?confirm=0", endpoint(&cluster[0]));
     let redlock = builder(url).prefix(Sharded::PREFIX).build().await.expect("connected");
 
-    // Two primaries cannot elect a successor, so one is forced, and the other replica must not compete.
+    // Two primaries cannot elect a successor, so one is forced, and the other replica must not
+    // compete.
     cluster[2].command(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"]);
     cluster[0].kill9();
     cluster[1].command(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
@@ -116,7 +126,8 @@ async fn a_client_keeps_working_after_its_only_seed_dies() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_primitive_works_on_a_cluster() {
     let Some(cluster) = Sharded::start() else { return };
-    let builder = builder(format!("{}?confirm=1", cluster.url())).ttl(3 * TTL).prefix(Sharded::PREFIX);
+    let builder =
+        builder(format!("{}?confirm=1", cluster.url())).ttl(3 * TTL).prefix(Sharded::PREFIX);
     use_every_primitive(&builder.without_restart_delay().build().await.expect("connected")).await;
     assert_eq!(cluster[3].dbsize(), 0);
 }

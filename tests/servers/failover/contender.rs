@@ -10,7 +10,8 @@ use tokio::task::JoinSet;
 
 use super::TIMEOUT;
 
-/// From after the acquire returned until before the last successful `is_valid`, so an overlap of two is certain.
+/// From after the acquire returned until before the last successful `is_valid`, so an overlap of
+/// two is certain.
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     contender: usize,
@@ -31,7 +32,8 @@ impl Contenders {
         let (contender, holds, redlock) = (self.tasks.len(), self.holds.clone(), redlock.clone());
         self.tasks.spawn(async move {
             loop {
-                let guard = redlock.lock("k").keep_alive().wait_forever().await.expect("granted at last");
+                let guard =
+                    redlock.lock("k").keep_alive().wait_forever().await.expect("granted at last");
                 let from = Instant::now();
                 let index = {
                     let mut holds = holds.lock().expect("no panic");
@@ -48,15 +50,16 @@ impl Contenders {
 
     /// Waits until the contender with this number has acquired the lock.
     pub async fn until_acquired_by(&self, contender: usize) {
-        let has_held = || self.holds.lock().expect("no panic").iter().any(|hold| hold.contender == contender);
+        let has_held =
+            || self.holds.lock().expect("no panic").iter().any(|hold| hold.contender == contender);
         eventually(TIMEOUT, &format!("contender {contender} acquires the lock"), has_held).await;
     }
 
     /// Whether two contenders have held the lock at the same time.
     pub fn overlapped(&self) -> bool {
         let holds = self.holds.lock().expect("no panic");
-        holds
-            .iter()
-            .any(|a| holds.iter().any(|b| a.contender != b.contender && a.from < b.until && b.from < a.until))
+        holds.iter().any(|a| {
+            holds.iter().any(|b| a.contender != b.contender && a.from < b.until && b.from < a.until)
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! The client stays with the configured group, although seeds fail and other groups reuse its addresses.
+//! The client stays with the configured group, although seeds fail and other groups reuse its
+//! addresses.
 
 use clients::{SOON, ms};
 use harness::{Group, Mode, Proxy, Server, Sharded, eventually};
@@ -9,13 +10,25 @@ use super::{builder, endpoint, group_of, until_primary_is};
 /// A Sentinel that names this server for ever.
 fn sentinel_naming(primary: &Server) -> Server {
     let sentinel = Server::builder().sentinel().start();
-    sentinel.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &primary.port().to_string(), "9"]);
+    sentinel.command(&[
+        "SENTINEL",
+        "MONITOR",
+        Group::NAME,
+        "127.0.0.1",
+        &primary.port().to_string(),
+        "9",
+    ]);
     sentinel
 }
 
 fn sentinel_builder(seeds: &[Server], confirm: u8) -> RedlockBuilder {
-    let others: String = seeds[1..].iter().map(|seed| format!("&addr={}", endpoint(seed))).collect();
-    let url = format!("redis+sentinel://{}/{}?confirm={confirm}{others}", endpoint(&seeds[0]), Group::NAME);
+    let others: String =
+        seeds[1..].iter().map(|seed| format!("&addr={}", endpoint(seed))).collect();
+    let url = format!(
+        "redis+sentinel://{}/{}?confirm={confirm}{others}",
+        endpoint(&seeds[0]),
+        Group::NAME
+    );
     builder(url).without_restart_delay()
 }
 
@@ -30,7 +43,8 @@ fn reuse_address(ours: &Server, theirs: &Server) {
     theirs.command(&["CONFIG", "SET", "port", &ours.port().to_string()]);
 }
 
-/// Waits until the client has tried `server` several times, or has written its marker to the other cluster.
+/// Waits until the client has tried `server` several times, or has written its marker to the other
+/// cluster.
 async fn assert_stays_away(server: &Server, theirs: &Sharded) {
     let before = server.total_connections_received();
     let has_marker = || theirs[0].exists(&format!("{}redquorum:node", Sharded::PREFIX));
@@ -62,12 +76,16 @@ async fn the_client_leaves_another_groups_primary_and_does_not_return() {
         assert_eq!(group_of(&redlock).primary.as_deref(), Some(&*endpoint(&theirs[0])));
 
         seeds[1..].iter().for_each(Server::restart);
-        tokio::time::timeout(SOON, until_primary_is(&redlock, &ours[0])).await.expect("the client leaves");
+        tokio::time::timeout(SOON, until_primary_is(&redlock, &ours[0]))
+            .await
+            .expect("the client leaves");
 
         seeds[1..].iter().for_each(Server::kill9);
         let before = seeds[0].total_connections_received();
-        eventually(SOON, "the seeds are asked again", || seeds[0].total_connections_received() > before + 1)
-            .await;
+        eventually(SOON, "the seeds are asked again", || {
+            seeds[0].total_connections_received() > before + 1
+        })
+        .await;
         assert_eq!(group_of(&redlock).primary.as_deref(), Some(&*endpoint(&ours[0])));
         seeds[1..].iter().for_each(Server::restart);
     }
@@ -85,7 +103,10 @@ async fn a_tie_between_sentinels_selects_no_primary() {
         .expect_err("no verdict");
 
     let text = format!("{error:#}");
-    assert!(text.contains(&format!("{} names {}", endpoint(&seeds[1]), endpoint(&servers[1]))), "{text}");
+    assert!(
+        text.contains(&format!("{} names {}", endpoint(&seeds[1]), endpoint(&servers[1]))),
+        "{text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,10 +117,14 @@ async fn a_hung_minority_of_seeds_is_not_awaited() {
 
     let building = sentinel_builder(&seeds, 0).connect_timeout(10 * SOON).build();
 
-    tokio::time::timeout(SOON, building).await.expect("no wait for the timeout").expect("connected");
+    tokio::time::timeout(SOON, building)
+        .await
+        .expect("no wait for the timeout")
+        .expect("connected");
 }
 
-/// The password is also part of the primary's host name, and the two Sentinels spell that host differently.
+/// The password is also part of the primary's host name, and the two Sentinels spell that host
+/// differently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_announced_host_name_is_used_unchanged() {
     let server = Server::builder().args(["--requirepass", "local"]).start();
@@ -107,7 +132,14 @@ async fn an_announced_host_name_is_used_unchanged() {
     for setting in ["resolve-hostnames", "announce-hostnames"] {
         seeds[0].command(&["SENTINEL", "CONFIG", "SET", setting, "yes"]);
     }
-    seeds[0].command(&["SENTINEL", "MONITOR", Group::NAME, "localhost", &server.port().to_string(), "9"]);
+    seeds[0].command(&[
+        "SENTINEL",
+        "MONITOR",
+        Group::NAME,
+        "localhost",
+        &server.port().to_string(),
+        "9",
+    ]);
     seeds[0].command(&["ACL", "SETUSER", "default", ">local"]);
     let url = format!("redis+sentinel://:local@{}/{}?confirm=0", endpoint(&seeds[0]), Group::NAME);
 
@@ -145,15 +177,26 @@ async fn an_announced_ip_address_may_present_the_seeds_certificate() {
     {
         let server = Server::builder().tls_with(certificate).start();
         let sentinel = Server::builder().tls().sentinel().start();
-        sentinel.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &server.port().to_string(), "9"]);
+        sentinel.command(&[
+            "SENTINEL",
+            "MONITOR",
+            Group::NAME,
+            "127.0.0.1",
+            &server.port().to_string(),
+            "9",
+        ]);
         let ca = |server: &Server| std::fs::read(server.ca()).expect("the authority");
-        let url = format!("rediss+sentinel://localhost:{}/{}?confirm=0", sentinel.port(), Group::NAME);
+        let url =
+            format!("rediss+sentinel://localhost:{}/{}?confirm=0", sentinel.port(), Group::NAME);
 
-        let built = builder(url).tls_root_certificates([ca(&sentinel), ca(&server)].concat()).build().await;
+        let built =
+            builder(url).tls_root_certificates([ca(&sentinel), ca(&server)].concat()).build().await;
 
         match built {
             Ok(_) => assert!(is_valid, "another name was accepted"),
-            Err(error) => assert!(!is_valid && format!("{error:#}").contains("certificate"), "{error:#}"),
+            Err(error) => {
+                assert!(!is_valid && format!("{error:#}").contains("certificate"), "{error:#}")
+            }
         }
     }
 }
@@ -163,10 +206,12 @@ async fn a_remembered_replica_of_another_cluster_is_ignored() {
     let (Some(ours), Some(theirs)) = (Sharded::start(), Sharded::start()) else { return };
     // The check must also work for a user who may not ask for node IDs.
     for server in ours.iter().chain(theirs.iter()) {
-        server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-cluster"]);
+        server
+            .command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-cluster"]);
     }
     let _redlock =
-        cluster_client(format!("redis+cluster://app:secret@{}?confirm=1", endpoint(&ours[0]))).await;
+        cluster_client(format!("redis+cluster://app:secret@{}?confirm=1", endpoint(&ours[0])))
+            .await;
 
     ours[2].kill9();
     reuse_address(&ours[1], &theirs[1]);
@@ -200,7 +245,8 @@ async fn a_redirect_to_another_cluster_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_seed_whose_address_was_reused_is_ignored() {
     let (Some(ours), Some(theirs)) = (Sharded::start(), Sharded::start()) else { return };
-    let url = format!("redis+cluster://{}?addr={}&confirm=1", endpoint(&ours[0]), endpoint(&ours[1]));
+    let url =
+        format!("redis+cluster://{}?addr={}&confirm=1", endpoint(&ours[0]), endpoint(&ours[1]));
     let _redlock = cluster_client(url).await;
 
     ours[2].kill9();
@@ -210,18 +256,21 @@ async fn a_seed_whose_address_was_reused_is_ignored() {
     assert_stays_away(&theirs[1], &theirs).await;
 }
 
-/// A client that started while only a wrong seed replied has no reason to prefer that one's cluster.
+/// A client that started while only a wrong seed replied has no reason to prefer that one's
+/// cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_chosen_from_a_minority_of_seeds_does_not_win_a_later_tie() {
     let (Some(ours), Some(theirs)) = (Sharded::start(), Sharded::start()) else { return };
     let seed = Proxy::start(&ours[3]);
     seed.replies(Mode::Delay(SOON));
-    let redlock = cluster_client(format!("{},127.0.0.1:{}?confirm=1", theirs.url(), seed.port())).await;
+    let redlock =
+        cluster_client(format!("{},127.0.0.1:{}?confirm=1", theirs.url(), seed.port())).await;
     assert_eq!(group_of(&redlock).primary.as_deref(), Some(&*endpoint(&theirs[0])));
 
     seed.replies(Mode::Pass);
 
-    let has_left = || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("do not agree"));
+    let has_left =
+        || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("do not agree"));
     eventually(SOON, "the client leaves", has_left).await;
 }
 
@@ -230,9 +279,11 @@ async fn a_primary_chosen_from_a_minority_of_seeds_does_not_win_a_later_tie() {
 async fn a_promoted_replica_is_found_without_the_cluster_command() {
     let Some(cluster) = Sharded::start() else { return };
     for server in cluster.iter() {
-        server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-cluster"]);
+        server
+            .command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-cluster"]);
     }
-    let redlock = cluster_client(format!("redis+cluster://app:secret@{}", endpoint(&cluster[0]))).await;
+    let redlock =
+        cluster_client(format!("redis+cluster://app:secret@{}", endpoint(&cluster[0]))).await;
 
     cluster[2].command(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"]);
     cluster[0].kill9();

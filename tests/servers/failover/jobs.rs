@@ -27,7 +27,8 @@ impl Job {
 
     async fn run(self, redlock: Redlock) -> io::Result<Once<u32>> {
         let request = redlock.lock(&self.name).once_per("today", 10 * TIMEOUT);
-        let request = self.attempts.into_iter().fold(request, |request, limit| request.attempts(limit));
+        let request =
+            self.attempts.into_iter().fold(request, |request, limit| request.attempts(limit));
         request.run(async move |_| Ok(self.starts.fetch_add(1, Ordering::SeqCst))).await
     }
 
@@ -48,14 +49,15 @@ async fn voting_client(url: String) -> Redlock {
     redlock
 }
 
-/// Starts a job every 40 ms, from before a `SENTINEL FAILOVER` until the old primary has lost its replicas, and then requests
-/// each again. Returns how many there were, and how many never started.
+/// Starts a job every 40 ms, from before a `SENTINEL FAILOVER` until the old primary has lost its
+/// replicas, and then requests each again. Returns how many there were, and how many never started.
 async fn start_jobs_during_a_planned_failover(servers: usize) -> (usize, usize) {
     // Several of these share a runtime, whose other clients must not be starved.
     let group = block_in_place(|| Group::start(servers, 1));
     let url = format!("{}&confirm={}", group.url(), servers / 2);
     let redlock = voting_client(url.clone()).await;
-    let jobs: Vec<_> = (0..50).map(|number| Job::new(number, (number % 4 != 0).then_some(1))).collect();
+    let jobs: Vec<_> =
+        (0..50).map(|number| Job::new(number, (number % 4 != 0).then_some(1))).collect();
     let mut runs = Vec::new();
     for (number, job) in jobs.iter().enumerate() {
         if number == 5 {
@@ -72,9 +74,14 @@ async fn start_jobs_during_a_planned_failover(servers: usize) -> (usize, usize) 
     join_all(jobs.iter().map(|job| job.clone().run(other.clone()))).await;
     for (job, first) in jobs.iter().zip(firsts) {
         let first = first.expect("no panic");
-        let may_repeat = job.attempts.is_none() && !matches!(first, Ok(Once::Ran { recorded: true, .. }));
+        let may_repeat =
+            job.attempts.is_none() && !matches!(first, Ok(Once::Ran { recorded: true, .. }));
         assert!(job.starts() <= 1 || may_repeat, "job {} started twice, after {first:?}", job.name);
-        assert!(job.starts() >= 1 || first.is_err(), "job {} was skipped in silence: {first:?}", job.name);
+        assert!(
+            job.starts() >= 1 || first.is_err(),
+            "job {} was skipped in silence: {first:?}",
+            job.name
+        );
     }
     (jobs.len(), jobs.iter().filter(|job| job.starts() == 0).count())
 }
@@ -95,13 +102,16 @@ async fn no_job_starts_twice_in_many_planned_failovers() {
         .map_or(harness::soak_size(20), |value| value.parse().expect("a number"));
     let mut runs = Vec::new();
     while runs.len() < count {
-        let batch =
-            (runs.len()..count).take(4).map(|_| tokio::spawn(start_jobs_during_a_planned_failover(3)));
+        let batch = (runs.len()..count)
+            .take(4)
+            .map(|_| tokio::spawn(start_jobs_during_a_planned_failover(3)));
         runs.extend(join_all(batch).await.into_iter().map(|run| run.expect("no violation")));
     }
     let jobs: usize = runs.iter().map(|(jobs, _)| jobs).sum();
     let unstarted: usize = runs.iter().map(|(_, unstarted)| unstarted).sum();
-    println!("{count} failovers, {jobs} jobs: none started twice, and {unstarted} failed without a start");
+    println!(
+        "{count} failovers, {jobs} jobs: none started twice, and {unstarted} failed without a start"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,7 +166,8 @@ async fn a_job_runs_while_a_replica_is_hung_down_or_restarting() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_runs_in_a_group_of_two_with_a_short_ttl() {
     let group = Group::start(2, 0);
-    let redlock = builder(confirmed(group[0].url())).ttl(ms(2_000)).build().await.expect("connected");
+    let redlock =
+        builder(confirmed(group[0].url())).ttl(ms(2_000)).build().await.expect("connected");
     Job::new("limited", Some(1)).run_once(&redlock).await;
     Job::new("unlimited", None).run_once(&redlock).await;
     assert!(group[1].keys().iter().filter(|key| key.ends_with(":done")).count() == 2);

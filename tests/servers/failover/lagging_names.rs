@@ -1,4 +1,5 @@
-//! A hosted primary fails over by DNS, and a client's cache still leads to the demoted server. A proxy stands for that cache.
+//! A hosted primary fails over by DNS, and a client's cache still leads to the demoted server. A
+//! proxy stands for that cache.
 
 use clients::{SOON, ms};
 use harness::{Group, Proxy, Server, eventually};
@@ -29,14 +30,21 @@ async fn a_late_client_keeps_the_new_marker(query: &str) {
     let group = Group::start(2, 0);
     let name = Proxy::start(&group[0]);
     // The client probes only when the marker changes, and so finds the new one on the replica.
-    let late = builder(name.url() + query).probe_interval(TIMEOUT).build().await.expect("connected");
+    let late =
+        builder(name.url() + query).probe_interval(TIMEOUT).build().await.expect("connected");
     let original = marker(&group[0]);
     eventually(SOON, "the marker is replicated", || marker(&group[1]) == original).await;
 
     fail_over(&group);
-    let (seconds, micros): (u64, u64) = redis::from_redis_value(group[1].command(&["TIME"])).expect("a time");
-    // Redis 6.2 hides a promotion from new clients, so the test writes the marker as a running client would.
-    group[1].command(&["SET", "redquorum:node", &format!("prompt:{}", seconds * 1_000_000 + micros)]);
+    let (seconds, micros): (u64, u64) =
+        redis::from_redis_value(group[1].command(&["TIME"])).expect("a time");
+    // Redis 6.2 hides a promotion from new clients, so the test writes the marker as a running
+    // client would.
+    group[1].command(&[
+        "SET",
+        "redquorum:node",
+        &format!("prompt:{}", seconds * 1_000_000 + micros),
+    ]);
     let _prompt = builder(group[1].url() + "?confirm=0").build().await.expect("connected");
     let renewed = marker(&group[1]);
     eventually(SOON, "the new marker is replicated", || marker(&group[0]) == renewed).await;
@@ -65,15 +73,25 @@ async fn a_late_client_causes_no_second_pause() {
 async fn after_a_failback_a_late_client_replaces_the_successors_marker() {
     let group = Group::start(2, 0);
     let name = Proxy::start(&group[0]);
-    let late = builder(name.url() + "?confirm=0").probe_interval(ms(200)).build().await.expect("connected");
+    let late = builder(name.url() + "?confirm=0")
+        .probe_interval(ms(200))
+        .build()
+        .await
+        .expect("connected");
     fail_over(&group);
-    let has_left = || matches!(&late.nodes()[0].health, Health::Down(why) if why.contains("must lead to"));
+    let has_left =
+        || matches!(&late.nodes()[0].health, Health::Down(why) if why.contains("must lead to"));
     eventually(TIMEOUT, "the client rejects the replica", has_left).await;
     name.refuse();
     name.reset();
     eventually(TIMEOUT, "the client cannot connect", || !has_left()).await;
-    let (seconds, micros): (u64, u64) = redis::from_redis_value(group[1].command(&["TIME"])).expect("a time");
-    group[1].command(&["SET", "redquorum:node", &format!("prompt:{}", seconds * 1_000_000 + micros)]);
+    let (seconds, micros): (u64, u64) =
+        redis::from_redis_value(group[1].command(&["TIME"])).expect("a time");
+    group[1].command(&[
+        "SET",
+        "redquorum:node",
+        &format!("prompt:{}", seconds * 1_000_000 + micros),
+    ]);
     let successors = marker(&group[1]);
     eventually(TIMEOUT, "the new marker is replicated", || marker(&group[0]) == successors).await;
 
@@ -85,7 +103,8 @@ async fn after_a_failback_a_late_client_replaces_the_successors_marker() {
     eventually(SOON, "the marker is replaced", || marker(&group[0]) != successors).await;
 }
 
-/// Failed attempts are at most 2 s apart, whereas a connection to a replica is kept for ever longer.
+/// Failed attempts are at most 2 s apart, whereas a connection to a replica is kept for ever
+/// longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_confirm_0_a_client_keeps_trying_the_name_and_keeps_its_lock() {
     let group = Group::start(2, 0);
@@ -96,10 +115,10 @@ async fn with_confirm_0_a_client_keeps_trying_the_name_and_keeps_its_lock() {
     eventually(SOON, "the lock is replicated", || group[1].exists("k")).await;
 
     fail_over(&group);
-    let starting = builder.probe_interval(TIMEOUT).build().await.expect("a client can start on the replica");
+    let starting =
+        builder.probe_interval(TIMEOUT).build().await.expect("a client can start on the replica");
     for client in [&holder, &starting] {
-        let has_left =
-            || matches!(&client.nodes()[0].health, Health::Down(why) if why.contains("must lead to"));
+        let has_left = || matches!(&client.nodes()[0].health, Health::Down(why) if why.contains("must lead to"));
         eventually(SOON, "the client rejects the replica", has_left).await;
     }
     name.leads_to(&group[1]);

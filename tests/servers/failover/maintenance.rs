@@ -8,7 +8,13 @@ use super::{TIMEOUT, builder, client, confirmed};
 async fn unused_group(servers: usize) -> Group {
     let group = Group::start(servers, 0);
     let first = client(confirmed(group[0].url())).await;
-    first.acquire("k").await.expect("the first term is old enough").release().await.expect("released");
+    first
+        .acquire("k")
+        .await
+        .expect("the first term is old enough")
+        .release()
+        .await
+        .expect("released");
     first.close(TIMEOUT).await;
     group.until_uptime(std::time::Duration::from_secs(8));
     group
@@ -38,7 +44,11 @@ async fn backups_and_replica_reconnects_do_not_delay_new_clients() {
     for group in &groups {
         for (number, event) in events.iter().cycle().take(5).enumerate() {
             event(group);
-            assert!(grants_at_once(group[0].url()).await, "{} servers, event {number}", group.len());
+            assert!(
+                grants_at_once(group[0].url()).await,
+                "{} servers, event {number}",
+                group.len()
+            );
         }
     }
 }
@@ -46,14 +56,23 @@ async fn backups_and_replica_reconnects_do_not_delay_new_clients() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_pauses_locks_without_the_client_list_permission() {
     let group = unused_group(2).await;
-    group[0].command(&["ACL", "SETUSER", "default", "-client", "+client|setname", "+client|tracking"]);
+    group[0].command(&[
+        "ACL",
+        "SETUSER",
+        "default",
+        "-client",
+        "+client|setname",
+        "+client|tracking",
+    ]);
     group[0].download_snapshot();
 
     assert!(!grants_at_once(group[0].url()).await);
-    let _guard = client(confirmed(group[0].url())).await.acquire("k").await.expect("after the delay");
+    let _guard =
+        client(confirmed(group[0].url())).await.acquire("k").await.expect("after the delay");
 }
 
-/// The replica's snapshot has the first primary's replication ID, so its return is a partial synchronisation.
+/// The replica's snapshot has the first primary's replication ID, so its return is a partial
+/// synchronisation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_restored_from_an_old_snapshot_starts_a_new_term() {
     let group = unused_group(3).await;
@@ -62,7 +81,8 @@ async fn a_replica_restored_from_an_old_snapshot_starts_a_new_term() {
     group[2].back_up(snapshot.path());
     group[1].command(&["REPLICAOF", "NO", "ONE"]);
     group[2].follow(&group[1]);
-    let _rival = client(confirmed(group[1].url())).await.acquire("k").await.expect("the successor's term");
+    let _rival =
+        client(confirmed(group[1].url())).await.acquire("k").await.expect("the successor's term");
     let syncs = || group[0].info("stats", "sync_full");
     let full_syncs = syncs();
 
@@ -99,10 +119,15 @@ async fn a_client_behind_a_proxy_sends_no_password_to_a_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_clients_first_attempt_succeeds_after_a_backup() {
     let group = unused_group(2).await;
-    let idle = builder(confirmed(group[0].url())).probe_interval(TIMEOUT).build().await.expect("connected");
+    let idle = builder(confirmed(group[0].url()))
+        .probe_interval(TIMEOUT)
+        .build()
+        .await
+        .expect("connected");
     tokio::time::sleep(2 * super::TTL).await;
 
     group[0].download_snapshot();
 
-    let _guard = idle.try_acquire("k").await.expect("the confirmation's further round trips are awaited");
+    let _guard =
+        idle.try_acquire("k").await.expect("the confirmation's further round trips are awaited");
 }

@@ -21,18 +21,22 @@ async fn topology_error(urls: impl IntoIterator<Item = String>) -> String {
 
 /// The address that an error suggests.
 fn suggested(error: &str) -> &str {
-    let word = error.split(' ').find(|word| word.starts_with("redis") && word.contains("127.0.0.1"));
+    let word =
+        error.split(' ').find(|word| word.starts_with("redis") && word.contains("127.0.0.1"));
     word.unwrap_or_else(|| panic!("no address in: {error}")).trim_end_matches(',')
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinels_or_replicas_as_nodes_get_a_working_address_suggestion() {
     let group = Group::start(3, 3);
-    for (nodes, cause) in [(group.sentinels(), "are Sentinels"), (&group[..], "replicas do not vote")] {
+    for (nodes, cause) in
+        [(group.sentinels(), "are Sentinels"), (&group[..], "replicas do not vote")]
+    {
         let error = topology_error(nodes.iter().map(Server::url)).await;
         assert!(error.contains(cause), "{error}");
 
-        let redlock = builder(suggested(&error)).without_restart_delay().build().await.expect(&error);
+        let redlock =
+            builder(suggested(&error)).without_restart_delay().build().await.expect(&error);
         redlock.try_acquire("k").await.expect(&error).release().await.expect("released");
         assert_eq!(super::group_of(&redlock).confirm, Some(1));
     }
@@ -48,11 +52,13 @@ async fn the_suggestion_includes_a_member_that_connects_late() {
             let connect_last = async {
                 let has_replied =
                     |index: usize| index == late || proxies[index].traffic().replies.forwarded > 0;
-                eventually(SOON, "the others have replied", || (0..proxies.len()).all(has_replied)).await;
+                eventually(SOON, "the others have replied", || (0..proxies.len()).all(has_replied))
+                    .await;
                 proxies[late].pass();
             };
 
-            let (error, ()) = tokio::join!(topology_error(proxies.iter().map(Proxy::url)), connect_last);
+            let (error, ()) =
+                tokio::join!(topology_error(proxies.iter().map(Proxy::url)), connect_last);
 
             assert!(error.contains("n1, n2, n3"), "{late}: {error}");
             assert!(suggested(&error).contains(&proxies[0].port().to_string()), "{late}: {error}");
@@ -63,9 +69,11 @@ async fn the_suggestion_includes_a_member_that_connects_late() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_primary_does_not_hold_up_the_suggestion() {
     let group = Group::stable(3, 0);
-    let is_synced =
-        |replica: &Server| replica.info("replication", "master_link_status").as_deref() == Some("up");
-    eventually(SOON, "the replicas have loaded the data", || group[1..].iter().all(is_synced)).await;
+    let is_synced = |replica: &Server| {
+        replica.info("replication", "master_link_status").as_deref() == Some("up")
+    };
+    eventually(SOON, "the replicas have loaded the data", || group[1..].iter().all(is_synced))
+        .await;
     group[0].freeze();
 
     let error = topology_error(group.iter().map(Server::url)).await;
@@ -95,7 +103,9 @@ async fn a_wrong_group_name_port_or_acl_is_reported() {
     let error = builder(confirmed(group[1].url())).build().await.expect_err("a replica");
     assert!(format!("{error:#}").contains("must lead to the group's primary"), "{error:#}");
 
-    for (rule, cause) in [("-wait", "ACL +wait"), ("-info", "ACL +info"), ("-hincrby", "ACL +hincrby")] {
+    for (rule, cause) in
+        [("-wait", "ACL +wait"), ("-info", "ACL +info"), ("-hincrby", "ACL +hincrby")]
+    {
         group[0].command(&["ACL", "SETUSER", "default", "+@all", rule]);
         let error = topology_error([group.url()]).await;
         assert!(error.contains(cause), "{error}");
@@ -159,7 +169,10 @@ async fn a_cluster_needs_a_hash_tag() {
     let url = format!("redis+cluster://{}", endpoint(&server));
     for prefix in ["", "locks:", "{}:", "{locks:"] {
         let built = builder(&url).prefix(prefix).build().await;
-        assert!(matches!(built, Err(BuildError::Invalid(InvalidRequest::PrefixWithoutHashTag))), "{built:?}");
+        assert!(
+            matches!(built, Err(BuildError::Invalid(InvalidRequest::PrefixWithoutHashTag))),
+            "{built:?}"
+        );
     }
     let redlock = builder(server.url()).build().await.expect("connected");
     let error = redlock.change_nodes([server.url()], [url]).await.expect_err("no tag");

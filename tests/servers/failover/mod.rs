@@ -1,6 +1,7 @@
 //! Replicated groups as nodes, on real primaries, replicas, Sentinels and clusters.
 //!
-//! To cut a server off, these tests withdraw the permissions with which the other servers reach it. They drop no packets.
+//! To cut a server off, these tests withdraw the permissions with which the other servers reach it.
+//! They drop no packets.
 
 mod cluster;
 mod contender;
@@ -46,8 +47,10 @@ fn endpoint(server: &Server) -> String {
 
 async fn until_primary_is(redlock: &Redlock, server: &Server) {
     let expected = endpoint(server);
-    eventually(TIMEOUT, "the client follows", || group_of(redlock).primary.as_deref() == Some(&expected))
-        .await;
+    eventually(TIMEOUT, "the client follows", || {
+        group_of(redlock).primary.as_deref() == Some(&expected)
+    })
+    .await;
 }
 
 /// Uses each primitive once, and checks that it excludes.

@@ -27,8 +27,10 @@ async fn a_client_behind_a_proxy_leaves_a_primary_that_was_cut_off() {
     contenders.add(&client(confirmed(proxy.url())).await);
 
     let successor = group[1].info("server", "run_id");
-    eventually(TIMEOUT, "the client moves", || first.nodes()[0].run_id.as_deref() == successor.as_deref())
-        .await;
+    eventually(TIMEOUT, "the client moves", || {
+        first.nodes()[0].run_id.as_deref() == successor.as_deref()
+    })
+    .await;
     let _other = first.acquire("other").await.expect("new locks resume");
     tokio::time::sleep(ms(1_000)).await;
     assert!(group[1].exists("k") && !contenders.overlapped());
@@ -56,7 +58,8 @@ async fn a_returning_primary_grants_nothing_until_its_successors_locks_expire() 
 async fn a_new_primary_confirms_no_extension_while_the_old_one_may_grant() {
     let group = Group::start(3, 0);
     let proxy = Proxy::start(&group[0]);
-    let connect = async |url| builder(confirmed(url)).ttl(ms(1_500)).build().await.expect("connected");
+    let connect =
+        async |url| builder(confirmed(url)).ttl(ms(1_500)).build().await.expect("connected");
     let mut contenders = Contenders::default();
     contenders.add(&connect(proxy.url()).await);
     contenders.until_acquired_by(0).await;
@@ -106,15 +109,21 @@ async fn restarting_one_of_two_replicas_does_not_pause_locks() {
         tokio::time::sleep(ms(10)).await;
     }
     assert_eq!(term().split(':').nth(2), before.split(':').nth(2), "the term's date");
-    let _guard =
-        client(confirmed(group[0].url())).await.try_acquire("k").await.expect("no pause for a new client");
+    let _guard = client(confirmed(group[0].url()))
+        .await
+        .try_acquire("k")
+        .await
+        .expect("no pause for a new client");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_of_two_grants_nothing_while_one_server_is_down() {
     let group = Group::start(2, 0);
-    let redlock =
-        builder(confirmed(group[0].url())).without_restart_delay().build().await.expect("connected");
+    let redlock = builder(confirmed(group[0].url()))
+        .without_restart_delay()
+        .build()
+        .await
+        .expect("connected");
     let guard = redlock.acquire("held").await.expect("free");
     assert_eq!(&*group_of(&redlock).replicas[0].address, endpoint(&group[1]));
 
@@ -123,7 +132,9 @@ async fn a_group_of_two_grants_nothing_while_one_server_is_down() {
     eventually(SOON, "the confirmation ends", || group_of(&redlock).unconfirmed.is_some()).await;
     assert!(redlock.nodes()[0].vote == NodeVote::Unconfirmed && !redlock.has_quorum());
     let error = redlock.try_acquire("k").await.expect_err("unconfirmed").to_string();
-    for part in ["0 of the 1 required replicas", "slow or missing", "restore it", "needs 2 running servers"] {
+    for part in
+        ["0 of the 1 required replicas", "slow or missing", "restore it", "needs 2 running servers"]
+    {
         assert!(error.contains(part), "{error}");
     }
     drop(guard);
@@ -136,8 +147,9 @@ async fn a_group_of_two_grants_nothing_while_one_server_is_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_with_surplus_replicas_needs_a_majority_of_them() {
     let group = Group::start(4, 0);
-    let connect =
-        async || builder(confirmed(group[0].url())).without_restart_delay().build().await.expect("connected");
+    let connect = async || {
+        builder(confirmed(group[0].url())).without_restart_delay().build().await.expect("connected")
+    };
     let _guard = connect().await.try_acquire("k").await.expect("four of four");
 
     group[2].freeze();
@@ -170,7 +182,8 @@ async fn an_idle_client_confirms_the_primary_before_its_next_request() {
     let group = Group::start(2, 0);
     let proxy = Proxy::start(&group[0]);
     proxy.replies(Mode::Delay(ms(20)));
-    let idle = builder(confirmed(proxy.url())).probe_interval(TIMEOUT).build().await.expect("connected");
+    let idle =
+        builder(confirmed(proxy.url())).probe_interval(TIMEOUT).build().await.expect("connected");
     let waits = group[0].commandstats("wait");
 
     tokio::time::sleep(2 * TTL + ms(1_000)).await;
@@ -183,11 +196,16 @@ async fn an_idle_client_confirms_the_primary_before_its_next_request() {
 async fn a_node_with_replicas_but_no_confirm_option_causes_one_warning() {
     let (group, alone) = (Group::start(2, 0), Server::start());
     let url = group[0].url();
-    for (url, warnings) in [(format!("{url}?confirm=0"), 0), (confirmed(&url), 0), (alone.url(), 0), (url, 1)]
+    for (url, warnings) in
+        [(format!("{url}?confirm=0"), 0), (confirmed(&url), 0), (alone.url(), 0), (url, 1)]
     {
         let (log, _capturing) = LogCapture::start();
-        let redlock =
-            builder(&url).probe_interval(ms(50)).without_restart_delay().build().await.expect("connected");
+        let redlock = builder(&url)
+            .probe_interval(ms(50))
+            .without_restart_delay()
+            .build()
+            .await
+            .expect("connected");
         tokio::time::sleep(ms(600)).await;
         redlock.try_acquire("k").await.expect("free").release().await.expect("released");
         assert_eq!(log.text().matches("add confirm=1").count(), warnings, "{url}: {}", log.text());
@@ -198,12 +216,18 @@ async fn a_node_with_replicas_but_no_confirm_option_causes_one_warning() {
 async fn a_leader_query_on_a_replaced_primary_fails_with_no_quorum() {
     let group = Group::start(3, 0);
     let old = client(confirmed(group[0].url())).await;
-    old.acquire("k").await.expect("the first term is old enough").release().await.expect("released");
+    old.acquire("k")
+        .await
+        .expect("the first term is old enough")
+        .release()
+        .await
+        .expect("released");
     assert!(matches!(old.election("e").leader().await, Ok(None)));
 
     promote(&group);
     // The last confirmation ends before a successor may grant.
-    let _guard = client(confirmed(group[1].url())).await.acquire("k").await.expect("the successor's term");
+    let _guard =
+        client(confirmed(group[1].url())).await.acquire("k").await.expect("the successor's term");
 
     let leader = old.election("e").leader().await;
     assert!(matches!(leader, Err(LeaderError::NoQuorum { .. })), "{leader:?}");

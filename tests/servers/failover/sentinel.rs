@@ -7,7 +7,9 @@ use harness::{Group, Port, Server, ServerSet, eventually};
 use redquorum::Redlock;
 
 use super::contender::Contenders;
-use super::{TIMEOUT, TTL, builder, client, endpoint, group_of, until_primary_is, use_every_primitive};
+use super::{
+    TIMEOUT, TTL, builder, client, endpoint, group_of, until_primary_is, use_every_primitive,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
@@ -55,8 +57,11 @@ async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -
     let granted = async {
         // Without confirmation, nothing makes a connected client leave a primary that still works.
         eventually(TIMEOUT, "Sentinel names the successor", || group.primary() != 0).await;
-        let mover =
-            if confirm == 0 { connect(format!("{}&confirm=0", group.url())).await } else { follower.clone() };
+        let mover = if confirm == 0 {
+            connect(format!("{}&confirm=0", group.url())).await
+        } else {
+            follower.clone()
+        };
         until_primary_is(&mover, successor).await;
         let _other = mover.acquire("other").await.expect("new locks resume");
         (promoted.elapsed(), mover)
@@ -66,12 +71,17 @@ async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -
     if fault == Fault::Freeze {
         tokio::time::sleep(ms(200)).await;
         group[0].thaw();
-        // Commands from its socket buffers may keep the key for one more TTL before the stayer can take it.
+        // Commands from its socket buffers may keep the key for one more TTL before the stayer can
+        // take it.
         tokio::time::sleep(ttl).await;
     }
     tokio::time::sleep(TTL).await;
     // On a busy machine, an overlap that is expected can take longer.
-    while confirm == 0 && fault != Fault::Crash && !contenders.overlapped() && promoted.elapsed() < TIMEOUT {
+    while confirm == 0
+        && fault != Fault::Crash
+        && !contenders.overlapped()
+        && promoted.elapsed() < TIMEOUT
+    {
         tokio::time::sleep(ms(100)).await;
     }
     Run { overlapped: contenders.overlapped(), pause, sync }
@@ -100,16 +110,21 @@ async fn a_frozen_primary_is_abandoned_and_grants_nothing_after_it_resumes() {
 #[ignore = "takes several minutes"]
 fn failover_outcomes_are_measured_for_each_fault() {
     const PARALLEL: usize = 10;
-    let setting =
-        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let (count, ttl) =
-        (setting("REDQUORUM_FAILOVER_RUNS", harness::soak_size(20)), setting("REDQUORUM_FAILOVER_TTL", 3));
+    let setting = |name, default| {
+        std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
+    };
+    let (count, ttl) = (
+        setting("REDQUORUM_FAILOVER_RUNS", harness::soak_size(20)),
+        setting("REDQUORUM_FAILOVER_TTL", 3),
+    );
     let ttl = Duration::from_secs(ttl as u64);
     for (confirm, fault) in [1, 0].into_iter().flat_map(|confirm| {
-        [Fault::Partition, Fault::ForcedFailover, Fault::Freeze, Fault::Crash].map(|fault| (confirm, fault))
+        [Fault::Partition, Fault::ForcedFailover, Fault::Freeze, Fault::Crash]
+            .map(|fault| (confirm, fault))
     }) {
         let run = move || {
-            let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+            let runtime =
+                tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
             runtime.expect("a runtime").block_on(fail_over(fault, confirm, 3, ttl))
         };
         let mut runs = Vec::new();
@@ -119,7 +134,8 @@ fn failover_outcomes_are_measured_for_each_fault() {
             runs.extend(threads.into_iter().map(|thread| thread.join().expect("a finished run")));
         }
         let overlaps = runs.iter().filter(|run| run.overlapped).count();
-        let mut pauses: Vec<_> = runs.iter().map(|run| run.pause.saturating_sub(run.sync + ttl)).collect();
+        let mut pauses: Vec<_> =
+            runs.iter().map(|run| run.pause.saturating_sub(run.sync + ttl)).collect();
         pauses.sort();
         println!(
             "confirm={confirm} {fault:?}: {overlaps} of {count} runs overlapped; pause beyond the restart delay and the \
@@ -135,7 +151,8 @@ fn failover_outcomes_are_measured_for_each_fault() {
 async fn a_lock_with_a_long_ttl_survives_a_crash() {
     let (group, ttl) = (Group::start(3, 1), Duration::from_secs(30));
     // Taken over from a client without the restart delay, which saves the wait for the first term.
-    let first = builder(group.url()).ttl(ttl).without_restart_delay().build().await.expect("connected");
+    let first =
+        builder(group.url()).ttl(ttl).without_restart_delay().build().await.expect("connected");
     let holder = builder(group.url()).ttl(ttl).build().await.expect("connected");
     let parts = first.acquire("k").await.expect("free").into_parts().await.expect("held");
     // Extensions count only from a few seconds into the term.
@@ -163,14 +180,22 @@ async fn dead_and_stale_seeds_are_skipped() {
     let (group, dead) = (Group::start(3, 1), Port::reserve().expect("a port"));
     // A Sentinel that names the first primary for ever.
     let stale = Server::builder().sentinel().start();
-    stale.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &group[0].port().to_string(), "9"]);
+    stale.command(&[
+        "SENTINEL",
+        "MONITOR",
+        Group::NAME,
+        "127.0.0.1",
+        &group[0].port().to_string(),
+        "9",
+    ]);
     stale.command(&["SENTINEL", "SET", Group::NAME, "auth-user", "peer", "auth-pass", "peer"]);
     group.isolate(0);
     eventually(TIMEOUT, "a replica is promoted", || group.primary() != 0).await;
 
     let seeds = format!("addr={}&addr={}", endpoint(&stale), endpoint(&group.sentinels()[0]));
     let redlock =
-        client(format!("redis+sentinel://127.0.0.1:{}/{}?{seeds}", dead.number(), Group::NAME)).await;
+        client(format!("redis+sentinel://127.0.0.1:{}/{}?{seeds}", dead.number(), Group::NAME))
+            .await;
 
     let _guard = redlock.acquire("k").await.expect("granted by the successor");
     assert!(group[group.primary()].exists("k"));
@@ -211,7 +236,9 @@ async fn sentinels_accept_their_own_password_or_that_of_the_servers() {
     for wrong in [url.clone(), format!("{url}&sentinel_user=app&sentinel_pass=Quartz")] {
         let error = connect(wrong).await.expect_err("rejected");
         assert!(
-            error.contains("sentinel_pass") && !error.contains("Zebra") && !error.contains("Quartz"),
+            error.contains("sentinel_pass")
+                && !error.contains("Zebra")
+                && !error.contains("Quartz"),
             "{error}"
         );
     }
@@ -222,8 +249,16 @@ async fn tls_applies_to_sentinels_and_servers() {
     if !Server::supports_tls() {
         return harness::skip("this server program was built without TLS");
     }
-    let (server, sentinel) = (Server::builder().tls().start(), Server::builder().tls().sentinel().start());
-    sentinel.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &server.port().to_string(), "9"]);
+    let (server, sentinel) =
+        (Server::builder().tls().start(), Server::builder().tls().sentinel().start());
+    sentinel.command(&[
+        "SENTINEL",
+        "MONITOR",
+        Group::NAME,
+        "127.0.0.1",
+        &server.port().to_string(),
+        "9",
+    ]);
     let ca = |server: &Server| std::fs::read(server.ca()).expect("the authority");
     let url = format!("rediss+sentinel://{}/{}?confirm=0", endpoint(&sentinel), Group::NAME);
     let builder = builder(url).without_restart_delay().tls_root_certificates(ca(&sentinel));

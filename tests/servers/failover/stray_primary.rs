@@ -21,7 +21,8 @@ async fn redirect(proxy: &Proxy, server: &Server, redlock: &Redlock) {
     .await;
 }
 
-/// A proxy that asks each server for its role also lists one that has restarted empty, as a primary.
+/// A proxy that asks each server for its role also lists one that has restarted empty, as a
+/// primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_survives_a_connection_to_a_stray_primary() {
     let (group, stray) = (Group::start(2, 0), Server::start());
@@ -84,14 +85,17 @@ async fn a_release_that_meets_a_stray_primary_is_no_loss_and_reaches_the_true_on
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn anothers_key_on_a_restarted_primary_is_not_reported_as_a_takeover() {
     let group = Group::start(2, 0);
-    let redlock = builder(confirmed(group[0].url())).ttl(3 * SOON).build().await.expect("connected");
+    let redlock =
+        builder(confirmed(group[0].url())).ttl(3 * SOON).build().await.expect("connected");
     let guard = redlock.acquire("k").await.expect("free");
 
     group[1].kill9();
     group[0].restart();
     group[0].command(&["SET", "k", &"5".repeat(32)]);
-    eventually(TIMEOUT, "the client finds no replica", || super::group_of(&redlock).unconfirmed.is_some())
-        .await;
+    eventually(TIMEOUT, "the client finds no replica", || {
+        super::group_of(&redlock).unconfirmed.is_some()
+    })
+    .await;
     group.rejoin(1, 0);
 
     assert_eq!(tokio::time::timeout(2 * SOON, guard.lost()).await, Ok(Lost::Forgotten));

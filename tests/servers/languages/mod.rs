@@ -1,4 +1,5 @@
-//! Services in other languages may lock the same names. This client and common other clients respect each other's locks.
+//! Services in other languages may lock the same names. This client and common other clients
+//! respect each other's locks.
 //!
 //! | who | what runs here |
 //! | --- | --- |
@@ -6,7 +7,8 @@
 //! | Redlock by hand on `redis` of Python, and `pottery` | the packages, on five servers |
 //! | node-redlock, redsync (Go), redlock-rb (Ruby), rslock (Rust) | their commands, values and undos, as a server sees them |
 //!
-//! `scripts/languages.sh` installs the packages. Without them the first two rows are skipped, and the tests say so.
+//! `scripts/languages.sh` installs the packages. Without them the first two rows are skipped, and
+//! the tests say so.
 
 mod python;
 mod wire;
@@ -36,8 +38,8 @@ enum Kind {
 }
 
 impl Kind {
-    /// The clients that lock a majority of several nodes, and those that lock one. Python's are among them if their packages
-    /// are installed.
+    /// The clients that lock a majority of several nodes, and those that lock one. Python's are
+    /// among them if their packages are installed.
     fn all(nodes: usize) -> Vec<Self> {
         let mut kinds = [Manner::NodeRedlock, Manner::Redsync, Manner::Rslock, Manner::RedlockRb]
             .map(Self::Wire)
@@ -109,8 +111,8 @@ struct Witness {
 }
 
 impl Witness {
-    /// One visit to the critical section. The client must be alone, and a majority of the servers must have the same value
-    /// from beginning to end.
+    /// One visit to the critical section. The client must be alone, and a majority of the servers
+    /// must have the same value from beginning to end.
     async fn visit(&self, cluster: &ServerSet, who: usize) {
         assert_eq!(self.inside.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
         self.entered.lock().expect("a list").push(who);
@@ -142,8 +144,8 @@ fn nothing_left(cluster: &ServerSet) -> bool {
     cluster.iter().all(|server| !server.exists(KEY))
 }
 
-/// Lets two tasks of this client and one lock of each other kind contend for this time. Returns how often each held the
-/// lock.
+/// Lets two tasks of this client and one lock of each other kind contend for this time. Returns how
+/// often each held the lock.
 async fn contend(cluster: Arc<ServerSet>, length: Duration) -> Vec<(String, usize)> {
     const OURS: usize = 2;
     let witness = Arc::new(Witness::default());
@@ -179,7 +181,8 @@ async fn contend(cluster: Arc<ServerSet>, length: Duration) -> Vec<(String, usiz
     let started = Instant::now();
     let all_were_in = || {
         let entered = witness.entered.lock().expect("a list");
-        (0..OURS + kinds.len()).all(|who| entered.iter().filter(|entered| **entered == who).count() > 2)
+        (0..OURS + kinds.len())
+            .all(|who| entered.iter().filter(|entered| **entered == who).count() > 2)
     };
     while started.elapsed() < length || (!all_were_in() && started.elapsed() < 2 * SOON) {
         tokio::time::sleep(ms(50)).await;
@@ -196,7 +199,9 @@ async fn contend(cluster: Arc<ServerSet>, length: Duration) -> Vec<(String, usiz
     println!("{} visits, {changes} of them after another's", entered.len());
     let count = |who: usize| entered.iter().filter(|entered| **entered == who).count();
     let mut counts: Vec<_> = (0..OURS).map(|ours| (format!("ours {ours}"), count(ours))).collect();
-    counts.extend(kinds.iter().enumerate().map(|(number, kind)| (format!("{kind:?}"), count(OURS + number))));
+    counts.extend(
+        kinds.iter().enumerate().map(|(number, kind)| (format!("{kind:?}"), count(OURS + number))),
+    );
     counts
 }
 
@@ -211,8 +216,8 @@ async fn pause() {
     tokio::time::sleep(ms(pause)).await;
 }
 
-/// Clients of all kinds contend for one name on five servers. There are never two holders at once, no client removes
-/// another's lock, all of them get the lock, and no key is left.
+/// Clients of all kinds contend for one name on five servers. There are never two holders at once,
+/// no client removes another's lock, all of them get the lock, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn different_libraries_exclude_each_other_on_five_servers() {
     let counts = contend(Arc::new(ServerSet::start(5)), ms(4_000)).await;
@@ -229,12 +234,15 @@ async fn different_libraries_exclude_each_other_on_one_server() {
 }
 
 /// The checks for each other kind of client, with five servers and with one.
-async fn with_each(mut check: impl AsyncFnMut(Kind, &ServerSet, &Redlock, &mut Other), ttl: Duration) {
+async fn with_each(
+    mut check: impl AsyncFnMut(Kind, &ServerSet, &Redlock, &mut Other),
+    ttl: Duration,
+) {
     for nodes in [5, 1] {
         let cluster = ServerSet::start(nodes);
         let redlock = patient(&cluster).await;
-        // Only the lock of Python's `redis` behaves differently with one server. One other client shows that the rest do
-        // not.
+        // Only the lock of Python's `redis` behaves differently with one server. One other client
+        // shows that the rest do not.
         let alone = [Kind::Wire(Manner::NodeRedlock), Kind::Python("lock")];
         for kind in Kind::all(nodes).into_iter().filter(|kind| nodes > 1 || alone.contains(kind)) {
             let mut other = Other::start(kind, ttl, &cluster.urls()).await;
@@ -244,8 +252,8 @@ async fn with_each(mut check: impl AsyncFnMut(Kind, &ServerSet, &Redlock, &mut O
     }
 }
 
-/// While one client holds the lock, the other is refused, and does not touch the holder's key. It gets the lock as soon
-/// as the holder has released. A refusal names the holder's value.
+/// While one client holds the lock, the other is refused, and does not touch the holder's key. It
+/// gets the lock as soon as the holder has released. A refusal names the holder's value.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_different_libraries_respect_each_others_locks() {
     let check = async |kind: Kind, cluster: &ServerSet, redlock: &Redlock, other: &mut Other| {
@@ -254,9 +262,13 @@ async fn clients_of_different_libraries_respect_each_others_locks() {
         eventually(SOON, "on all nodes", everywhere).await;
         let ours = quorum_value(cluster);
         assert!(!other.acquire(ms(50)).await, "{kind:?} got in");
-        assert!(everywhere() && quorum_value(cluster) == ours && guard.is_valid(), "{kind:?} took it away");
+        assert!(
+            everywhere() && quorum_value(cluster) == ours && guard.is_valid(),
+            "{kind:?} took it away"
+        );
         guard.release().await.expect("still ours");
-        // A release returns with the deciding reply. A slower node may still have the key, and refuse.
+        // A release returns with the deciding reply. A slower node may still have the key, and
+        // refuse.
         eventually(SOON, "our key is gone from all nodes", || nothing_left(cluster)).await;
 
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
@@ -291,7 +303,8 @@ async fn a_waiter_acquires_after_another_library_releases() {
         eventually(SOON, "on all nodes", || cluster.iter().all(|server| server.exists(KEY))).await;
         let waiting = tokio::spawn(redlock.lock(KEY).into_future());
         until_waiting(redlock, KEY, 1).await;
-        // A value that is shown in quotes is known to be another library's, and is polled every 100 ms.
+        // A value that is shown in quotes is known to be another library's, and is polled every
+        // 100 ms.
         let found = redlock.inspect(KEY).await.expect("a key");
         assert!(found.holder().is_some_and(|holder| holder.starts_with('"')), "{kind:?}: {found}");
 
@@ -302,7 +315,8 @@ async fn a_waiter_acquires_after_another_library_releases() {
     with_each(check, TTL).await;
 }
 
-/// An expired lock passes to a waiter of another library, in either direction. The late release does not affect that one.
+/// An expired lock passes to a waiter of another library, in either direction. The late release
+/// does not affect that one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lock_passes_between_libraries() {
     let life = ms(2_000);
@@ -311,16 +325,29 @@ async fn an_expired_lock_passes_between_libraries() {
         let guard = redlock.lock(KEY).wait(SOON).await.expect("it runs out");
         let ours = quorum_value(cluster);
         assert!(!other.release().await && !other.extend().await, "{kind:?} has it still");
-        assert!(quorum_value(cluster) == ours && ours.is_some() && guard.is_valid(), "{kind:?} took it away");
+        assert!(
+            quorum_value(cluster) == ours && ours.is_some() && guard.is_valid(),
+            "{kind:?} took it away"
+        );
         guard.release().await.expect("still ours");
 
-        let guard = clients::client(cluster.urls()).await.lock(KEY).ttl(life).wait(SOON).await.expect("free");
+        let guard = clients::client(cluster.urls())
+            .await
+            .lock(KEY)
+            .ttl(life)
+            .wait(SOON)
+            .await
+            .expect("free");
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
         let theirs = quorum_value(cluster);
         let released = guard.release().await;
-        let over = matches!(released, Err(ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. }));
+        let over =
+            matches!(released, Err(ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. }));
         assert!(over, "{kind:?}: {released:?}");
-        assert!(quorum_value(cluster) == theirs && theirs.is_some(), "{kind:?}'s lock was taken away");
+        assert!(
+            quorum_value(cluster) == theirs && theirs.is_some(),
+            "{kind:?}'s lock was taken away"
+        );
         assert!(other.release().await, "{kind:?}");
     };
     with_each(check, life).await;

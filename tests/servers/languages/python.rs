@@ -1,4 +1,5 @@
-//! Clients of other languages, each in a process of its own. The test sends it commands line by line.
+//! Clients of other languages, each in a process of its own. The test sends it commands line by
+//! line.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};
@@ -17,8 +18,8 @@ pub fn packages() -> Option<PathBuf> {
 
 /// One lock of a Python client.
 ///
-/// It is a process of the standard library, and a blocking thread talks to it. Tokio's processes listen for a signal at
-/// their end, which would interrupt the harness while it asks a server.
+/// It is a process of the standard library, and a blocking thread talks to it. Tokio's processes
+/// listen for a signal at their end, which would interrupt the harness while it asks a server.
 pub struct Python {
     child: Child,
     commands: ChildStdin,
@@ -27,7 +28,13 @@ pub struct Python {
 
 impl Python {
     /// Starts the client. `kind` is its name in `client.py`.
-    pub async fn start(packages: &Path, kind: &str, key: &str, ttl: Duration, urls: &[String]) -> Self {
+    pub async fn start(
+        packages: &Path,
+        kind: &str,
+        key: &str,
+        ttl: Duration,
+        urls: &[String],
+    ) -> Self {
         let script = harness::top().join("tests/servers/languages/client.py");
         let mut command = Command::new("python3");
         command.arg("-B").arg(script).args([kind, key, &ttl.as_millis().to_string()]).args(urls);

@@ -1,5 +1,6 @@
-//! Copies of clients that cannot run here, as a server sees them: their commands, their values, when they try again, and
-//! what they undo. This was read from their public sources. None of their code is used here.
+//! Copies of clients that cannot run here, as a server sees them: their commands, their values,
+//! when they try again, and what they undo. This was read from their public sources. None of their
+//! code is used here.
 
 use std::time::Duration;
 
@@ -12,14 +13,15 @@ use tokio::time::Instant;
 /// The client that is copied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Manner {
-    /// node-redlock 5: takes and releases by scripts, with 16 random bytes in hex. It makes several tries with one value,
-    /// and undoes them only after the last.
+    /// node-redlock 5: takes and releases by scripts, with 16 random bytes in hex. It makes several
+    /// tries with one value, and undoes them only after the last.
     NodeRedlock,
     /// redsync 4, of Go: `SET … PX … NX`, 16 random bytes in base 64, undone after each try.
     Redsync,
     /// rslock 0.10, of Rust: `SET … NX PX`, 20 random bytes as they are, undone after each try.
     Rslock,
-    /// redlock-rb 2, of Ruby: a script that sets the key, or extends its own. The value is a uuid with dashes.
+    /// redlock-rb 2, of Ruby: a script that sets the key, or extends its own. The value is a uuid
+    /// with dashes.
     RedlockRb,
 }
 
@@ -44,10 +46,16 @@ impl Wire {
     pub async fn start(manner: Manner, key: &str, ttl: Duration, urls: &[String]) -> Self {
         let mut nodes = Vec::new();
         for url in urls {
-            let config =
-                redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+            let config = redis::AsyncConnectionConfig::new()
+                .set_connection_timeout(None)
+                .set_response_timeout(None);
             let client = Client::open(url.as_str()).expect("a url");
-            nodes.push(client.get_multiplexed_async_connection_with_config(&config).await.expect("connect"));
+            nodes.push(
+                client
+                    .get_multiplexed_async_connection_with_config(&config)
+                    .await
+                    .expect("connect"),
+            );
         }
         Self { manner, key: key.to_owned(), ttl, nodes, value: Vec::new() }
     }
@@ -141,10 +149,15 @@ impl Manner {
             Self::NodeRedlock => hex.into_bytes(),
             Self::Redsync => format!("{}==", &hex[..22]).into_bytes(),
             Self::Rslock => bytes.to_vec(),
-            Self::RedlockRb => {
-                format!("{}-{}-4{}-a{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
-                    .into_bytes()
-            }
+            Self::RedlockRb => format!(
+                "{}-{}-4{}-a{}-{}",
+                &hex[..8],
+                &hex[8..12],
+                &hex[13..16],
+                &hex[17..20],
+                &hex[20..]
+            )
+            .into_bytes(),
         }
     }
 }

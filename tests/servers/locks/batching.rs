@@ -1,6 +1,8 @@
-//! Releases, extensions and fencing counters that are ready together share a script, and each keeps its own outcome.
+//! Releases, extensions and fencing counters that are ready together share a script, and each keeps
+//! its own outcome.
 //!
-//! The clients run on the test's thread, so that which calls are ready together does not depend on scheduling.
+//! The clients run on the test's thread, so that which calls are ready together does not depend on
+//! scheduling.
 
 use clients::{SOON, builder, connected, keys_left, ms, scripts};
 use futures::future::{join_all, try_join_all};
@@ -40,12 +42,18 @@ async fn each_extension_in_a_batch_has_its_own_outcome() {
 
     let results = extend_all(&mut guards).await;
 
-    assert!(results[..2].iter().all(|it| matches!(it, Err(ExtendError::Lost { .. }))), "{results:?}");
+    assert!(
+        results[..2].iter().all(|it| matches!(it, Err(ExtendError::Lost { .. }))),
+        "{results:?}"
+    );
     let Err(ExtendError::Unconfirmed { report, .. }) = &results[2] else { panic!("{results:?}") };
     assert!(report.to_string().contains("WRONGTYPE"), "{report}");
     assert!(results[3..].iter().all(Result::is_ok), "{results:?}");
     let sent = scripts(&server) - before;
-    assert!((2..=4).contains(&sent), "{sent} scripts for one batch, k2 alone, and the releases of k0 and k1");
+    assert!(
+        (2..=4).contains(&sent),
+        "{sent} scripts for one batch, k2 alone, and the releases of k0 and k1"
+    );
 }
 
 /// The script for locks without a token skips `PTTL` where it can, and still shortens no TTL.
@@ -64,7 +72,10 @@ async fn each_plain_extension_has_its_own_outcome() {
 
     let results = extend_all(&mut guards).await;
 
-    assert!(results[..3].iter().all(|it| matches!(it, Err(ExtendError::Lost { .. }))), "{results:?}");
+    assert!(
+        results[..3].iter().all(|it| matches!(it, Err(ExtendError::Lost { .. }))),
+        "{results:?}"
+    );
     assert!(results[3..].iter().all(Result::is_ok), "{results:?}");
     if server.version().at_least((7, 0), (0, 0)) {
         assert_eq!(server.commandstats("pttl") - ttl_reads, 2, "only for k3 and k4");
@@ -141,7 +152,10 @@ async fn each_fencing_counter_in_a_batch_has_its_own_outcome() {
     let before = scripts(&server);
     let guards = lock_many(&redlock, true).await;
     assert_eq!(scripts(&server), before + 1);
-    assert!((0..LOCKS).all(|key| server.pttl(counter(key)).is_some_and(|ttl| ttl.as_secs() / 86_400 == 7)));
+    assert!(
+        (0..LOCKS)
+            .all(|key| server.pttl(counter(key)).is_some_and(|ttl| ttl.as_secs() / 86_400 == 7))
+    );
     let mut last: Vec<_> = guards.iter().map(token).collect();
     release_all(guards).await;
     last[..2].iter_mut().for_each(|number| *number += 600_000_000);
@@ -176,7 +190,10 @@ async fn a_refused_batch_falls_back_to_single_commands() {
             let mut guards = lock_many(redlock, fenced).await;
             assert!(extend_all(&mut guards).await.iter().all(Result::is_ok), "{fault:?}");
             let results = release_all(guards).await;
-            assert!(results.iter().all(Result::is_ok) && keys_left(&cluster) == 0, "{fault:?}: {results:?}");
+            assert!(
+                results.iter().all(Result::is_ok) && keys_left(&cluster) == 0,
+                "{fault:?}: {results:?}"
+            );
         }
     }
 }
@@ -220,10 +237,12 @@ async fn releases_of_separate_tasks_share_a_script() {
 async fn renewals_of_many_locks_share_scripts() {
     let server = Server::start();
     let redlock = connected(Redlock::builder().node(server.url()).keep_alive()).await;
-    let _guards = try_join_all((0..500).map(|key| redlock.acquire(format!("k{key}")))).await.expect("free");
+    let _guards =
+        try_join_all((0..500).map(|key| redlock.acquire(format!("k{key}")))).await.expect("free");
     let before = scripts(&server);
 
-    eventually(2 * SOON, "each lock is renewed twice", || server.commandstats("pexpire") >= 1_000).await;
+    eventually(2 * SOON, "each lock is renewed twice", || server.commandstats("pexpire") >= 1_000)
+        .await;
 
     let (sent, extensions) = (scripts(&server) - before, server.commandstats("pexpire"));
     assert!(sent <= extensions / 10, "{sent} scripts for {extensions} extensions");

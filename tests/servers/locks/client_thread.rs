@@ -1,4 +1,5 @@
-//! The client's own thread: it keeps locks while the caller's runtime is blocked, and stays out of the application's way.
+//! The client's own thread: it keeps locks while the caller's runtime is blocked, and stays out of
+//! the application's way.
 
 use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
@@ -56,7 +57,8 @@ fn a_lazily_built_client_serves_one_runtime_after_another() {
     let redlock = LazyLock::new(|| builder(cluster.urls()).build_lazy().unwrap());
     for runtime in [current_thread, multi_thread, current_thread] {
         runtime().block_on(async {
-            let _guard = redlock.try_acquire("k").await.expect("the first call waits for the connections");
+            let _guard =
+                redlock.try_acquire("k").await.expect("the first call waits for the connections");
         });
 
         assert_eq!(keys_left(&cluster), 0);
@@ -78,7 +80,8 @@ fn a_client_needs_no_tokio_runtime() {
     assert!(!server.exists("k"), "the last drop waits for the release");
 }
 
-/// The thread of a dropped client waits 500 ms for a frozen node. If the task waited too, no drop could be quicker.
+/// The thread of a dropped client waits 500 ms for a frozen node. If the task waited too, no drop
+/// could be quicker.
 #[tokio::test]
 async fn dropping_a_client_in_a_task_does_not_wait_for_the_network() {
     let mut shortest = Duration::MAX;
@@ -114,7 +117,8 @@ async fn child_process_counts_its_threads() {
     let Ok(node) = std::env::var("REDQUORUM_CHILD_NODES") else { return };
     let threads = || {
         let names = std::fs::read_dir("/proc/self/task").unwrap().flatten();
-        let names = names.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
+        let names =
+            names.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
         names.filter(|name| name.trim() == "redquorum").count()
     };
     for _ in 0..20 {
@@ -127,7 +131,8 @@ async fn child_process_counts_its_threads() {
     eventually(SOON, "no task is left", || runtime.num_alive_tasks() == 0).await;
 }
 
-/// An application may hold the lock of the stream that its log is written to, which would block the thread.
+/// An application may hold the lock of the stream that its log is written to, which would block the
+/// thread.
 #[tokio::test]
 async fn a_healthy_client_logs_only_at_debug_level() {
     let cluster = ServerSet::start(3);
@@ -141,18 +146,21 @@ async fn a_healthy_client_logs_only_at_debug_level() {
     assert!(redlock.close(SOON).await);
 
     let text = logs.text();
-    let is_loud = |line: &&str| ["INFO ", "WARN ", "ERROR "].iter().any(|level| line.starts_with(level));
+    let is_loud =
+        |line: &&str| ["INFO ", "WARN ", "ERROR "].iter().any(|level| line.starts_with(level));
     assert_eq!(text.lines().filter(is_loud).collect::<Vec<_>>(), [""; 0]);
     assert_eq!(text.matches("message=connected").count(), 3, "{text}");
 }
 
-/// The first lock on new servers is granted when their restart delay ends, and its work may hold the log's stream at once.
+/// The first lock on new servers is granted when their restart delay ends, and its work may hold
+/// the log's stream at once.
 #[tokio::test]
 async fn the_first_vote_of_a_new_server_is_logged_at_debug_level() {
     let cluster = ServerSet::just_started(1);
     let (logs, _listening) = LogCapture::start();
     let _redlock = Redlock::builder().nodes(cluster.urls()).ttl(TTL).build().await.unwrap();
-    let vote = || logs.text().lines().find(|line| line.contains("this node votes")).map(str::to_owned);
+    let vote =
+        || logs.text().lines().find(|line| line.contains("this node votes")).map(str::to_owned);
 
     eventually(2 * SOON, "the vote is logged", || vote().is_some()).await;
 

@@ -2,13 +2,15 @@
 
 use std::time::Instant;
 
-use clients::{SOON, client, connected, keys_left, lock_keys, resident, scripts, sets, without_timeouts};
+use clients::{
+    SOON, client, connected, keys_left, lock_keys, resident, scripts, sets, without_timeouts,
+};
 use futures::future::try_join_all;
 use harness::{Server, ServerSet, alone, eventually};
 use redis::FromRedisValue;
 
-/// How often a server has executed each command that came over a connection. Commands of scripts and of the harness do not
-/// count, nor does `PING`.
+/// How often a server has executed each command that came over a connection. Commands of scripts
+/// and of the harness do not count, nor does `PING`.
 fn commands(server: &Server) -> Vec<(String, u64)> {
     let text = String::from_redis_value(server.command(&["INFO", "commandstats"])).expect("a text");
     let calls = text.lines().filter_map(|line| {
@@ -20,8 +22,9 @@ fn commands(server: &Server) -> Vec<(String, u64)> {
     calls.collect()
 }
 
-/// An uncontended lock costs each node two commands, the second one at its release, and no connection of its own. Each
-/// write adds a `PING`, and a release can share its write with the next set.
+/// An uncontended lock costs each node two commands, the second one at its release, and no
+/// connection of its own. Each write adds a `PING`, and a release can share its write with the next
+/// set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
     const CYCLES: u64 = 100;
@@ -33,14 +36,18 @@ async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
     let sum = |server: &Server| commands(server).iter().map(|(_, calls)| calls).sum::<u64>();
     let pings = |server: &Server| server.commandstats("ping");
     let pings_before: Vec<_> = cluster.iter().map(pings).collect();
-    let before: Vec<_> = cluster.iter().map(|server| (sum(server), sets(server), scripts(server))).collect();
+    let before: Vec<_> =
+        cluster.iter().map(|server| (sum(server), sets(server), scripts(server))).collect();
 
     // In step with every node, because one that lags gets its releases in batches.
     for cycle in 0..CYCLES {
         let guard = redlock.try_acquire(format!("k{cycle}")).await.expect("acquired");
         for (server, (_, sets_before, scripts_before)) in cluster.iter().zip(&before) {
             eventually(SOON, "the set", || sets(server) > sets_before + cycle).await;
-            assert!(cycle > 0 || scripts(server) == *scripts_before, "no script before the release");
+            assert!(
+                cycle > 0 || scripts(server) == *scripts_before,
+                "no script before the release"
+            );
         }
         guard.release().await.expect("released");
     }
@@ -53,7 +60,11 @@ async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
         .await;
         // Probes go by time, not by locks: about ten commands every five seconds.
         let (extra, probes) = (sum(server) - all - 2 * CYCLES, 1 + started.elapsed().as_secs() / 5);
-        assert!(extra <= 15 * probes, "{extra} more in {probes} probe intervals: {:?}", commands(server));
+        assert!(
+            extra <= 15 * probes,
+            "{extra} more in {probes} probe intervals: {:?}",
+            commands(server)
+        );
         let pings = pings(server) - pings_before[index];
         assert!(pings <= 2 * CYCLES + 15 * probes, "{pings} in {probes} probe intervals");
         assert_eq!(sets(server) - sets_before, CYCLES);

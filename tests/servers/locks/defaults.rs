@@ -1,4 +1,5 @@
-//! `Redlock::connect` with no option at all: every primitive, as the first request after each kind of disturbance.
+//! `Redlock::connect` with no option at all: every primitive, as the first request after each kind
+//! of disturbance.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +9,21 @@ use redquorum::{AcquireError, Once, Redlock};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
-const PRIMITIVES: [&str; 10] =
-    ["try", "run", "fenced", "multi-key", "semaphore", "read", "write", "election", "once", "revoke"];
+const PRIMITIVES: [&str; 10] = [
+    "try",
+    "run",
+    "fenced",
+    "multi-key",
+    "semaphore",
+    "read",
+    "write",
+    "election",
+    "once",
+    "revoke",
+];
 
-/// Uses one primitive on free keys. Nothing waits that need not: a wait would hide a first attempt that failed.
+/// Uses one primitive on free keys. Nothing waits that need not: a wait would hide a first attempt
+/// that failed.
 async fn exercise(redlock: &Redlock, primitive: &str) -> anyhow::Result<()> {
     let key = &format!("{primitive}:{}", rand::random::<u64>());
     match primitive {
@@ -34,7 +46,9 @@ async fn exercise(redlock: &Redlock, primitive: &str) -> anyhow::Result<()> {
             assert_eq!(election.leader().await?.map(|leader| leader.term), Some(leadership.term()));
         }
         "once" => {
-            let job = || redlock.lock(key).once_per("today", DEFAULT_TTL * 10).run(async |_| anyhow::Ok(()));
+            let job = || {
+                redlock.lock(key).once_per("today", DEFAULT_TTL * 10).run(async |_| anyhow::Ok(()))
+            };
             assert!(matches!(job().await?, Once::Ran { recorded: true, .. }));
             assert!(matches!(job().await?, Once::AlreadyDone));
         }
@@ -53,13 +67,16 @@ async fn exercise(redlock: &Redlock, primitive: &str) -> anyhow::Result<()> {
 async fn each_after(redlock: &Redlock, mut disturb: impl AsyncFnMut()) {
     for primitive in PRIMITIVES {
         disturb().await;
-        exercise(redlock, primitive).await.unwrap_or_else(|error| panic!("{primitive}: {error:#?}"));
+        exercise(redlock, primitive)
+            .await
+            .unwrap_or_else(|error| panic!("{primitive}: {error:#?}"));
     }
 }
 
 /// Starts all primitives at once, so that each is the first request after what happened before.
 async fn all_at_once(redlock: &Redlock) {
-    let results = futures::future::join_all(PRIMITIVES.map(|primitive| exercise(redlock, primitive))).await;
+    let results =
+        futures::future::join_all(PRIMITIVES.map(|primitive| exercise(redlock, primitive))).await;
     for (primitive, result) in PRIMITIVES.iter().zip(results) {
         result.unwrap_or_else(|error| panic!("{primitive}: {error:#?}"));
     }
@@ -78,7 +95,8 @@ async fn until_all_vote(redlock: &Redlock) {
     eventually(DEFAULT_TTL + SOON, "all nodes vote", ready).await;
 }
 
-/// The first lock on new servers waits for the restart delay. After that, closed connections cost no request.
+/// The first lock on new servers waits for the restart delay. After that, closed connections cost
+/// no request.
 #[tokio::test]
 async fn defaults_work_on_new_servers_and_after_a_reconnect() {
     let cluster = ServerSet::just_started(5);
@@ -99,7 +117,8 @@ async fn defaults_work_on_new_servers_and_after_a_reconnect() {
     .await;
 }
 
-/// A restarted minority costs nothing. A restarted majority delays new locks until the forgotten ones have ended.
+/// A restarted minority costs nothing. A restarted majority delays new locks until the forgotten
+/// ones have ended.
 #[tokio::test]
 async fn defaults_work_after_a_restart() {
     let cluster = ServerSet::start(5);
@@ -121,8 +140,12 @@ async fn defaults_work_after_a_restart() {
 async fn defaults_work_after_an_idle_period() {
     let cluster = ServerSet::start(5);
     // Blocking the runtime then pauses the client.
-    let redlock =
-        Redlock::builder().nodes(cluster.urls()).on_current_runtime().build().await.expect("a quorum");
+    let redlock = Redlock::builder()
+        .nodes(cluster.urls())
+        .on_current_runtime()
+        .build()
+        .await
+        .expect("a quorum");
     until_all_vote(&redlock).await;
     tokio::time::sleep(ms(11_000)).await;
     all_at_once(&redlock).await;

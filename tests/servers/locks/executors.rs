@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use clients::{NEVER, SOON, without_timeouts};
 use harness::{ends, eventually_blocking};
 use redquorum::{
-    AcquireError, BuildError, ChangeError, ExtendError, Lost, Redlock, RedlockBuilder, ReleaseError,
-    ResumeError,
+    AcquireError, BuildError, ChangeError, ExtendError, Lost, Redlock, RedlockBuilder,
+    ReleaseError, ResumeError,
 };
 use tokio::runtime::{Builder, Runtime};
 
@@ -24,9 +24,14 @@ fn executors() -> [Executor; 7] {
         ("tokio, current thread, all", |work| {
             Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
         }),
-        ("tokio, current thread, bare", |work| Builder::new_current_thread().build().unwrap().block_on(work)),
+        ("tokio, current thread, bare", |work| {
+            Builder::new_current_thread().build().unwrap().block_on(work)
+        }),
         ("tokio, threads, all", |work| {
-            in_a_task(&Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap(), work)
+            in_a_task(
+                &Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap(),
+                work,
+            )
         }),
         ("tokio, threads, bare", |work| {
             in_a_task(&Builder::new_multi_thread().worker_threads(1).build().unwrap(), work)
@@ -76,13 +81,14 @@ async fn every_call(redlock: Redlock, server: &str) {
     renewed.release().await.unwrap();
 }
 
-/// Rule 10: every executor may poll a client's futures, also one without timers, and each call ends. The futures use the
-/// timers of the client's runtime.
+/// Rule 10: every executor may poll a client's futures, also one without timers, and each call
+/// ends. The futures use the timers of the client's runtime.
 #[test]
 fn every_async_method_works_on_any_executor() {
     let (home, server) = (home(), harness::Server::start());
     for (name, run) in executors() {
-        let (on_home, building, url) = (home.block_on(client(&server)), builder(&server), server.url());
+        let (on_home, building, url) =
+            (home.block_on(client(&server)), builder(&server), server.url());
         ends(name, move || {
             run(Box::pin(async move {
                 every_call(on_home.clone(), &url).await;
@@ -95,7 +101,8 @@ fn every_async_method_works_on_any_executor() {
     }
 }
 
-/// After the client's runtime has ended, each call ends on every executor, with an error that says so.
+/// After the client's runtime has ended, each call ends on every executor, with an error that says
+/// so.
 #[test]
 fn a_client_outlives_its_runtime_on_every_executor() {
     let server = harness::Server::start();
@@ -105,7 +112,8 @@ fn a_client_outlives_its_runtime_on_every_executor() {
             let (redlock, mut guard, other, parts) = home.block_on(async {
                 let redlock = client(&server).await;
                 let guard = redlock.acquire(format!("{name} {in_background} 1")).await.unwrap();
-                let other = redlock.lock(format!("{name} {in_background} 2")).keep_alive().await.unwrap();
+                let other =
+                    redlock.lock(format!("{name} {in_background} 2")).keep_alive().await.unwrap();
                 let parts = redlock.acquire(format!("{name} {in_background} 3")).await.unwrap();
                 (redlock, guard, other, parts.into_parts().await.unwrap())
             });
@@ -126,8 +134,9 @@ fn a_client_outlives_its_runtime_on_every_executor() {
                     assert_eq!(redlock.inspect(KEY).await.unwrap().holder(), None);
                     let resumed = redlock.resume(parts).await;
                     assert!(matches!(resumed, Err(ResumeError::RuntimeEnded)), "{resumed:?}");
-                    let changed =
-                        redlock.change_nodes([url.replace("redis://", "redis://default@")], []).await;
+                    let changed = redlock
+                        .change_nodes([url.replace("redis://", "redis://default@")], [])
+                        .await;
                     assert!(matches!(changed, Err(ChangeError::RuntimeEnded)), "{changed:?}");
                     let extended = guard.extend(Duration::from_secs(10)).await;
                     assert!(matches!(extended, Err(ExtendError::Closed { .. })), "{extended:?}");
@@ -142,8 +151,8 @@ fn a_client_outlives_its_runtime_on_every_executor() {
     }
 }
 
-/// The error says that the runtime in which the client was built has ended. Waiters get it as soon as that
-/// happens.
+/// The error says that the runtime in which the client was built has ended. Waiters get it as soon
+/// as that happens.
 #[test]
 fn using_a_client_from_an_ended_runtime_explains_the_error() {
     let server = harness::Server::start();
@@ -151,7 +160,8 @@ fn using_a_client_from_an_ended_runtime_explains_the_error() {
     let redlock = first.block_on(client(&server));
     let guard = first.block_on(redlock.acquire(KEY)).unwrap();
     let waiting = redlock.clone();
-    let waiter = thread::spawn(move || pollster::block_on(async { waiting.lock(KEY).wait_forever().await }));
+    let waiter =
+        thread::spawn(move || pollster::block_on(async { waiting.lock(KEY).wait_forever().await }));
     first.block_on(clients::until_waiting(&redlock, KEY, 1));
     drop(first);
 
@@ -165,8 +175,8 @@ fn using_a_client_from_an_ended_runtime_explains_the_error() {
     drop(guard);
 }
 
-/// When the client's runtime ends, all waiters end at once: those in the queue, and those that wait until the nodes are
-/// old enough to vote.
+/// When the client's runtime ends, all waiters end at once: those in the queue, and those that wait
+/// until the nodes are old enough to vote.
 #[test]
 fn waiters_end_with_the_runtime_of_the_client() {
     const WAITERS: usize = 100;
@@ -180,8 +190,11 @@ fn waiters_end_with_the_runtime_of_the_client() {
         };
         let redlock = home.block_on(builder.build()).unwrap();
         let held = old_enough.then(|| home.block_on(redlock.acquire(KEY)).unwrap());
-        let waits = (0..WAITERS).map(|_| redlock.lock(KEY).wait_forever().into_future()).collect::<Vec<_>>();
-        let waiter = thread::spawn(move || futures::executor::block_on(futures::future::join_all(waits)));
+        let waits = (0..WAITERS)
+            .map(|_| redlock.lock(KEY).wait_forever().into_future())
+            .collect::<Vec<_>>();
+        let waiter =
+            thread::spawn(move || futures::executor::block_on(futures::future::join_all(waits)));
         thread::sleep(Duration::from_millis(500));
         assert!(!waiter.is_finished());
 
@@ -195,8 +208,8 @@ fn waiters_end_with_the_runtime_of_the_client() {
     }
 }
 
-/// A thread may be in `block_on` on the client's runtime handle while that runtime shuts down. Tokio's own
-/// timers would panic.
+/// A thread may be in `block_on` on the client's runtime handle while that runtime shuts down.
+/// Tokio's own timers would panic.
 #[test]
 fn block_on_during_runtime_shutdown_returns_an_error() {
     let server = harness::Server::start();
@@ -206,7 +219,8 @@ fn block_on_during_runtime_shutdown_returns_an_error() {
         // The last one is left to its TTL.
         let key = format!("{KEY} {round}");
         let held = home.block_on(redlock.acquire(&key)).unwrap();
-        let waits = [redlock.lock(&key).wait_forever(), redlock.lock(&key).wait(Duration::from_secs(60))];
+        let waits =
+            [redlock.lock(&key).wait_forever(), redlock.lock(&key).wait(Duration::from_secs(60))];
         let waiters = waits.map(|lock| {
             let handle = home.handle().clone();
             thread::spawn(move || handle.block_on(lock.into_future()))
@@ -251,7 +265,8 @@ fn a_runtime_shutdown_while_new_nodes_connect_is_reported_as_such() {
     assert!(matches!(changed, Err(ChangeError::RuntimeEnded)), "{changed:?}");
 }
 
-/// A runtime that exists but is not driven blocks no guard call. The remaining work is done when it resumes.
+/// A runtime that exists but is not driven blocks no guard call. The remaining work is done when it
+/// resumes.
 #[test]
 fn a_stalled_runtime_does_not_block_guard_calls() {
     let server = harness::Server::start();
@@ -291,12 +306,16 @@ fn a_runtime_without_timers_or_io_is_refused() {
         let built = runtime.unwrap().block_on(builder(&server).on_current_runtime().build());
         assert!(matches!(built, Err(BuildError::NoRuntime)), "{built:?}");
     }
-    let built = bare().enable_all().build().unwrap().block_on(builder(&server).on_current_runtime().build());
+    let built = bare()
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(builder(&server).on_current_runtime().build());
     assert!(built.is_ok(), "{built:?}");
 }
 
-/// After close, extensions and releases end at once, and their errors say so, even before any task has noticed the
-/// close.
+/// After close, extensions and releases end at once, and their errors say so, even before any task
+/// has noticed the close.
 #[tokio::test]
 async fn extend_and_release_fail_at_once_after_close() {
     let server = harness::Server::start();
@@ -308,7 +327,10 @@ async fn extend_and_release_fail_at_once_after_close() {
 
     let extended = guard.extend(Duration::from_secs(10)).await;
     assert!(matches!(extended, Err(ExtendError::Closed { .. })), "{extended:?}");
-    assert!(matches!(renewed.extend(Duration::from_secs(10)).await, Err(ExtendError::Expired { .. })));
+    assert!(matches!(
+        renewed.extend(Duration::from_secs(10)).await,
+        Err(ExtendError::Expired { .. })
+    ));
     tokio::time::sleep(Duration::from_millis(50)).await;
     let released = guard.release().await;
     assert!(matches!(released, Err(ReleaseError::Closed { .. })), "{released:?}");
@@ -348,7 +370,10 @@ async fn extending_in_a_tight_loop_is_rate_limited() {
 
     let (began, mut calls) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(1) {
-        assert!(matches!(guard.extend(Duration::from_secs(10)).await, Err(ExtendError::Unconfirmed { .. })));
+        assert!(matches!(
+            guard.extend(Duration::from_secs(10)).await,
+            Err(ExtendError::Unconfirmed { .. })
+        ));
         assert!(matches!(
             renewed.extend(Duration::from_secs(10)).await,
             Err(ExtendError::Unconfirmed { .. })

@@ -20,7 +20,8 @@ fn multi_thread() -> Runtime {
     Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap()
 }
 
-/// Runs `work` on a thread with this name. A process would exit as soon as "main" has ended. Returns what a `static` would keep.
+/// Runs `work` on a thread with this name. A process would exit as soon as "main" has ended.
+/// Returns what a `static` would keep.
 fn on_thread<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> T {
     thread::Builder::new().name(name.into()).spawn(work).unwrap().join().unwrap()
 }
@@ -33,8 +34,8 @@ fn hold_in_a_task(guard: LockGuard) {
     });
 }
 
-/// The runtime drops its tasks in no fixed order. Unless the main thread has used the client, a process would exit as soon as
-/// that drop has returned.
+/// The runtime drops its tasks in no fixed order. Unless the main thread has used the client, a
+/// process would exit as soon as that drop has returned.
 #[test]
 fn guards_in_tasks_are_released_before_the_program_ends() {
     harness::no_late_replies("the end of a program waits only 500 ms for its releases");
@@ -54,10 +55,11 @@ fn guards_in_tasks_are_released_before_the_program_ends() {
                 runtime.block_on(async {
                     let redlock = building.build().await.unwrap();
                     // Blocks, since one of the runtimes has no timers.
-                    let are_up = || redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up);
+                    let are_up =
+                        || redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up);
                     harness::eventually_blocking(clients::SOON, "every node is connected", are_up);
-                    let requests =
-                        (0..300).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
+                    let requests = (0..300)
+                        .map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
                     futures::future::try_join_all(requests)
                         .await
                         .unwrap()
@@ -83,7 +85,8 @@ fn the_end_of_the_main_thread_releases_dropped_guards() {
     let building = builder([link.url()]);
     let _runtime = on_thread("main", || {
         let runtime = current_thread();
-        runtime.block_on(async { drop(building.build().await.unwrap().acquire("a").await.unwrap()) });
+        runtime
+            .block_on(async { drop(building.build().await.unwrap().acquire("a").await.unwrap()) });
         runtime
     });
     let left_by_async = lock_keys(&server);
@@ -127,7 +130,12 @@ fn locks_that_cannot_be_released_at_exit_cause_one_warning() {
         });
         drop(guards);
 
-        assert_eq!(logs.text().matches("call `close`").count(), earlier + 1, "{cause}: {}", logs.text());
+        assert_eq!(
+            logs.text().matches("call `close`").count(),
+            earlier + 1,
+            "{cause}: {}",
+            logs.text()
+        );
     }
 }
 
@@ -140,8 +148,8 @@ fn the_end_of_a_runtime_does_not_warn_of_held_locks() {
 
         let logged = on_thread(name, || {
             let (logs, _listening) = LogCapture::start();
-            let guard =
-                current_thread().block_on(async { building.build().await.unwrap().acquire("k").await });
+            let guard = current_thread()
+                .block_on(async { building.build().await.unwrap().acquire("k").await });
             current_thread().block_on(guard.unwrap().release()).unwrap();
             logs.text()
         });
@@ -154,7 +162,8 @@ fn the_end_of_a_runtime_does_not_warn_of_held_locks() {
 #[test]
 fn the_end_of_a_runtime_does_not_wait_for_a_hung_minority() {
     let cluster = ServerSet::start(3);
-    for (name, keeps_client) in [("main", true), ("main", false), ("other", true), ("other", false)] {
+    for (name, keeps_client) in [("main", true), ("main", false), ("other", true), ("other", false)]
+    {
         let times = (0..5).map(|_| {
             let hung = Proxy::start(&cluster[2]);
             let urls = [cluster[0].url(), cluster[1].url(), hung.url()];
@@ -214,7 +223,8 @@ fn no_kind_of_runtime_panics_at_its_end() {
                 let runtime = start();
                 let redlock = runtime.block_on(async {
                     let redlock = building.build().await.unwrap();
-                    let guards = try_join_all((0..10).map(|key| redlock.acquire(format!("k{key}")))).await;
+                    let guards =
+                        try_join_all((0..10).map(|key| redlock.acquire(format!("k{key}")))).await;
                     guards.unwrap().into_iter().for_each(end_guard);
                     redlock
                 });
@@ -228,7 +238,8 @@ fn no_kind_of_runtime_panics_at_its_end() {
     assert_eq!(PANICS.load(Ordering::SeqCst), 0);
 }
 
-/// A blocking client calls the credentials provider on its thread, so that can block it as a log writer can.
+/// A blocking client calls the credentials provider on its thread, so that can block it as a log
+/// writer can.
 #[test]
 fn dropping_a_blocking_client_returns_although_its_thread_is_blocked() {
     let server = Server::start();

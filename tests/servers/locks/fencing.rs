@@ -1,4 +1,5 @@
-//! Fencing tokens on real servers: they increase even if clocks are wrong and nodes lose their data.
+//! Fencing tokens on real servers: they increase even if clocks are wrong and nodes lose their
+//! data.
 
 use std::future::IntoFuture;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -6,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clients::{SOON, TTL, builder, client, lock_keys, ms};
 use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::{
-    AcquireError, BuildError, ExtendError, FencingToken, InvalidRequest, LockGuard, Outcome, Redlock,
-    ResumeError,
+    AcquireError, BuildError, ExtendError, FencingToken, InvalidRequest, LockGuard, Outcome,
+    Redlock, ResumeError,
 };
 
 const YEAR: i64 = 365 * 86_400 * 1_000_000;
@@ -41,15 +42,16 @@ fn counter(server: &Server) -> Option<(u64, Duration)> {
     Some((number, server.pttl(COUNTER)?))
 }
 
-/// The longest TTL of any counter of `k`. A new counter has no TTL until its client has seen that it is new.
+/// The longest TTL of any counter of `k`. A new counter has no TTL until its client has seen that
+/// it is new.
 async fn longest_life(cluster: &ServerSet) -> Duration {
     let lives = || cluster.iter().filter_map(counter).map(|(_, life)| life);
     eventually(SOON, "each counter has an end", || lives().all(|life| life < Duration::MAX)).await;
     lives().max().expect("a counter")
 }
 
-/// Many holders of several clients take the lock. Some wait in the queue, and some are killed in the middle. Each token
-/// is greater than all earlier ones.
+/// Many holders of several clients take the lock. Some wait in the queue, and some are killed in
+/// the middle. Each token is greater than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_with_each_holder() {
     let cluster = ServerSet::start(5);
@@ -94,22 +96,24 @@ async fn fencing_tokens_increase_while_nodes_are_wiped_in_turn() {
     }
 }
 
-/// Tokens rise while nodes are down in turn, so that their counters fall behind. The counter of each node
-/// that grants is raised.
+/// Tokens rise while nodes are down in turn, so that their counters fall behind. The counter of
+/// each node that grants is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_while_nodes_are_down_in_turn() {
     let cluster = ServerSet::start(3);
     // From the second holder on, all clocks are behind, so that only the counters make tokens rise.
     let right = client(cluster.urls()).await;
     let proxies = cluster.proxies();
-    let behind = builder(proxies.iter().map(Proxy::url)).wall_clock_off(-YEAR).build().await.expect("nodes");
+    let behind =
+        builder(proxies.iter().map(Proxy::url)).wall_clock_off(-YEAR).build().await.expect("nodes");
     let mut last = token(&right, "k").await;
     for round in 0..6 {
         // The node is cut off, so that it does not receive the requests later.
         let away = &proxies[round % 3];
         away.refuse();
         away.reset();
-        let is_away = |votes: &[Outcome]| votes.iter().any(|vote| matches!(vote, Outcome::NotSent(_)));
+        let is_away =
+            |votes: &[Outcome]| votes.iter().any(|vote| matches!(vote, Outcome::NotSent(_)));
         clients::until_votes(&behind, is_away).await;
         for _ in 0..3 {
             let next = token(&behind, "k").await;
@@ -121,8 +125,8 @@ async fn fencing_tokens_increase_while_nodes_are_down_in_turn() {
     }
 }
 
-/// A client whose clock is ten years ahead moves tokens by ten seconds. One whose clock is behind does not move them.
-/// Tokens rise all the same.
+/// A client whose clock is ten years ahead moves tokens by ten seconds. One whose clock is behind
+/// does not move them. Tokens rise all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
     let cluster = ServerSet::start(3);
@@ -138,18 +142,23 @@ async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
             let next = token(redlock, "k").await;
             assert!(next > last, "{next} after {last}");
             last = next;
-            assert!(next.as_u64() < now_micros() + 10_000_000 + 1_000, "{next} at {}", now_micros());
+            assert!(
+                next.as_u64() < now_micros() + 10_000_000 + 1_000,
+                "{next} at {}",
+                now_micros()
+            );
         }
     }
 }
 
-/// Close to 2^53, the acquire and each node's reply report that tokens are exhausted, and the attempt leaves
-/// no key. The lock can still be acquired without a token.
+/// Close to 2^53, the acquire and each node's reply report that tokens are exhausted, and the
+/// attempt leaves no key. The lock can still be acquired without a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exhausted_counters_are_an_error() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let set = |number| cluster.iter().for_each(|server| server.set_fencing_counter(COUNTER, number));
+    let set =
+        |number| cluster.iter().for_each(|server| server.set_fencing_counter(COUNTER, number));
 
     for is_number in [true, false] {
         set(END - 1);
@@ -157,11 +166,15 @@ async fn exhausted_counters_are_an_error() {
             cluster.command(&["SET", COUNTER, "no counter"]);
         }
         let refused = redlock.lock("k").fenced().without_waiting().await;
-        let Err(AcquireError::TokensExhausted { key, report }) = refused else { panic!("{refused:?}") };
+        let Err(AcquireError::TokensExhausted { key, report }) = refused else {
+            panic!("{refused:?}")
+        };
         assert!(key == "k" && report.granted() == 0, "{report}");
-        let spent = |outcome: &Outcome| matches!(outcome, Outcome::Refused(why) if why.contains("counter"));
+        let spent =
+            |outcome: &Outcome| matches!(outcome, Outcome::Refused(why) if why.contains("counter"));
         assert!(clients::count(&report, spent) >= 2, "{report}");
-        eventually(SOON, "nothing is left", || cluster.iter().all(|server| !server.exists("k"))).await;
+        eventually(SOON, "nothing is left", || cluster.iter().all(|server| !server.exists("k")))
+            .await;
     }
     // Waiting does not help, so the client does not wait, nor enter the queue.
     let holder = clients::held_on_all(&redlock, "k").await;
@@ -170,17 +183,24 @@ async fn exhausted_counters_are_an_error() {
     let waits = tokio::spawn(redlock.lock("k").fenced().wait_forever().into_future());
     eventually(SOON, "the waiter has asked", || commands() > before).await;
     holder.release().await.expect("a quorum confirms");
-    for waited in [waits.await.expect("no panic"), redlock.lock("k").fenced().wait_forever().await] {
+    for waited in [waits.await.expect("no panic"), redlock.lock("k").fenced().wait_forever().await]
+    {
         assert!(matches!(waited, Err(AcquireError::TokensExhausted { .. })), "{waited:?}");
     }
 
-    redlock.try_acquire("k").await.expect("without a token").release().await.expect("a quorum confirms");
+    redlock
+        .try_acquire("k")
+        .await
+        .expect("without a token")
+        .release()
+        .await
+        .expect("a quorum confirms");
     set(END - 2);
     assert_eq!(token(&redlock, "k").await, FencingToken::new(END - 1), "the last there is");
 }
 
-/// If one node's counter is set to any number, it costs at most that node's vote. Tokens go on, and no other node's
-/// counter is raised by it.
+/// If one node's counter is set to any number, it costs at most that node's vote. Tokens go on, and
+/// no other node's counter is raised by it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
     harness::no_late_replies("hundreds of round trips in a row");
@@ -188,8 +208,10 @@ async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
     let redlock = client(cluster.urls()).await;
     let mut last = token(&redlock, "k").await;
     // From an hour ahead to the end, and of each size.
-    let sizes = (0..64).flat_map(|bits| [1 << bits, (1 << bits) | rand::random_range(0..1_u64 << bits)]);
-    let ends = [last.as_u64() + 3_600_000_000, 5_000_000_000_000_000, END - 4, END - 1, END, u64::MAX];
+    let sizes =
+        (0..64).flat_map(|bits| [1 << bits, (1 << bits) | rand::random_range(0..1_u64 << bits)]);
+    let ends =
+        [last.as_u64() + 3_600_000_000, 5_000_000_000_000_000, END - 4, END - 1, END, u64::MAX];
     for number in sizes.chain(ends) {
         cluster[2].set_fencing_counter(COUNTER, number);
         for _ in 0..3 {
@@ -212,7 +234,8 @@ async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
     cluster[2].set_fencing_counter(COUNTER, END - 4);
     let refused = redlock.lock("k").fenced().without_waiting().await;
     let Err(AcquireError::NoQuorum { report, .. }) = refused else { panic!("{refused:?}") };
-    let told = |outcome: &Outcome| matches!(outcome, Outcome::NonVoting(why) if why.contains("counter"));
+    let told =
+        |outcome: &Outcome| matches!(outcome, Outcome::NonVoting(why) if why.contains("counter"));
     assert_eq!(clients::count(&report, told), 1, "{report}");
 }
 
@@ -228,13 +251,17 @@ async fn parts_with_a_forged_token_are_refused() {
     assert_ne!(parts, forged);
 
     let refused = redlock.resume(serde_json::from_str(&forged).expect("parts")).await;
-    assert!(matches!(refused, Err(ResumeError::Invalid(InvalidRequest::TokenTooHigh))), "{refused:?}");
-    let guard = redlock.resume(serde_json::from_str(&parts).expect("parts")).await.expect("still held");
+    assert!(
+        matches!(refused, Err(ResumeError::Invalid(InvalidRequest::TokenTooHigh))),
+        "{refused:?}"
+    );
+    let guard =
+        redlock.resume(serde_json::from_str(&parts).expect("parts")).await.expect("still held");
     assert_eq!(guard.fencing_token(), Some(token));
 }
 
-/// If other data of any type has a counter's name, no fenced lock can be acquired, and the error says so. A lock that
-/// is already held stays held for its validity.
+/// If other data of any type has a counter's name, no fenced lock can be acquired, and the error
+/// says so. A lock that is already held stays held for its validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
     let cluster = ServerSet::start(3);
@@ -245,20 +272,26 @@ async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
         let replace = || cluster.command(&["EVAL", script, "1", COUNTER, foreign]);
         replace();
         let refused = redlock.lock("k").fenced().wait(SOON).await;
-        assert!(matches!(refused, Err(AcquireError::TokensExhausted { .. })), "{foreign:?}: {refused:?}");
+        assert!(
+            matches!(refused, Err(AcquireError::TokensExhausted { .. })),
+            "{foreign:?}: {refused:?}"
+        );
         cluster.command(&["DEL", COUNTER]);
 
         let (mut guard, _) = take(&redlock, "k").await;
         replace();
         let refused = guard.extend(TTL).await;
-        assert!(matches!(refused, Err(ExtendError::Unconfirmed { .. })), "{foreign:?}: {refused:?}");
+        assert!(
+            matches!(refused, Err(ExtendError::Unconfirmed { .. })),
+            "{foreign:?}: {refused:?}"
+        );
         assert!(guard.is_valid());
         guard.release().await.expect("a quorum confirms");
     }
 }
 
-/// A lock that is resumed in another client keeps its own counters, whose names come from the prefix. Counters of a
-/// client with another prefix do not count.
+/// A lock that is resumed in another client keeps its own counters, whose names come from the
+/// prefix. Counters of a client with another prefix do not count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resume_with_a_different_prefix_is_refused() {
     let cluster = ServerSet::with_prefix(3, "app:");
@@ -274,8 +307,8 @@ async fn a_resume_with_a_different_prefix_is_refused() {
     assert_eq!(cluster.iter().find_map(strays), None);
 }
 
-/// A counter is kept for the retention and up to an eighth longer, counted from the later of two times: the node's and
-/// the counter's own. Without a counter, tokens rise by the clock.
+/// A counter is kept for the retention and up to an eighth longer, counted from the later of two
+/// times: the node's and the counter's own. Without a counter, tokens rise by the clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counters_are_kept_for_their_retention() {
     let cluster = ServerSet::start(3);
@@ -297,13 +330,15 @@ async fn counters_are_kept_for_their_retention() {
 
     cluster.command(&["DEL", COUNTER]);
     let first = token(&short, "k").await;
-    eventually(2 * SOON, "the counters expire", || cluster.iter().all(|server| counter(server).is_none()))
-        .await;
+    eventually(2 * SOON, "the counters expire", || {
+        cluster.iter().all(|server| counter(server).is_none())
+    })
+    .await;
     assert!(token(&short, "k").await > first);
 }
 
-/// Manual and automatic extensions keep the counter for as long as the lock is held. They also restore a lost
-/// counter, whether or not the lock's key was lost too.
+/// Manual and automatic extensions keep the counter for as long as the lock is held. They also
+/// restore a lost counter, whether or not the lock's key was lost too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_renew_and_restore_the_counter() {
     let cluster = ServerSet::start(3);
@@ -311,7 +346,8 @@ async fn extensions_renew_and_restore_the_counter() {
     let redlock = builder(cluster.urls()).ttl(ttl).fencing_retention(ms(4_100)).max_ttl(ttl);
     let redlock = clients::settled(redlock).await;
     let everywhere = |token: FencingToken| {
-        let stands = |server: &Server| counter(server).is_some_and(|(number, _)| number >= token.as_u64());
+        let stands =
+            |server: &Server| counter(server).is_some_and(|(number, _)| number >= token.as_u64());
         cluster.iter().all(stands)
     };
 
@@ -319,7 +355,8 @@ async fn extensions_renew_and_restore_the_counter() {
     cluster.key_on_all("k", SOON).await;
     cluster[0].command(&["DEL", COUNTER]);
     cluster[1].command(&["DEL", "k", COUNTER]);
-    // An extension returns with the second reply. A node that replies later is repaired by the next one.
+    // An extension returns with the second reply. A node that replies later is repaired by the next
+    // one.
     let started = std::time::Instant::now();
     while !everywhere(first) {
         assert!(started.elapsed() < SOON, "the counters are back");
@@ -337,13 +374,17 @@ async fn extensions_renew_and_restore_the_counter() {
     assert!(second > first && plain.fencing_token().is_none());
     cluster[2].command(&["DEL", COUNTER]);
     tokio::time::sleep(2 * ttl).await;
-    assert!(renewed.is_valid() && plain.is_valid() && everywhere(second), "longer than the retention");
-    let fences = |server: &Server| server.keys().iter().filter(|key| key.ends_with(":fence")).count();
+    assert!(
+        renewed.is_valid() && plain.is_valid() && everywhere(second),
+        "longer than the retention"
+    );
+    let fences =
+        |server: &Server| server.keys().iter().filter(|key| key.ends_with(":fence")).count();
     assert_eq!(fences(&cluster[0]), 1, "none for the plain lock");
 }
 
-/// Holders without a token do not touch the counters. The next holder with a token gets a greater one than the last
-/// holder with a token.
+/// Holders without a token do not touch the counters. The next holder with a token gets a greater
+/// one than the last holder with a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfenced_holders_leave_counters_alone() {
     let cluster = ServerSet::start(3);
@@ -356,14 +397,21 @@ async fn unfenced_holders_leave_counters_alone() {
         let waiter = tokio::spawn(async move { waits.acquire("k").await });
         clients::until_waiting(&redlock, "k", 1).await;
         guard.release().await.expect("a quorum confirms");
-        waiter.await.expect("no panic").expect("handed over").release().await.expect("a quorum confirms");
+        waiter
+            .await
+            .expect("no panic")
+            .expect("handed over")
+            .release()
+            .await
+            .expect("a quorum confirms");
     }
     assert!(cluster.iter().all(|server| counter(server).is_none()));
 
     let other = client(cluster.urls()).await;
     let first = token(&other, "k").await;
     assert!(other.close(SOON).await, "all that it sent is answered");
-    let counters = || cluster.iter().map(|server| server.fencing_counter(COUNTER)).collect::<Vec<_>>();
+    let counters =
+        || cluster.iter().map(|server| server.fencing_counter(COUNTER)).collect::<Vec<_>>();
     let before = counters();
     let mut guard = redlock.try_acquire("k").await.expect("a quorum grants");
     guard.extend(TTL).await.expect("a quorum confirms");
@@ -418,8 +466,8 @@ async fn a_resumed_lock_keeps_its_token() {
     .await;
 }
 
-/// Without fencing, no key is left on the servers. With fencing, one counter for each name is left. It expires, and has
-/// the prefix and the hash tag of the key.
+/// Without fencing, no key is left on the servers. With fencing, one counter for each name is left.
+/// It expires, and has the prefix and the hash tag of the key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_leaves_one_expiring_counter_per_key() {
     let cluster = ServerSet::with_prefix(3, "app:");
@@ -427,9 +475,16 @@ async fn fencing_leaves_one_expiring_counter_per_key() {
     let names: Vec<_> =
         (0..20).map(|i| if i % 2 == 0 { format!("n{i}") } else { format!("{{n{i}}}x") }).collect();
     for name in &names {
-        redlock.try_acquire(name).await.expect("a quorum grants").release().await.expect("a quorum confirms");
+        redlock
+            .try_acquire(name)
+            .await
+            .expect("a quorum grants")
+            .release()
+            .await
+            .expect("a quorum confirms");
     }
-    eventually(SOON, "all are free", || cluster.iter().all(|server| lock_keys(server).is_empty())).await;
+    eventually(SOON, "all are free", || cluster.iter().all(|server| lock_keys(server).is_empty()))
+        .await;
     let counters = |server: &Server| {
         let keys = server.keys().into_iter();
         keys.filter(|key| key.ends_with(":redquorum:fence")).collect::<Vec<_>>()
@@ -447,21 +502,31 @@ async fn fencing_leaves_one_expiring_counter_per_key() {
         for key in counters(server) {
             assert!(key.starts_with("app:"), "{key}");
             // A new counter gets its TTL right after the claim.
-            let ends = || server.pttl(&key).is_some_and(|life| life <= Duration::from_secs(8 * 86_400));
+            let ends =
+                || server.pttl(&key).is_some_and(|life| life <= Duration::from_secs(8 * 86_400));
             eventually(SOON, "it ends", ends).await;
         }
-        assert!(server.exists("app:{app:n0}:redquorum:fence") && server.exists("app:{n1}x:redquorum:fence"));
+        assert!(
+            server.exists("app:{app:n0}:redquorum:fence")
+                && server.exists("app:{n1}x:redquorum:fence")
+        );
     }
     let reserved = redlock.try_acquire("x:redquorum:fence").await;
     assert!(matches!(reserved, Err(AcquireError::Invalid(InvalidRequest::ReservedKey { .. }))));
 }
 
-/// A retention is refused before anything is sent if a held lock's counter could expire, or if it is too
-/// large for the servers.
+/// A retention is refused before anything is sent if a held lock's counter could expire, or if it
+/// is too large for the servers.
 #[tokio::test]
 async fn impossible_retentions_are_refused() {
-    for retention in [Duration::ZERO, ms(29_999), Duration::from_secs(101 * 365 * 86_400), Duration::MAX] {
-        let built = builder(["redis://127.0.0.1:1"]).fencing_retention(retention).max_ttl(TTL).build().await;
+    for retention in
+        [Duration::ZERO, ms(29_999), Duration::from_secs(101 * 365 * 86_400), Duration::MAX]
+    {
+        let built = builder(["redis://127.0.0.1:1"])
+            .fencing_retention(retention)
+            .max_ttl(TTL)
+            .build()
+            .await;
         let Err(BuildError::Invalid(InvalidRequest::FencingRetention { least, .. })) = built else {
             panic!("{retention:?}: {built:?}");
         };

@@ -27,7 +27,8 @@ struct Account {
     is_stalled: bool,
 }
 
-/// Like a database server, it finishes a commit that it has received, even if nobody waits for the reply.
+/// Like a database server, it finishes a commit that it has received, even if nobody waits for the
+/// reply.
 #[derive(Clone, Default)]
 struct Store(watch::Sender<Account>);
 
@@ -47,7 +48,10 @@ impl Store {
     }
 
     async fn until(&self, condition: impl FnMut(&Account) -> bool) {
-        timeout(SOON, self.0.subscribe().wait_for(condition)).await.expect("in time").expect("the store");
+        timeout(SOON, self.0.subscribe().wait_for(condition))
+            .await
+            .expect("in time")
+            .expect("the store");
     }
 }
 
@@ -64,9 +68,14 @@ async fn with_run(State(service): State<Arc<Service>>, Path(amount): Path<u64>) 
     status(redlock.lock(KEY).run(async move |_guard| store.credit(amount).await).await)
 }
 
-async fn with_run_to_completion(State(service): State<Arc<Service>>, Path(amount): Path<u64>) -> StatusCode {
+async fn with_run_to_completion(
+    State(service): State<Arc<Service>>,
+    Path(amount): Path<u64>,
+) -> StatusCode {
     let Service { redlock, store, handlers: _running } = (*service).clone();
-    status(redlock.lock(KEY).run_to_completion(async move |_guard| store.credit(amount).await).await)
+    status(
+        redlock.lock(KEY).run_to_completion(async move |_guard| store.credit(amount).await).await,
+    )
 }
 
 fn status(result: Result<(), Error>) -> StatusCode {
@@ -75,20 +84,22 @@ fn status(result: Result<(), Error>) -> StatusCode {
 
 async fn send_credit(address: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.expect("connected");
-    let request = b"POST /credit/1 HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    let request =
+        b"POST /credit/1 HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
     stream.write_all(request).await.expect("sent");
     stream
 }
 
-/// In each round, one service's caller hangs up during its commit, while the other's waits for the lock. Returns how many
-/// committed credits the balance lacks.
+/// In each round, one service's caller hangs up during its commit, while the other's waits for the
+/// lock. Returns how many committed credits the balance lacks.
 async fn lost_credits(handler: MethodRouter<Arc<Service>>) -> u64 {
     let (servers, store) = (ServerSet::start(3), Store::default());
     let mut services = Vec::new();
     for _ in 0..2 {
         let redlock = connected(Redlock::builder().nodes(servers.urls())).await;
         let service = Arc::new(Service { redlock, store: store.clone(), handlers: Arc::default() });
-        let app = Router::new().route("/credit/{amount}", handler.clone()).with_state(service.clone());
+        let app =
+            Router::new().route("/credit/{amount}", handler.clone()).with_state(service.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         services.push((service, listener.local_addr().expect("an address")));
         tokio::spawn(axum::serve(listener, app).into_future());
@@ -105,7 +116,8 @@ async fn lost_credits(handler: MethodRouter<Arc<Service>>) -> u64 {
         until_waiting(&first.redlock, KEY, 1).await;
 
         drop(impatient);
-        eventually(SOON, "axum drops the handler", || Arc::strong_count(&first.handlers) == 1).await;
+        eventually(SOON, "axum drops the handler", || Arc::strong_count(&first.handlers) == 1)
+            .await;
         // If the lock was released, the waiter gets it now, and reads the old balance.
         let _ = timeout(ms(300), store.until(|account| account.reads == 2 * round + 2)).await;
         store.0.send_modify(|account| account.is_stalled = false);

@@ -1,4 +1,5 @@
-//! Input that cannot work is refused before anything is sent. The error has a type, and quotes the input.
+//! Input that cannot work is refused before anything is sent. The error has a type, and quotes the
+//! input.
 
 use std::future::{Future, IntoFuture};
 use std::time::Duration;
@@ -38,7 +39,8 @@ async fn zero_or_too_many_nodes_are_refused() {
     assert!(given == 1_000 && maximum < 1_000);
 }
 
-/// The same server twice would vote twice. Another database or user does not make it another server.
+/// The same server twice would vote twice. Another database or user does not make it another
+/// server.
 #[tokio::test]
 async fn duplicate_addresses_are_refused() {
     let (untouched, url) = Untouched::start();
@@ -47,7 +49,9 @@ async fn duplicate_addresses_are_refused() {
     for again in [url.clone(), format!("{url}/3"), format!("redis://user:pw@127.0.0.1:{port}")] {
         let nodes = [url.clone(), "redis://127.0.0.1:1".to_owned(), again.clone()];
         let error = builder(nodes).build().await.expect_err("one server twice");
-        let BuildError::DuplicateNode { first, second, address } = &error else { panic!("{error:?}") };
+        let BuildError::DuplicateNode { first, second, address } = &error else {
+            panic!("{error:?}")
+        };
         assert_eq!((*first, *second), (1, 3), "{again}");
         assert!(
             address.contains(&port.to_string()) && error.to_string().contains(address.as_str()),
@@ -77,7 +81,9 @@ async fn malformed_addresses_are_reported_by_position() {
     ];
     for address in malformed {
         let error = builder([url.as_str(), address]).build().await.map(drop);
-        let Err(error @ BuildError::MalformedUrl { .. }) = error else { panic!("{address:?}: {error:?}") };
+        let Err(error @ BuildError::MalformedUrl { .. }) = error else {
+            panic!("{address:?}: {error:?}")
+        };
         let text = format!("{error} {error:?}");
         assert!(!text.contains("S3ntinel"), "{text}");
         assert!(error.to_string().contains("node 2: "), "{address:?}: {error}");
@@ -157,17 +163,26 @@ async fn timeouts_that_contradict_the_ttl_are_refused() {
     let base = || Redlock::builder().node(&url).ttl(ms(1_000));
 
     let slow = base().reply_timeout(ms(2_000)).build().await.expect_err("longer than the TTL");
-    assert!(matches!(slow, BuildError::Invalid(InvalidRequest::ReplyTimeoutTooLong { .. })), "{slow:?}");
+    assert!(
+        matches!(slow, BuildError::Invalid(InvalidRequest::ReplyTimeoutTooLong { .. })),
+        "{slow:?}"
+    );
     let text = slow.to_string();
     assert!(text.contains("2s") && text.contains("1s"), "{text}");
     let greedy = base().min_validity(ms(1_000)).build().await.expect_err("all of the TTL");
-    assert!(matches!(greedy, BuildError::Invalid(InvalidRequest::MinValidityTooLong { .. })), "{greedy:?}");
+    assert!(
+        matches!(greedy, BuildError::Invalid(InvalidRequest::MinValidityTooLong { .. })),
+        "{greedy:?}"
+    );
     for (name, builder) in [
         ("reply timeout", base().reply_timeout(Duration::ZERO)),
         ("connect timeout", base().connect_timeout(Duration::ZERO)),
     ] {
         let error = builder.build().await.expect_err("zero");
-        assert!(matches!(error, BuildError::Invalid(InvalidRequest::ZeroTimeout { .. })), "{error:?}");
+        assert!(
+            matches!(error, BuildError::Invalid(InvalidRequest::ZeroTimeout { .. })),
+            "{error:?}"
+        );
         assert!(error.to_string().contains(name), "{error}");
     }
     let max = base().max_ttl(ms(500)).build().await.expect_err("the TTL is above the maximum");
@@ -188,7 +203,8 @@ async fn timeouts_that_contradict_the_ttl_are_refused() {
 fn building_on_a_missing_runtime_is_an_error() {
     let mut building = Box::pin(builder(["redis://127.0.0.1:1"]).on_current_runtime().build());
 
-    let polled = building.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
+    let polled =
+        building.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
 
     assert!(matches!(polled, std::task::Poll::Ready(Err(BuildError::NoRuntime))), "{polled:?}");
 }
@@ -220,7 +236,8 @@ fn futures_are_send_and_handles_are_sync() {
 #[test]
 fn connect_accepts_a_node_list_in_one_string() -> Result<(), redquorum::Error> {
     let cluster = ServerSet::start(3);
-    let list: String = cluster.iter().map(|server| format!("127.0.0.1:{}, ", server.port())).collect();
+    let list: String =
+        cluster.iter().map(|server| format!("127.0.0.1:{}, ", server.port())).collect();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     assert_eq!(runtime.block_on(redquorum::Redlock::connect(&list))?.nodes().len(), 3);
 

@@ -1,9 +1,9 @@
-//! Key TTLs: no command shortens the TTL of a key that its holder relies on, and no script confirms a TTL
-//! that the key did not get.
+//! Key TTLs: no command shortens the TTL of a key that its holder relies on, and no script confirms
+//! a TTL that the key did not get.
 //!
-//! The first part runs on real servers, as users with fewer and fewer ACL permissions. The second part runs
-//! the library's scripts with a mock `redis` table, so that a key can expire between two commands of a
-//! script, as on servers whose clock advances while a script runs.
+//! The first part runs on real servers, as users with fewer and fewer ACL permissions. The second
+//! part runs the library's scripts with a mock `redis` table, so that a key can expire between two
+//! commands of a script, as on servers whose clock advances while a script runs.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use redquorum::testing::RawNode;
 const KEY: &str = "k";
 const COUNTER: &str = "{k}:redquorum:fence";
 
-/// The TTL that an older or weaker command requests, and the TTL that the holder relies on. They differ by
-/// more than a test takes.
+/// The TTL that an older or weaker command requests, and the TTL that the holder relies on. They
+/// differ by more than a test takes.
 const SHORT: Duration = Duration::from_secs(15);
 const LONG: Duration = Duration::from_secs(90);
 
@@ -37,13 +37,19 @@ fn owner_text() -> String {
     String::from_utf8_lossy(&owner().to_hex()).into_owned()
 }
 
-/// Every operation that sets the TTL of its owner's key, each with the operations that share its batch.
+/// Every operation that sets the TTL of its owner's key, each with the operations that share its
+/// batch.
 fn lengthening(ttl: Duration) -> Vec<Vec<Operation>> {
-    let (key, owner, client, ttl) =
-        (Key::new(KEY.as_bytes().to_vec()), owner(), ClientId::from_bytes(CLIENT), Ttl::unchecked(ttl));
+    let (key, owner, client, ttl) = (
+        Key::new(KEY.as_bytes().to_vec()),
+        owner(),
+        ClientId::from_bytes(CLIENT),
+        Ttl::unchecked(ttl),
+    );
     let retention = Retention::new(LONG);
     let carry = Carry { token: FencingToken::new(4_711), retention };
-    let extend = |key: &str, carry| Operation::Extend { key: Key::new(key.as_bytes()), owner, ttl, carry };
+    let extend =
+        |key: &str, carry| Operation::Extend { key: Key::new(key.as_bytes()), owner, ttl, carry };
     let batch = |carry| vec![extend(KEY, carry), extend("another", None), extend("absent", None)];
     let claim = |fence| vec![Operation::Claim { key: key.clone(), owner, ttl, fence }];
     let (polls, rename_from, score) = (true, None, None);
@@ -81,39 +87,49 @@ fn compares(server: &Server) -> bool {
     server.version().at_least((7, 0), (7, 2))
 }
 
-/// Whether the server can extend without a script, by `SET key owner IFEQ owner PX ttl`. The client uses it if the user may
-/// not run what scripts need.
+/// Whether the server can extend without a script, by `SET key owner IFEQ owner PX ttl`. The client
+/// uses it if the user may not run what scripts need.
 fn sets(server: &Server) -> bool {
     server.version().at_least((8, 4), (8, 1))
 }
 
-/// Whatever a user's permissions, no operation shortens the TTL of a key with its owner's value. The
-/// exception is an extension without scripts, which sets exactly the requested TTL. A lease never requests
-/// less than its remaining validity.
+/// Whatever a user's permissions, no operation shortens the TTL of a key with its owner's value.
+/// The exception is an extension without scripts, which sets exactly the requested TTL. A lease
+/// never requests less than its remaining validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_operation_shortens_a_keys_ttl() {
     let server = Server::start();
-    for (name, denied) in
-        [("all", &[][..]), ("blind", &["pttl"]), ("mute", &["pexpire"]), ("none", &["pttl", "pexpire"])]
-    {
+    for (name, denied) in [
+        ("all", &[][..]),
+        ("blind", &["pttl"]),
+        ("mute", &["pexpire"]),
+        ("none", &["pttl", "pexpire"]),
+    ] {
         let url = user_without(&server, name, denied);
-        let node = RawNode::connect(&url, ClientId::from_bytes(CLIENT)).await.expect("a connection");
+        let node =
+            RawNode::connect(&url, ClientId::from_bytes(CLIENT)).await.expect("a connection");
         for operations in lengthening(SHORT) {
             for key in [KEY, "another"] {
                 server.command(&["SET", key, &owner_text(), "PX", &LONG.as_millis().to_string()]);
             }
 
-            let (operation, reply) = (&operations[0], node.execute_together(&operations).await.remove(0));
+            let (operation, reply) =
+                (&operations[0], node.execute_together(&operations).await.remove(0));
 
             let left = server.pttl(KEY).expect("it is there");
-            let least = if sets(&server) && denied.contains(&"pexpire") { SHORT - SOON } else { MOSTLY };
-            assert!(left > least, "as {name}, {operation:?} leaves {left:?}, and answers {reply:?}");
+            let least =
+                if sets(&server) && denied.contains(&"pexpire") { SHORT - SOON } else { MOSTLY };
+            assert!(
+                left > least,
+                "as {name}, {operation:?} leaves {left:?}, and answers {reply:?}"
+            );
             assert_eq!(server.get(KEY), Some(owner_text()));
         }
     }
 }
 
-/// A confirmed key has the requested TTL. Only a vote may expire sooner, since no client relies on it.
+/// A confirmed key has the requested TTL. Only a vote may expire sooner, since no client relies on
+/// it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmed_key_has_the_requested_ttl() {
     let server = Server::start();
@@ -124,7 +140,8 @@ async fn a_confirmed_key_has_the_requested_ttl() {
         ("none", &["pttl", "pexpire"], false),
     ] {
         let url = user_without(&server, name, denied);
-        let node = RawNode::connect(&url, ClientId::from_bytes(CLIENT)).await.expect("a connection");
+        let node =
+            RawNode::connect(&url, ClientId::from_bytes(CLIENT)).await.expect("a connection");
         for operations in lengthening(LONG) {
             // An administrator may also have removed the key's TTL.
             for before in [Some(SHORT), None] {
@@ -135,11 +152,12 @@ async fn a_confirmed_key_has_the_requested_ttl() {
                     }
                 }
 
-                let (operation, reply) = (&operations[0], node.execute_together(&operations).await.remove(0));
+                let (operation, reply) =
+                    (&operations[0], node.execute_together(&operations).await.remove(0));
 
                 let left = server.pttl(KEY).expect("it is there");
-                // Without the permission, scripts are not used. A server with native commands confirms with
-                // those.
+                // Without the permission, scripts are not used. A server with native commands
+                // confirms with those.
                 let replaced = !able && server.version().at_least((8, 4), (8, 1));
                 if matches!(operation, Operation::Queue { .. }) {
                     let refused = !able && matches!(reply, Reply::Forbidden(_));
@@ -162,8 +180,9 @@ async fn a_confirmed_key_has_the_requested_ttl() {
     }
 }
 
-/// A lock with a short TTL is extended to a long one. After that, renewals never leave a key with a shorter TTL than the
-/// holder's validity, even if the client may not run `PTTL`. No other client gets the lock.
+/// A lock with a short TTL is extended to a long one. After that, renewals never leave a key with a
+/// shorter TTL than the holder's validity, even if the client may not run `PTTL`. No other client
+/// gets the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_never_shortens_a_keys_ttl() {
     let cluster = ServerSet::start(3);
@@ -172,7 +191,8 @@ async fn renewal_never_shortens_a_keys_ttl() {
         if !denied.is_empty() && !compares(&cluster[0]) {
             continue;
         }
-        let urls: Vec<_> = cluster.iter().map(|server| user_without(server, "app", denied)).collect();
+        let urls: Vec<_> =
+            cluster.iter().map(|server| user_without(server, "app", denied)).collect();
         let redlock = connected(builder(urls).ttl(ms(3_000)).max_ttl(LONG)).await;
         let before = clients::scripts(&cluster[0]);
         let mut guard = redlock.lock(KEY).keep_alive().without_waiting().await.expect("free");
@@ -194,8 +214,8 @@ async fn renewal_never_shortens_a_keys_ttl() {
     }
 }
 
-/// An extension never requests less than the remaining validity, so a server that overwrites TTLs does no
-/// harm. The test reads the requested TTL from the server's slow log.
+/// An extension never requests less than the remaining validity, so a server that overwrites TTLs
+/// does no harm. The test reads the requested TTL from the server's slow log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_request_at_least_the_remaining_validity() {
     let cluster = ServerSet::start(1);
@@ -211,7 +231,9 @@ async fn extensions_request_at_least_the_remaining_validity() {
     let log = cluster[0].command(&["SLOWLOG", "GET", "100"]);
     let asked = slow_commands(&log)
         .into_iter()
-        .find(|words| words[0].to_lowercase().starts_with("eval") && words.contains(&owner_in(&cluster[0])))
+        .find(|words| {
+            words[0].to_lowercase().starts_with("eval") && words.contains(&owner_in(&cluster[0]))
+        })
         .expect("an extension");
     let asked = Duration::from_millis(asked.last().expect("a TTL").parse().expect("a number"));
     assert!(asked >= left && asked <= LONG, "asked for {asked:?}, {left:?} were left");
@@ -232,7 +254,8 @@ fn slow_commands(log: &Value) -> Vec<Vec<String>> {
         Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         _ => String::new(),
     };
-    let words = |entry: &Value| list(entry).get(3).map(|words| list(words).iter().map(text).collect());
+    let words =
+        |entry: &Value| list(entry).get(3).map(|words| list(words).iter().map(text).collect());
     list(log).iter().filter_map(words).collect()
 }
 
@@ -241,8 +264,8 @@ fn slow_commands(log: &Value) -> Vec<Vec<String>> {
 /// The library's text of a script, put together as the client does.
 fn script(name: &str) -> String {
     let folder = harness::top().join("src/node");
-    let parts =
-        std::fs::read_to_string(folder.join("redis/command/scripts.rs")).expect("the list of scripts");
+    let parts = std::fs::read_to_string(folder.join("redis/command/scripts.rs"))
+        .expect("the list of scripts");
     let start = format!("static {name}: ");
     let parts = parts.split(';').find(|item| item.contains(&start)).expect("a script of this name");
     let parts = parts.split('"').skip(1).step_by(2);
@@ -261,7 +284,8 @@ struct Nature {
     old: bool,
 }
 
-/// Wraps a script with a mock `redis` table that behaves like such a server. A TTL below 5 s counts as short.
+/// Wraps a script with a mock `redis` table that behaves like such a server. A TTL below 5 s counts
+/// as short.
 fn within(nature: Nature, code: &str) -> String {
     let Nature { ends_before, blind, old } = nature;
     format!(
@@ -292,8 +316,12 @@ end
 /// Runs a script, and returns its reply.
 fn run(server: &Server, code: &str, keys: &[&str], arguments: &[&str]) -> Result<Value, String> {
     let count = keys.len().to_string();
-    let command: Vec<_> =
-        ["EVAL", code, &count].iter().chain(keys).chain(arguments).map(|word| (*word).to_owned()).collect();
+    let command: Vec<_> = ["EVAL", code, &count]
+        .iter()
+        .chain(keys)
+        .chain(arguments)
+        .map(|word| (*word).to_owned())
+        .collect();
     server.try_command(&command).and_then(Value::extract_error).map_err(|error| error.to_string())
 }
 
@@ -301,14 +329,15 @@ fn run(server: &Server, code: &str, keys: &[&str], arguments: &[&str]) -> Result
 fn natures(server: &Server) -> impl Iterator<Item = Nature> {
     let is_old = !compares(server);
     let moments = (1..=12).flat_map(|ends_before| [false, true].map(|blind| (ends_before, blind)));
-    let natures =
-        moments.flat_map(|(ends_before, blind)| [false, true].map(|old| Nature { ends_before, blind, old }));
+    let natures = moments.flat_map(|(ends_before, blind)| {
+        [false, true].map(|old| Nature { ends_before, blind, old })
+    });
     natures.filter(move |nature| nature.old || !is_old)
 }
 
-/// The key may expire at any point of a script. A confirmation still means that the key has the owner's value
-/// and the requested TTL. An unconfirmed extension reports that the key is absent, or that the result is
-/// unknown.
+/// The key may expire at any point of a script. A confirmation still means that the key has the
+/// owner's value and the requested TTL. An unconfirmed extension reports that the key is absent, or
+/// that the result is unknown.
 #[test]
 fn a_key_that_expires_during_a_script_is_not_confirmed() {
     let server = Server::start();
@@ -320,8 +349,16 @@ fn a_key_that_expires_during_a_script_is_not_confirmed() {
         ("CLAIM", &[KEY], vec![&owner, &life]),
         ("FENCED_CLAIM", &[KEY, COUNTER], vec![&owner, &life, &life, "4711"]),
         ("FENCED_CLAIM", &[KEY, COUNTER], vec![&owner, &life, &life, "", "4711"]),
-        ("QUEUE", &[KEY, line, lives], vec![&owner, &client, "1", "", "", &life, "100", "wake:", "50"]),
-        ("QUEUE", &[KEY, line, lives], vec![&owner, &client, "1", &owner, "", &life, "100", "wake:", "50"]),
+        (
+            "QUEUE",
+            &[KEY, line, lives],
+            vec![&owner, &client, "1", "", "", &life, "100", "wake:", "50"],
+        ),
+        (
+            "QUEUE",
+            &[KEY, line, lives],
+            vec![&owner, &client, "1", &owner, "", &life, "100", "wake:", "50"],
+        ),
     ];
     let mut absent = 0;
     for (name, keys, arguments) in &scripts {
@@ -343,7 +380,10 @@ fn a_key_that_expires_during_a_script_is_not_confirmed() {
                 // No client relies on a vote before it has claimed the key.
                 Ok(Value::Int(1)) if *name == "QUEUE" && nature.blind && nature.old => {}
                 Ok(Value::Int(_)) => {
-                    assert!(held && left > Some(MOSTLY) && left <= Some(LONG), "{what}, {left:?} are left");
+                    assert!(
+                        held && left > Some(MOSTLY) && left <= Some(LONG),
+                        "{what}, {left:?} are left"
+                    );
                 }
                 Err(error) => assert!(nature.blind && nature.old, "{what}: {error}"),
                 Ok(_) => panic!("{what}"),
@@ -353,8 +393,8 @@ fn a_key_that_expires_during_a_script_is_not_confirmed() {
     assert!(absent >= 8, "{absent} extensions found the key gone");
 }
 
-/// A fencing counter may expire at any point of a script. After a confirmed claim, raise or extension, there
-/// is a counter at the token or above, for its whole retention.
+/// A fencing counter may expire at any point of a script. After a confirmed claim, raise or
+/// extension, there is a counter at the token or above, for its whole retention.
 #[test]
 fn a_counter_that_expires_during_a_script_is_set_again() {
     let server = Server::start();
@@ -381,9 +421,15 @@ fn a_counter_that_expires_during_a_script_is_set_again() {
                         let number = server.fencing_counter(COUNTER);
                         let number = number.unwrap_or_else(|| panic!("{what}: no counter"));
                         assert!(number >= token.parse().expect("a number"), "{what}: {number}");
-                        assert!(server.pttl(COUNTER) > Some(MOSTLY), "{what}: {:?}", server.pttl(COUNTER));
+                        assert!(
+                            server.pttl(COUNTER) > Some(MOSTLY),
+                            "{what}: {:?}",
+                            server.pttl(COUNTER)
+                        );
                     }
-                    Err(error) => assert!(nature.blind && nature.old && name != "RAISE", "{what}: {error}"),
+                    Err(error) => {
+                        assert!(nature.blind && nature.old && name != "RAISE", "{what}: {error}")
+                    }
                     Ok(_) => panic!("{what}"),
                 }
             }
@@ -391,8 +437,8 @@ fn a_counter_that_expires_during_a_script_is_set_again() {
     }
 }
 
-/// A queue may expire at any point of a script. A waiter that gets a position is still in the queue, and each
-/// of the queue's keys has a TTL.
+/// A queue may expire at any point of a script. A waiter that gets a position is still in the
+/// queue, and each of the queue's keys has a TTL.
 #[test]
 fn a_queue_that_expires_during_a_script_is_rejoined() {
     let server = Server::start();
@@ -412,7 +458,10 @@ fn a_queue_that_expires_during_a_script_is_rejoined() {
 
         let what = format!("under {nature:?}: {answer:?}");
         let Ok(Value::Array(place)) = &answer else { panic!("{what}") };
-        assert!(matches!(place[..], [Value::Int(0), Value::Int(_), Value::Int(0 | 1), ..]), "{what}");
+        assert!(
+            matches!(place[..], [Value::Int(0), Value::Int(_), Value::Int(0 | 1), ..]),
+            "{what}"
+        );
         assert!(matches!(server.command(&["ZRANK", line, &member]), Value::Int(0)), "{what}");
         for key in [line, lives] {
             assert!(server.pttl(key) > Some(ms(50_000)), "{what}: {key} {:?}", server.pttl(key));

@@ -1,4 +1,5 @@
-//! Keys and owners. A key may have any bytes within the rules, and other clients see exactly these. No owner comes twice.
+//! Keys and owners. A key may have any bytes within the rules, and other clients see exactly these.
+//! No owner comes twice.
 
 use std::collections::HashSet;
 
@@ -11,7 +12,8 @@ fn exists(server: &Server, key: &[u8]) -> bool {
     server.command(&[&b"EXISTS"[..], key]) == Value::Int(1)
 }
 
-/// A lock on a key that an application uses is refused as held, promptly, and the data stays as it was.
+/// A lock on a key that an application uses is refused as held, promptly, and the data stays as it
+/// was.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn application_data_is_never_touched() {
     let cluster = ServerSet::start(3);
@@ -25,7 +27,8 @@ async fn application_data_is_never_touched() {
     for server in cluster.iter() {
         data.iter().for_each(|command| drop(server.command(command)));
     }
-    let dump = |key: &str| cluster.iter().map(|server| server.command(&["DUMP", key])).collect::<Vec<_>>();
+    let dump =
+        |key: &str| cluster.iter().map(|server| server.command(&["DUMP", key])).collect::<Vec<_>>();
 
     for command in data {
         let redlock = client(cluster.urls()).await;
@@ -56,7 +59,8 @@ async fn application_data_on_one_node_blocks_only_that_nodes_vote() {
     assert_eq!(cluster[0].command(&["HGET", "k", "field"]), Value::BulkString(b"data".into()));
 }
 
-/// A prefix keeps locks apart from data: the key on the servers is prefix and name, and nothing more.
+/// A prefix keeps locks apart from data: the key on the servers is prefix and name, and nothing
+/// more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prefix_keeps_a_lock_apart_from_data() {
     let cluster = ServerSet::with_prefix(3, "lock:");
@@ -85,8 +89,8 @@ async fn different_prefixes_give_independent_locks() {
     assert_eq!(clients::lock_keys(&cluster[0]), ["lock:k"]);
 }
 
-/// The value under the key is only the owner, as 32 upper-case hex digits. Any other client can compare it, and none uses
-/// this form itself.
+/// The value under the key is only the owner, as 32 upper-case hex digits. Any other client can
+/// compare it, and none uses this form itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lock_keys_value_is_the_owner_id() {
     let cluster = ServerSet::start(3);
@@ -108,7 +112,8 @@ async fn the_lock_keys_value_is_the_owner_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn binary_keys_round_trip() {
     let modern = ServerSet::start(3);
-    let resp2 = ServerSet::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
+    let resp2 =
+        ServerSet::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
     let longest = vec![b'x'; 64 * 1024];
     let keys: [&[u8]; 9] = [
         b"\x00\xff\r\n",
@@ -125,7 +130,8 @@ async fn binary_keys_round_trip() {
         let redlock = client(cluster.urls()).await;
         for key in keys {
             let name = key[..key.len().min(20)].escape_ascii();
-            let mut guard = redlock.try_acquire(key).await.unwrap_or_else(|error| panic!("{name}: {error}"));
+            let mut guard =
+                redlock.try_acquire(key).await.unwrap_or_else(|error| panic!("{name}: {error}"));
             assert_eq!(guard.key(), key);
             let there = || cluster.iter().filter(|server| exists(server, key)).count();
             assert!(there() >= 2, "{name}");
@@ -138,7 +144,8 @@ async fn binary_keys_round_trip() {
     }
 }
 
-/// The rules for keys: an empty key, one above 64 KiB and the client's own keys are refused before anything is sent.
+/// The rules for keys: an empty key, one above 64 KiB and the client's own keys are refused before
+/// anything is sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_keys_are_refused_before_sending() {
     let cluster = ServerSet::start(3);
@@ -152,12 +159,15 @@ async fn invalid_keys_are_refused_before_sending() {
 
     assert!(matches!(empty, Err(AcquireError::Invalid(InvalidRequest::EmptyKey))), "{empty:?}");
     for (result, given) in [(huge, 1024 * 1024), (above, 64 * 1024 + 1)] {
-        let Err(AcquireError::Invalid(InvalidRequest::KeyTooLong { length, maximum })) = result else {
+        let Err(AcquireError::Invalid(InvalidRequest::KeyTooLong { length, maximum })) = result
+        else {
             panic!("{result:?}");
         };
         assert_eq!((length, maximum), (given, 64 * 1024));
     }
-    let Err(AcquireError::Invalid(InvalidRequest::ReservedKey { suffix })) = own else { panic!("{own:?}") };
+    let Err(AcquireError::Invalid(InvalidRequest::ReservedKey { suffix })) = own else {
+        panic!("{own:?}")
+    };
     assert_eq!(suffix, ":redquorum:line");
     assert_eq!(lock_commands(&cluster[0]), before);
 }
@@ -173,7 +183,9 @@ async fn no_owner_is_ever_used_twice() {
         let redlock = if task % 2 == 0 { shared.clone() } else { client(cluster.urls()).await };
         tasks.push(tokio::spawn(async move {
             for i in 0..each {
-                std::mem::forget(redlock.try_acquire(format!("{task}-{i}")).await.expect("acquired"));
+                std::mem::forget(
+                    redlock.try_acquire(format!("{task}-{i}")).await.expect("acquired"),
+                );
             }
         }));
     }

@@ -1,7 +1,8 @@
-//! Sets that are ready together share an `MSETEX`, which sets all its keys or none. Rules 2 to 5 hold for each key.
+//! Sets that are ready together share an `MSETEX`, which sets all its keys or none. Rules 2 to 5
+//! hold for each key.
 //!
-//! The clients run on the test's thread, so that which calls are ready together does not depend on scheduling. Their
-//! limit of attempts in flight is fixed, since it would shrink on a busy machine.
+//! The clients run on the test's thread, so that which calls are ready together does not depend on
+//! scheduling. Their limit of attempts in flight is fixed, since it would shrink on a busy machine.
 
 use clients::{SOON, builder, connected, lock_keys, ms};
 use futures::future::join_all;
@@ -13,8 +14,10 @@ const LOCKS: usize = 20;
 
 /// A Redis and a Valkey with the command, as far as they are installed.
 fn servers(arguments: &[&str]) -> Vec<Server> {
-    let has_command = |is_valkey| move |it: Version| it.is_valkey == is_valkey && it.at_least((8, 4), (9, 1));
-    let programs = [false, true].into_iter().filter_map(|is_valkey| server_where(has_command(is_valkey)));
+    let has_command =
+        |is_valkey| move |it: Version| it.is_valkey == is_valkey && it.at_least((8, 4), (9, 1));
+    let programs =
+        [false, true].into_iter().filter_map(|is_valkey| server_where(has_command(is_valkey)));
     let servers: Vec<_> = programs
         .map(|program| Server::builder().binary(program).args(arguments.iter().copied()).start())
         .collect();
@@ -27,7 +30,10 @@ fn servers(arguments: &[&str]) -> Vec<Server> {
 /// A client that has found enough free keys to batch its sets.
 async fn busy_client(url: String) -> Redlock {
     let redlock = connected(
-        builder([url]).reply_timeout(SOON).max_in_flight(FREE_SETS_BEFORE_BATCHING).on_current_runtime(),
+        builder([url])
+            .reply_timeout(SOON)
+            .max_in_flight(FREE_SETS_BEFORE_BATCHING)
+            .on_current_runtime(),
     )
     .await;
     lock_free_keys(&redlock).await;
@@ -65,12 +71,17 @@ async fn batched_sets_use_one_command_and_keep_their_own_owners_and_ttls() {
                 .on_current_runtime(),
         )
         .await;
-        assert_eq!(sets_for_many(&server, &redlock).await, [LOCKS as u64, 0], "a new client does not batch");
+        assert_eq!(
+            sets_for_many(&server, &redlock).await,
+            [LOCKS as u64, 0],
+            "a new client does not batch"
+        );
         lock_free_keys(&redlock).await;
         assert_eq!(sets_for_many(&server, &redlock).await, [0, 1]);
 
         let ttl = |key: usize| ms(if key.is_multiple_of(3) { 50_000 } else { 20_000 });
-        let requests = (0..LOCKS).map(|key| redlock.lock(format!("k{key}")).ttl(ttl(key)).into_future());
+        let requests =
+            (0..LOCKS).map(|key| redlock.lock(format!("k{key}")).ttl(ttl(key)).into_future());
         for (key, guard) in join_all(requests).await.into_iter().enumerate() {
             let guard = guard.expect("free");
             let left = server.pttl(format!("k{key}")).expect("a TTL");
@@ -91,7 +102,10 @@ async fn a_held_key_fails_only_its_own_set_and_pauses_batching() {
         let results = try_many(&redlock).await;
 
         assert_eq!(server.commandstats("msetex"), batches + 1);
-        assert!(results[..2].iter().all(|it| matches!(it, Err(AcquireError::Held { .. }))), "{results:?}");
+        assert!(
+            results[..2].iter().all(|it| matches!(it, Err(AcquireError::Held { .. }))),
+            "{results:?}"
+        );
         assert!(results[2..].iter().all(Result::is_ok), "{results:?}");
         assert_eq!(server.get("k0").as_deref(), Some("another's"));
         drop(results);
@@ -108,14 +122,21 @@ async fn a_key_that_is_requested_twice_has_one_holder() {
         let redlock = busy_client(server.url()).await;
 
         let results =
-            join_all((0..2 * LOCKS).map(|key| redlock.try_acquire(format!("k{}", key % LOCKS)))).await;
+            join_all((0..2 * LOCKS).map(|key| redlock.try_acquire(format!("k{}", key % LOCKS))))
+                .await;
 
         assert_eq!(results.iter().filter(|result| result.is_ok()).count(), LOCKS);
     }
 }
 
-/// Runs [`try_many`] until the server has executed its batch, whose reply the proxy holds. Then drops the requests.
-async fn drop_during_batch(server: &Server, proxy: &Proxy, redlock: &Redlock, requests_after: Mode) {
+/// Runs [`try_many`] until the server has executed its batch, whose reply the proxy holds. Then
+/// drops the requests.
+async fn drop_during_batch(
+    server: &Server,
+    proxy: &Proxy,
+    redlock: &Redlock,
+    requests_after: Mode,
+) {
     let batches = server.commandstats("msetex");
     proxy.replies(Mode::Hold);
     let executed = async {
@@ -128,7 +149,8 @@ async fn drop_during_batch(server: &Server, proxy: &Proxy, redlock: &Redlock, re
     }
 }
 
-/// Rule 2: these releases overtake the refusal of the batch, so a repeated set would leave its key behind.
+/// Rule 2: these releases overtake the refusal of the batch, so a repeated set would leave its key
+/// behind.
 #[tokio::test]
 async fn a_set_is_not_repeated_after_its_release() {
     for server in servers(&[]) {
@@ -162,7 +184,8 @@ async fn each_key_of_an_unanswered_batch_is_cleaned_up() {
     }
 }
 
-/// The permission is missing from the start, or withdrawn later. Only the earlier connection is refused, and only once.
+/// The permission is missing from the start, or withdrawn later. Only the earlier connection is
+/// refused, and only once.
 #[tokio::test]
 async fn without_the_permission_sets_are_sent_alone() {
     for server in servers(&[]) {

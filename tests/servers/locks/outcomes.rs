@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use clients::{
-    NEVER, SOON, acquired, builder, client, connected, count, ms, quorum_value, soon, without_timeouts,
+    NEVER, SOON, acquired, builder, client, connected, count, ms, quorum_value, soon,
+    without_timeouts,
 };
 use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::{AcquireError, Health, Outcome, ReleaseError};
 
 const SHORT: Duration = Duration::from_secs(2);
 
-/// Whether a release reports a takeover. The native compare-and-delete of newer servers cannot distinguish
-/// that from expiry.
+/// Whether a release reports a takeover. The native compare-and-delete of newer servers cannot
+/// distinguish that from expiry.
 fn is_taken_over(server: &Server, released: &Result<(), ReleaseError>) -> bool {
     match released {
         Err(ReleaseError::TakenOver { .. }) => true,
@@ -20,7 +21,8 @@ fn is_taken_over(server: &Server, released: &Result<(), ReleaseError>) -> bool {
     }
 }
 
-/// A release within validity is confirmed. A second release of the same lock does not compile: it consumes the guard.
+/// A release within validity is confirmed. A second release of the same lock does not compile: it
+/// consumes the guard.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_in_time_is_confirmed() {
     let cluster = ServerSet::start(3);
@@ -67,7 +69,8 @@ async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
     theirs.release().await.expect("released");
 }
 
-/// A holder may release or drop its guard after its TTL. That never shortens the next holder's time.
+/// A holder may release or drop its guard after its TTL. That never shortens the next holder's
+/// time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_release_and_drop_leave_the_next_holder_alone() {
     let cluster = ServerSet::start(5);
@@ -77,14 +80,16 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
     let (released, dropped) = (released.expect("acquired"), dropped.expect("acquired"));
     let mut theirs = Vec::new();
     for key in ["released", "dropped"] {
-        // Waits until the key has expired on every node. Otherwise the next holder may get only a quorum of them.
+        // Waits until the key has expired on every node. Otherwise the next holder may get only a
+        // quorum of them.
         cluster.no_key(key, SOON).await;
         theirs.push(acquired(&rival, key, SOON).await.0);
         cluster.key_on_all(key, SOON).await;
     }
     let seen = Instant::now();
     let view = || {
-        let lives = cluster.iter().flat_map(|server| [server.pttl("released"), server.pttl("dropped")]);
+        let lives =
+            cluster.iter().flat_map(|server| [server.pttl("released"), server.pttl("dropped")]);
         (cluster.values("released"), cluster.values("dropped"), lives.collect::<Vec<_>>())
     };
     let before = view();
@@ -99,7 +104,10 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
     let passed = seen.elapsed() + ms(5);
     for (before, after) in before.2.iter().zip(&after.2) {
         let (before, after) = (before.expect("a key"), after.expect("a key"));
-        assert!(after + passed >= before && after <= before, "{before:?} became {after:?} in {passed:?}");
+        assert!(
+            after + passed >= before && after <= before,
+            "{before:?} became {after:?} in {passed:?}"
+        );
     }
 }
 
@@ -118,7 +126,8 @@ async fn a_failed_release_does_not_block_the_same_client() {
     guard.release().await.expect("released");
 }
 
-/// Contention and an outage are different errors. Both can summarise the nodes' replies in one line.
+/// Contention and an outage are different errors. Both can summarise the nodes' replies in one
+/// line.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contention_and_outage_are_different_errors() {
     let cluster = ServerSet::start(3);
@@ -135,15 +144,24 @@ async fn contention_and_outage_are_different_errors() {
     .await;
     let outage = rival.try_acquire("other").await.expect_err("two of three are dead");
 
-    assert!(matches!(contended, AcquireError::Held { .. }) && contended.is_contention(), "{contended:?}");
+    assert!(
+        matches!(contended, AcquireError::Held { .. }) && contended.is_contention(),
+        "{contended:?}"
+    );
     let AcquireError::TimedOut { waited, last } = &in_vain else { panic!("{in_vain:?}") };
     assert!(*waited >= ms(200) && matches!(**last, AcquireError::Held { .. }), "{in_vain:?}");
     assert!(in_vain.is_contention());
-    assert!(matches!(outage, AcquireError::NoQuorum { .. }) && !outage.is_contention(), "{outage:?}");
+    assert!(
+        matches!(outage, AcquireError::NoQuorum { .. }) && !outage.is_contention(),
+        "{outage:?}"
+    );
     for error in [&contended, &in_vain, &outage] {
         let (short, long) = (error.to_string(), format!("{error:#}"));
         assert!(!short.contains("127.0.0.1") && short.len() < 100, "{short}");
-        assert!(!long.contains('\n') && long.starts_with(&short) && long.contains("2 needed"), "{long}");
+        assert!(
+            !long.contains('\n') && long.starts_with(&short) && long.contains("2 needed"),
+            "{long}"
+        );
         for server in cluster.iter() {
             assert!(long.contains(&format!("127.0.0.1:{}", server.port())), "{long}");
         }
@@ -151,8 +169,8 @@ async fn contention_and_outage_are_different_errors() {
     drop(guard);
 }
 
-/// If most nodes do not reply, a release is unconfirmed after one reply timeout. Its cleanup completes once
-/// they do.
+/// If most nodes do not reply, a release is unconfirmed after one reply timeout. Its cleanup
+/// completes once they do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     let cluster = ServerSet::start(3);
@@ -172,8 +190,8 @@ async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     eventually(SOON, "no outcome is open", || redlock.pending_cleanups() == 0).await;
 }
 
-/// `close` waits for guards and pending requests, leaves no key or connection, and returns whether all
-/// cleanups completed.
+/// `close` waits for guards and pending requests, leaves no key or connection, and returns whether
+/// all cleanups completed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_waits_for_guards_and_pending_requests() {
     let cluster = ServerSet::start(3);
@@ -203,7 +221,8 @@ async fn close_ends_at_its_deadline() {
     assert!(!soon(redlock.close(ms(300))).await);
 
     cluster[2].thaw();
-    // Commands that were sent before the end are executed. The release was sent on the same connection as the set.
+    // Commands that were sent before the end are executed. The release was sent on the same
+    // connection as the set.
     cluster.no_key("k", SOON).await;
     eventually(SOON, "no connection is left", || {
         cluster.iter().all(|server: &Server| server.connected_clients() == 0)
@@ -213,7 +232,8 @@ async fn close_ends_at_its_deadline() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_is_confirmed_although_its_connections_close() {
-    // The connections close before the nodes get the release, or before the client gets their replies.
+    // The connections close before the nodes get the release, or before the client gets their
+    // replies.
     for lose in [Proxy::requests, Proxy::replies] {
         let cluster = ServerSet::start(3);
         let proxies = cluster.proxies();
@@ -226,7 +246,8 @@ async fn a_release_is_confirmed_although_its_connections_close() {
             requests.received + replies.received > requests.forwarded + replies.forwarded
         };
         let close = async {
-            eventually(SOON, "each release or its reply is lost", || proxies.iter().all(dropped)).await;
+            eventually(SOON, "each release or its reply is lost", || proxies.iter().all(dropped))
+                .await;
             for proxy in &proxies {
                 proxy.pass();
                 proxy.reset();

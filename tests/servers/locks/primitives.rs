@@ -11,7 +11,8 @@ use redquorum::{AcquireError, ListError, Once, Redlock, RevokeError};
 /// A client with the prefix `app:` and the ACL of the manual, changed by `more` rules.
 async fn restricted(cluster: &ServerSet, more: &[&str]) -> Redlock {
     let manual = std::fs::read_to_string(harness::top().join("docs/acl.md")).unwrap();
-    let rules = manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
+    let rules =
+        manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
     let command: Vec<_> = ["ACL", "SETUSER", "app", "reset"]
         .into_iter()
         .chain(rules.split(' '))
@@ -35,7 +36,8 @@ async fn the_documented_acl_allows_every_primitive_except_listing() {
     let lock = redlock.rw_lock("rw");
     let mut readers = [lock.read().await.unwrap(), lock.read().keep_alive().await.unwrap()];
     assert_eq!(quorum_value(&cluster, "app:rw").as_deref(), Some("redquorum:readers"));
-    eventually(SOON, "all have a reader", || cluster.iter().all(|server| server.exists("app:rw"))).await;
+    eventually(SOON, "all have a reader", || cluster.iter().all(|server| server.exists("app:rw")))
+        .await;
     let writer = tokio::spawn(lock.write().into_future());
     until_waiting(&redlock, "rw", 1).await;
     assert!(lock.try_read().await.unwrap_err().is_contention());
@@ -77,13 +79,17 @@ async fn a_missing_permission_is_a_typed_error_and_changes_nothing() {
     for rules in [&["-set"][..], &["-eval", "-evalsha"], &["resetkeys", "~app:redquorum:*"]] {
         let refused = restricted(&cluster, rules).await.revoke("k", &value).await;
         assert!(
-            matches!(refused, Err(RevokeError::Forbidden { .. } | RevokeError::NotRevocable { .. })),
+            matches!(
+                refused,
+                Err(RevokeError::Forbidden { .. } | RevokeError::NotRevocable { .. })
+            ),
             "{rules:?}: {refused:?}"
         );
     }
     guard.extend(TTL).await.unwrap();
 
-    let refused = restricted(&cluster, &["-getrange"]).await.lock("job").once_per("1", TTL).begin().await;
+    let refused =
+        restricted(&cluster, &["-getrange"]).await.lock("job").once_per("1", TTL).begin().await;
     assert!(matches!(refused, Err(AcquireError::PeriodUnknown { .. })), "{refused:?}");
     for rules in [&["-zadd"][..], &["-eval", "-evalsha"]] {
         let refused = restricted(&cluster, rules).await.rw_lock("rw").try_read().await;
@@ -133,8 +139,12 @@ async fn list_returns_exactly_the_held_locks_with_their_details() {
     let long = (0..200).map(|number| format!("{number:5000}"));
     let held = redlock.lock_all(odd.into_iter().chain(long)).metadata("me").fenced().await.unwrap();
     let _reader = redlock.rw_lock("~rw").read().await.unwrap();
-    // A node that still has to load the reader's script would reserve the key for the writer instead of queueing it.
-    eventually(SOON, "all have the reader", || cluster.iter().all(|server| server.exists("[a]*~rw"))).await;
+    // A node that still has to load the reader's script would reserve the key for the writer
+    // instead of queueing it.
+    eventually(SOON, "all have the reader", || {
+        cluster.iter().all(|server| server.exists("[a]*~rw"))
+    })
+    .await;
     let _writer = tokio::spawn(redlock.rw_lock("~rw").write().into_future());
     let _waiter = tokio::spawn(redlock.lock("{k}").into_future());
     until_waiting(&redlock, "~rw", 1).await;
@@ -142,8 +152,12 @@ async fn list_returns_exactly_the_held_locks_with_their_details() {
 
     let examined = Arc::new(AtomicU64::new(0));
     let shown = examined.clone();
-    let mut locks =
-        redlock.list("*").on_progress(move |keys| shown.store(keys, Ordering::Relaxed)).await.unwrap().locks;
+    let mut locks = redlock
+        .list("*")
+        .on_progress(move |keys| shown.store(keys, Ordering::Relaxed))
+        .await
+        .unwrap()
+        .locks;
 
     assert_eq!(locks.pop().map(|lock| (lock.readers(), lock.waiting())), Some((Some(1), 1)));
     assert!(locks.iter().map(|lock| lock.key()).eq(held.keys()));
@@ -180,7 +194,10 @@ async fn primitive_commands_work_on_kvrocks() {
     assert!(listed.nodes()[0].state.as_ref().unwrap().remaining >= Some(writer.remaining()));
 
     let job = || redlock.lock("job").once_per("1", TTL).run(async |_| anyhow::Ok(()));
-    assert!(matches!((job().await.unwrap(), job().await.unwrap()), (Once::Ran { .. }, Once::AlreadyDone)));
+    assert!(matches!(
+        (job().await.unwrap(), job().await.unwrap()),
+        (Once::Ran { .. }, Once::AlreadyDone)
+    ));
 }
 
 #[tokio::test]
@@ -219,7 +236,8 @@ async fn readers_leaders_and_job_records_work_on_a_node_at_maxmemory() {
     assert!(cluster[0].pttl("k").is_some_and(|left| revoked.remaining() <= left && left <= TTL));
 }
 
-/// The program cannot resend a release whose script the server lacks, so those scripts must already be loaded.
+/// The program cannot resend a release whose script the server lacks, so those scripts must already
+/// be loaded.
 #[test]
 fn guards_that_are_dropped_at_the_end_of_main_are_released() {
     let cluster = ServerSet::start(3);
@@ -232,8 +250,9 @@ fn guards_that_are_dropped_at_the_end_of_main_are_released() {
     });
     drop(runtime);
 
-    let left =
-        || cluster.iter().flat_map(|server| server.keys()).filter(|key| !key.starts_with("redquorum:"));
+    let left = || {
+        cluster.iter().flat_map(|server| server.keys()).filter(|key| !key.starts_with("redquorum:"))
+    };
     eventually_blocking(SOON, "no key is left", || left().next().is_none());
 }
 
@@ -248,7 +267,8 @@ async fn one_of_three_tries_wins_two_free_keys() {
         for round in 0..harness::repeats::<u32>(200, 1_000) {
             let start = Arc::new(tokio::sync::Barrier::new(clients.len()));
             let tries = clients.iter().map(|client| {
-                let request = client.lock_all([format!("a{round}"), format!("b{round}")]).without_waiting();
+                let request =
+                    client.lock_all([format!("a{round}"), format!("b{round}")]).without_waiting();
                 let start = start.clone();
                 tokio::spawn(async move {
                     start.wait().await;
@@ -256,7 +276,8 @@ async fn one_of_three_tries_wins_two_free_keys() {
                 })
             });
             let results = join_all(tries).await;
-            without_winner += usize::from(results.into_iter().all(|result| result.unwrap().is_err()));
+            without_winner +=
+                usize::from(results.into_iter().all(|result| result.unwrap().is_err()));
         }
         assert_eq!(without_winner, 0, "on {nodes} nodes");
     }

@@ -1,6 +1,8 @@
-//! What only real servers show of the wait queue: wake-ups, permissions, refusals, markers and clocks.
+//! What only real servers show of the wait queue: wake-ups, permissions, refusals, markers and
+//! clocks.
 //!
-//! `tests/memory/runtime/queue.rs` and `queue_costs.rs` have its delays and its numbers of requests.
+//! `tests/memory/runtime/queue.rs` and `queue_costs.rs` have its delays and its numbers of
+//! requests.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
@@ -8,7 +10,9 @@ use std::time::Duration;
 
 use clients::{NEVER, SOON, connected, held_on_all, ms, soon, until_waiting, without_timeouts};
 use futures::future::{join_all, try_join_all};
-use harness::{Mode, Proxy, Server, ServerSet, eventually, faketime, server_where, set_clock, stop_clock};
+use harness::{
+    Mode, Proxy, Server, ServerSet, eventually, faketime, server_where, set_clock, stop_clock,
+};
 use redis::Value;
 use redquorum::{AcquireError, Redlock};
 use tokio::task::JoinHandle;
@@ -17,7 +21,8 @@ const KEY: &str = "k";
 
 /// The length of a key's queue on each server.
 fn queues(cluster: &ServerSet, key: &str) -> Vec<i64> {
-    let length = |server: &Server| match server.try_command(&["ZCARD", &format!("{{{key}}}:redquorum:line")])
+    let length = |server: &Server| match server
+        .try_command(&["ZCARD", &format!("{{{key}}}:redquorum:line")])
     {
         Ok(Value::Int(count)) => count,
         _ => 0,
@@ -46,20 +51,26 @@ fn take_turn(redlock: &Redlock, key: &str) -> JoinHandle<()> {
     tokio::spawn(async { request.await.expect("a turn").release().await.expect("released") })
 }
 
-/// Waits until the client ranks the first node by a new marker. Until it has read that back, it ranks the node by its run ID,
-/// and no later release looks for a waiter that has entered a queue by that ranking.
+/// Waits until the client ranks the first node by a new marker. Until it has read that back, it
+/// ranks the node by its run ID, and no later release looks for a waiter that has entered a queue
+/// by that ranking.
 async fn until_new_marker(redlock: &Redlock) {
     // The harness dates the first marker a day back, and a node without a marker has the age zero.
     let is_new = |age: Duration| !age.is_zero() && age < NEVER;
-    eventually(SOON, "the client has a new marker", || redlock.nodes()[0].data_age.is_some_and(is_new)).await;
+    eventually(SOON, "the client has a new marker", || {
+        redlock.nodes()[0].data_age.is_some_and(is_new)
+    })
+    .await;
 }
 
-/// The waiter's polls do not reach the queue node, so only a wake-up can make it claim on the others.
+/// The waiter's polls do not reach the queue node, so only a wake-up can make it claim on the
+/// others.
 #[tokio::test]
 async fn a_release_wakes_the_first_waiter() {
     let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
-    let (holder, other) = (client(cluster.urls()).await, client(proxies.iter().map(Proxy::url)).await);
+    let (holder, other) =
+        (client(cluster.urls()).await, client(proxies.iter().map(Proxy::url)).await);
     let guard = held_on_all(&holder, KEY).await;
     let owner = guard.value();
     let waiter = take_turn(&other, KEY);
@@ -77,7 +88,8 @@ async fn a_release_wakes_the_first_waiter() {
 
 #[tokio::test]
 async fn waiters_poll_over_resp2_or_if_channels_are_forbidden() {
-    let resp2 = ServerSet::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
+    let resp2 =
+        ServerSet::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
     let forbidden = ServerSet::start(3);
     forbidden.command(&["ACL", "SETUSER", "default", "resetchannels"]);
     for cluster in [resp2, forbidden] {
@@ -139,7 +151,8 @@ async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
     cluster.no_key(KEY, SOON).await;
 }
 
-/// A hung client keeps its connections, and a dead one does not. Either has more waiters than one script may skip.
+/// A hung client keeps its connections, and a dead one does not. Either has more waiters than one
+/// script may skip.
 #[tokio::test]
 async fn all_waiters_of_a_hung_or_dead_client_cost_one_wake_up() {
     const WAITERS: u32 = 120;
@@ -177,7 +190,8 @@ async fn a_node_with_a_frozen_clock_hosts_no_queue() {
         Server::builder().clock_in(&library, clock(index))
     });
     let proxies = cluster.proxies();
-    let (redlock, hung) = (client(cluster.urls()).await, client(proxies.iter().map(Proxy::url)).await);
+    let (redlock, hung) =
+        (client(cluster.urls()).await, client(proxies.iter().map(Proxy::url)).await);
     let guard = held_on_all(&redlock, KEY).await;
     let _first = take_turn(&hung, KEY);
     until_waiting(&redlock, KEY, 1).await;
@@ -202,8 +216,8 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
     ("READONLY", &["REPLICAOF", "127.0.0.1", "1"], &["REPLICAOF", "NO", "ONE"]),
 ];
 
-/// The waiters move to the next node, come back, and keep their places ahead of a newcomer. A node that was a replica gets a
-/// new marker, so the queue may be at another node from then on.
+/// The waiters move to the next node, come back, and keep their places ahead of a newcomer. A node
+/// that was a replica gets a new marker, so the queue may be at another node from then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() {
     let client = async |urls| connected(without_timeouts(urls).without_restart_delay()).await;
@@ -231,12 +245,17 @@ async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() 
         cluster[refusing].command(begin);
         tokio::time::sleep(ms(2_000)).await;
         // Depending on the version, the other refusals do not stop the queue's script.
-        let have_moved =
-            || queues(&cluster, KEY).iter().enumerate().any(|(node, count)| node != refusing && *count == 6);
+        let have_moved = || {
+            queues(&cluster, KEY)
+                .iter()
+                .enumerate()
+                .any(|(node, count)| node != refusing && *count == 6)
+        };
         eventually(SOON, "all wait at another node", || code != "READONLY" || have_moved()).await;
         cluster[refusing].command(end);
         if code == "READONLY" {
-            eventually(SOON, "a new marker", || cluster[refusing].get("redquorum:node") != marker).await;
+            eventually(SOON, "a new marker", || cluster[refusing].get("redquorum:node") != marker)
+                .await;
         }
         waiters.push(wait(&client(cluster.urls()).await, 6));
         let all_are_back = || {
@@ -251,7 +270,8 @@ async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() 
     }
 }
 
-/// A flushed node's new marker ranks it better or worse. So some queues move, and some stay where no newcomer would go.
+/// A flushed node's new marker ranks it better or worse. So some queues move, and some stay where
+/// no newcomer would go.
 #[tokio::test]
 async fn releases_still_wake_waiters_after_a_flush_has_changed_the_ranking() {
     harness::no_late_replies("hundreds of round trips in a row");
@@ -271,11 +291,13 @@ async fn releases_still_wake_waiters_after_a_flush_has_changed_the_ranking() {
 
     for (key, guard, waiters) in locks {
         // The first waiter may have the flushed node's vote, and no longer be queued.
-        eventually(SOON, "all wait again", || queues(&cluster, &key).iter().sum::<i64>() >= 3).await;
+        eventually(SOON, "all wait again", || queues(&cluster, &key).iter().sum::<i64>() >= 3)
+            .await;
         let before = wake_ups(&cluster);
         guard.release().await.expect("released");
         soon(try_join_all(waiters)).await.expect("each had its turn");
-        // The first may be the holder's, who locked before the flush. A waiter that is just moving needs none.
+        // The first may be the holder's, who locked before the flush. A waiter that is just moving
+        // needs none.
         eventually(SOON, &format!("wake-ups for {key}"), || wake_ups(&cluster) >= before + 2).await;
     }
 }
@@ -302,8 +324,8 @@ async fn a_release_wakes_a_waiter_on_a_node_that_kept_no_queue_at_the_grant() {
     }
 }
 
-/// Valkey 9 splits a long message to the connection that published it, and one part then looks like a reply. With many I/O
-/// threads, 128 bytes are long, and otherwise 16 KiB.
+/// Valkey 9 splits a long message to the connection that published it, and one part then looks like
+/// a reply. With many I/O threads, 128 bytes are long, and otherwise 16 KiB.
 #[tokio::test]
 async fn a_hand_over_within_one_client_keeps_its_connection_on_valkey_9() {
     let Some(valkey) = server_where(|version| version.at_least((u32::MAX, 0), (9, 1))) else {

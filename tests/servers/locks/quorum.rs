@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use clients::{
-    SOON, builder, client, connected, count, lock_commands, ms, quorum_value, sets, soon, without_timeouts,
+    SOON, builder, client, connected, count, lock_commands, ms, quorum_value, sets, soon,
+    without_timeouts,
 };
 use harness::{Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{AcquireError, BuildError, Health, Outcome, Redlock};
@@ -46,7 +47,8 @@ async fn unreachable_nodes_count_towards_the_quorum_size() {
     let result = redlock.try_acquire("k").await;
 
     let Err(AcquireError::NoQuorum { report, .. }) = result else { panic!("{result:?}") };
-    // The attempt fails at once: the two nodes that could grant are asked, but the client does not wait for them.
+    // The attempt fails at once: the two nodes that could grant are asked, but the client does not
+    // wait for them.
     assert!(report.granted() <= 2 && report.needed() == 3, "{report}");
     cluster.no_key("k", SOON).await;
 }
@@ -61,7 +63,9 @@ async fn a_quorum_needs_more_than_half_of_the_nodes() {
         let half = n / 2;
         let redlock = partly(&cluster, half, &dead[..(n - half).min(3)]).await;
         let refused = redlock.try_acquire("half").await;
-        let Err(AcquireError::NoQuorum { report, .. }) = refused else { panic!("{n} nodes: {refused:?}") };
+        let Err(AcquireError::NoQuorum { report, .. }) = refused else {
+            panic!("{n} nodes: {refused:?}")
+        };
         assert!(report.granted() <= half && report.needed() == half + 1, "{report}");
 
         let redlock = partly(&cluster, half + 1, &dead[..n - half - 1]).await;
@@ -87,14 +91,15 @@ async fn one_node_is_a_quorum_of_one() {
     assert!(!cluster[0].exists("k"));
 }
 
-/// Two clients each get half of the nodes. One of them reports contention and releases its half, and the other gets the lock.
+/// Two clients each get half of the nodes. One of them reports contention and releases its half,
+/// and the other gets the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_clients_with_half_of_the_nodes_each_one_gets_the_lock() {
     for n in [2, 4] {
         let cluster = ServerSet::start(n);
-        // Each client reaches its own half at once, and the other half late, when the other client has locked
-        // it. The replies come even later, so that neither client releases its half before the other has
-        // asked for it.
+        // Each client reaches its own half at once, and the other half late, when the other client
+        // has locked it. The replies come even later, so that neither client releases its half
+        // before the other has asked for it.
         let proxies: [Vec<Proxy>; 2] = [cluster.proxies(), cluster.proxies()];
         let mut redlocks = Vec::new();
         for side in &proxies {
@@ -122,7 +127,8 @@ async fn of_two_clients_with_half_of_the_nodes_each_one_gets_the_lock() {
                 proxies[usize::from(index < n / 2)][index].requests(Mode::Hold);
             }
             proxies.iter().flatten().for_each(|proxy| proxy.replies(Mode::Pass));
-            let are_released = || cluster.values("k").iter().zip(&halves).all(|(now, first)| now != first);
+            let are_released =
+                || cluster.values("k").iter().zip(&halves).all(|(now, first)| now != first);
             eventually(SOON, "both clients have released their halves", are_released).await;
             proxies.iter().flatten().for_each(Proxy::pass);
         };
@@ -169,10 +175,12 @@ async fn contended_cycles_over_seven_nodes_do_not_hang() {
         let (cluster, dead) = (cluster.clone(), dead.clone());
         tokio::spawn(async move {
             let nodes = cluster.iter().map(Server::url).chain(dead.iter().map(Proxy::url));
-            let redlock = builder(nodes).retry_delay(ms(2), ms(15)).build().await.expect("a quorum");
+            let redlock =
+                builder(nodes).retry_delay(ms(2), ms(15)).build().await.expect("a quorum");
             for _ in 0..rounds {
-                let cycle =
-                    async { redlock.lock("k").wait_forever().await.expect("acquired").release().await };
+                let cycle = async {
+                    redlock.lock("k").wait_forever().await.expect("acquired").release().await
+                };
                 tokio::time::timeout(6 * SOON, cycle).await.expect("no hang").expect("released");
             }
         })
@@ -200,6 +208,7 @@ async fn a_second_client_is_refused_with_the_holders_name() {
     if cluster[0].version().at_least((7, 0), (7, 2)) {
         assert!(report.to_string().contains(&holder[..16]), "{report} does not name {holder}");
     }
-    eventually(SOON, "nothing changed", || quorum_value(&cluster, "k").as_ref() == Some(&holder)).await;
+    eventually(SOON, "nothing changed", || quorum_value(&cluster, "k").as_ref() == Some(&holder))
+        .await;
     guard.release().await.expect("released");
 }

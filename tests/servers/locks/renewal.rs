@@ -19,8 +19,8 @@ async fn acquire_renewed(redlock: &Redlock, key: &str) -> LockGuard {
     redlock.lock(key).keep_alive().await.expect("acquired")
 }
 
-/// A quorum has an auto-renewed lock's key at every check, over several TTLs. After the release the key is
-/// gone, and no more requests are sent.
+/// A quorum has an auto-renewed lock's key at every check, over several TTLs. After the release the
+/// key is gone, and no more requests are sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewed_locks_key_always_exists_on_a_quorum() {
     let cluster = ServerSet::start(3);
@@ -62,7 +62,8 @@ async fn close_returns_after_it_has_ended_renewed_locks() {
     }
 }
 
-/// The next renewal restores the key on one node that lost it. If two lost it, the renewal reports the loss.
+/// The next renewal restores the key on one node that lost it. If two lost it, the renewal reports
+/// the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     let cluster = ServerSet::start(3);
@@ -86,8 +87,8 @@ async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     assert_eq!(cluster[1].get("k").as_deref(), Some("rival"));
 }
 
-/// Acquires of auto-renewed locks are dropped at random moments, while replies are on the way. None of these
-/// locks is renewed.
+/// Acquires of auto-renewed locks are dropped at random moments, while replies are on the way. None
+/// of these locks is renewed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_acquires_are_not_renewed() {
     let cluster = ServerSet::start(3);
@@ -113,18 +114,20 @@ async fn dropped_acquires_are_not_renewed() {
 
 /// One server in cluster mode, with all slots.
 async fn in_cluster_mode() -> ServerSet {
-    let cluster = ServerSet::start_with(1, |_| ServerBuilder::default().args(["--cluster-enabled", "yes"]));
+    let cluster =
+        ServerSet::start_with(1, |_| ServerBuilder::default().args(["--cluster-enabled", "yes"]));
     let server = &cluster[0];
     // One by one, since 6.2 takes no range of slots.
     let slots = (0..16_384).map(|slot: u32| slot.to_string());
-    server
-        .command(&["CLUSTER".to_owned(), "ADDSLOTS".to_owned()].into_iter().chain(slots).collect::<Vec<_>>());
+    server.command(
+        &["CLUSTER".to_owned(), "ADDSLOTS".to_owned()].into_iter().chain(slots).collect::<Vec<_>>(),
+    );
     eventually(SOON, "the slots are served", || server.try_command(&["GET", "k"]).is_ok()).await;
     cluster
 }
 
-/// In cluster mode, the queue of some keys would lie in another slot than the key. Such a key is released all the same, also by a
-/// client that waited for it.
+/// In cluster mode, the queue of some keys would lie in another slot than the key. Such a key is
+/// released all the same, also by a client that waited for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_with_a_brace_are_released_in_cluster_mode() {
     let cluster = in_cluster_mode().await;
@@ -132,8 +135,9 @@ async fn keys_with_a_brace_are_released_in_cluster_mode() {
     for key in ["user:{}", "a}b"] {
         let guard = redlock.try_acquire(key).await.expect("free");
         // Its request may be refused for its slots, which the server counts only as an error.
-        let requests =
-            || (clients::lock_commands(&cluster[0]), cluster[0].info("stats", "total_error_replies"));
+        let requests = || {
+            (clients::lock_commands(&cluster[0]), cluster[0].info("stats", "total_error_replies"))
+        };
         let before = requests();
         let waiting = tokio::spawn({
             let redlock = redlock.clone();
@@ -141,14 +145,15 @@ async fn keys_with_a_brace_are_released_in_cluster_mode() {
         });
         eventually(SOON, "the waiter has asked", || requests() != before).await;
         guard.release().await.unwrap_or_else(|error| panic!("{key}: {error:#}"));
-        let next = waiting.await.expect("no panic").unwrap_or_else(|error| panic!("{key}: {error:#}"));
+        let next =
+            waiting.await.expect("no panic").unwrap_or_else(|error| panic!("{key}: {error:#}"));
         next.release().await.unwrap_or_else(|error| panic!("{key}: {error:#}"));
         eventually(SOON, "no key is left", || keys_left(&cluster) == 0).await;
     }
 }
 
-/// A server in cluster mode takes only one slot in a command. The client learns this from INFO or from a refusal, and sends
-/// a command for each key. The locks are renewed all the same.
+/// A server in cluster mode takes only one slot in a command. The client learns this from INFO or
+/// from a refusal, and sends a command for each key. The locks are renewed all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_in_cluster_mode_get_one_command_per_key() {
     let cluster = in_cluster_mode().await;
@@ -192,8 +197,8 @@ async fn a_forbidden_key_does_not_affect_other_renewals() {
     assert!(guards.iter().all(LockGuard::is_valid));
 }
 
-/// By the time another client holds the lock, a holder that is cut off from all nodes sees the loss. How
-/// early it is notified is tested under paused time, in `memory/runtime/loss.rs`.
+/// By the time another client holds the lock, a holder that is cut off from all nodes sees the
+/// loss. How early it is notified is tested under paused time, in `memory/runtime/loss.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holders_see_the_loss_before_the_next_grant() {
     let cluster = ServerSet::start(5);

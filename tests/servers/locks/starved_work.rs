@@ -1,5 +1,6 @@
-//! Work that blocks the runtime of a client without its own thread, so that the renewal task cannot run. The lock ends in the
-//! middle of the work, another process gets it, and the caller gets an error.
+//! Work that blocks the runtime of a client without its own thread, so that the renewal task cannot
+//! run. The lock ends in the middle of the work, another process gets it, and the caller gets an
+//! error.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -24,7 +25,9 @@ fn rival(cluster: &ServerSet, folder: &Path) -> Child {
         "--ignored",
         "--nocapture",
     ]);
-    command.env("REDQUORUM_CHILD_NODES", cluster.urls().join(",")).env("REDQUORUM_CHILD_FOLDER", folder);
+    command
+        .env("REDQUORUM_CHILD_NODES", cluster.urls().join(","))
+        .env("REDQUORUM_CHILD_FOLDER", folder);
     command.spawn().expect("another process")
 }
 
@@ -44,11 +47,12 @@ async fn child_process_waits_for_the_lock() {
 /// Waits until there is a waiter in the queue.
 async fn until_waited_for(cluster: &ServerSet) {
     let line = |server: &Server| server.exists("{k}:redquorum:line");
-    harness::eventually(2 * SOON, "the rival waits in the queue", || cluster.iter().any(line)).await;
+    harness::eventually(2 * SOON, "the rival waits in the queue", || cluster.iter().any(line))
+        .await;
 }
 
-/// Work that waits until the other process is in the queue, and then blocks its thread. Returns whether the other process
-/// held the lock before the work ended.
+/// Work that waits until the other process is in the queue, and then blocks its thread. Returns
+/// whether the other process held the lock before the work ended.
 async fn starves(cluster: &ServerSet, folder: &Path, mut others: impl FnMut()) -> bool {
     until_waited_for(cluster).await;
     others();
@@ -63,7 +67,8 @@ async fn starves(cluster: &ServerSet, folder: &Path, mut others: impl FnMut()) -
 /// Runs that work under the lock. `others` blocks the runtime's other threads.
 async fn starved_work_is_told(others: impl FnMut()) {
     let (cluster, folder) = (ServerSet::start(3), tempfile::tempdir().expect("a folder"));
-    let redlock = builder(cluster.urls()).ttl(TTL).on_current_runtime().build().await.expect("nodes");
+    let redlock =
+        builder(cluster.urls()).ttl(TTL).on_current_runtime().build().await.expect("nodes");
     let mut child = None;
 
     let outcome = redlock
@@ -79,8 +84,8 @@ async fn starved_work_is_told(others: impl FnMut()) {
     assert!(child.expect("begun").wait().expect("it ends").success());
 }
 
-/// On a runtime with one thread, work may block the thread for longer than its lock lasts. The caller gets an
-/// error with the work's output.
+/// On a runtime with one thread, work may block the thread for longer than its lock lasts. The
+/// caller gets an error with the work's output.
 #[tokio::test(flavor = "current_thread")]
 async fn work_that_blocks_its_only_thread_reports_the_loss() {
     starved_work_is_told(|| {}).await;
@@ -89,7 +94,8 @@ async fn work_that_blocks_its_only_thread_reports_the_loss() {
 /// The same on a runtime of many threads, if all of them are blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_blocks_all_threads_reports_the_loss() {
-    // More tasks than there are threads, each for longer than the lock lasts, so that all threads are blocked.
+    // More tasks than there are threads, each for longer than the lock lasts, so that all threads
+    // are blocked.
     let others = || (0..4).for_each(|_| drop(tokio::spawn(async { thread::sleep(STARVED) })));
     starved_work_is_told(others).await;
 }

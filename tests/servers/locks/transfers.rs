@@ -1,5 +1,6 @@
-//! Transferring a lock that passed from one task of a client to another. The second task claims without waiting for the
-//! queue node, so that node may still send it a wake-up, or keep its queue entry.
+//! Transferring a lock that passed from one task of a client to another. The second task claims
+//! without waiting for the queue node, so that node may still send it a wake-up, or keep its queue
+//! entry.
 
 use clients::{builder, client, connected, held_on_all, ms, until_waiting};
 use harness::{Mode, Proxy, ServerSet};
@@ -38,8 +39,9 @@ async fn a_transferred_lock_leaves_no_queue_entry() {
     let proxy = Proxy::start(&cluster[0]);
     // On its own thread, the client may send the first release before the others can join it.
     let giver = connected(builder([proxy.url()]).on_current_runtime()).await;
-    let batch =
-        futures::future::try_join_all(["k", "a", "b"].map(|key| giver.acquire(key))).await.expect("free");
+    let batch = futures::future::try_join_all(["k", "a", "b"].map(|key| giver.acquire(key)))
+        .await
+        .expect("free");
     let second = tokio::spawn(giver.lock("k").into_future());
     until_waiting(&giver, "k", 1).await;
     // With late replies, the claim arrives before the hand-over that follows a batched release.

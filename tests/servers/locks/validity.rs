@@ -9,13 +9,14 @@ use redquorum::{AcquireError, ExtendError, InvalidRequest, Lost, ReleaseError};
 
 /// The Q-th largest remaining TTL of a key: how long a quorum keeps it.
 fn quorum_life(cluster: &ServerSet, key: &str) -> Duration {
-    let mut lives: Vec<_> = cluster.iter().map(|server| server.pttl(key).unwrap_or_default()).collect();
+    let mut lives: Vec<_> =
+        cluster.iter().map(|server| server.pttl(key).unwrap_or_default()).collect();
     lives.sort_unstable_by(|one, other| other.cmp(one));
     lives[cluster.len() / 2]
 }
 
-/// Validity is the TTL less the time since the request was sent, less 1 % and 2 ms, and never outlasts the
-/// keys.
+/// Validity is the TTL less the time since the request was sent, less 1 % and 2 ms, and never
+/// outlasts the keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn validity_ends_before_the_keys_expire() {
     let cluster = ServerSet::start(3);
@@ -54,7 +55,8 @@ async fn the_drift_allowance_is_subtracted_from_the_ttl() {
     assert!(remaining <= ms(8_998) && remaining + started.elapsed() >= ms(8_998), "{remaining:?}");
 }
 
-/// The nodes get exactly the TTL of each acquire and extension, whatever TTLs the client used before.
+/// The nodes get exactly the TTL of each acquire and extension, whatever TTLs the client used
+/// before.
 #[tokio::test]
 async fn nodes_get_the_ttl_of_each_request_in_milliseconds() {
     let server = Server::start();
@@ -91,31 +93,34 @@ async fn extend_never_shortens_the_validity() {
     }
 }
 
-/// If the drift allowance leaves nothing of a TTL, the TTL is refused at once, without an attempt, however long the caller
-/// would wait.
+/// If the drift allowance leaves nothing of a TTL, the TTL is refused at once, without an attempt,
+/// however long the caller would wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ttl_within_the_drift_allowance_is_refused_before_sending() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let before = sets(&cluster[0]);
 
-    let result =
-        tokio::time::timeout(SOON, redlock.lock("k").ttl(ms(2)).wait_forever()).await.expect("no wait");
+    let result = tokio::time::timeout(SOON, redlock.lock("k").ttl(ms(2)).wait_forever())
+        .await
+        .expect("no wait");
 
-    let Err(AcquireError::Invalid(InvalidRequest::TtlWithinDrift { ttl, allowance })) = result else {
+    let Err(AcquireError::Invalid(InvalidRequest::TtlWithinDrift { ttl, allowance })) = result
+    else {
         panic!("{result:?}");
     };
     assert_eq!((ttl, allowance), (ms(2), Duration::from_micros(2_020)));
     assert_eq!(sets(&cluster[0]), before);
 }
 
-/// Validity is checked after the last needed reply was read. So a caller that was paused meanwhile gets no
-/// lock, although every node granted it. The grants are undone.
+/// Validity is checked after the last needed reply was read. So a caller that was paused meanwhile
+/// gets no lock, although every node granted it. The grants are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_read_after_expiry_give_no_lock() {
     let cluster = ServerSet::start(3);
     let redlock = connected(builder(cluster.urls()).min_validity(TTL - ms(3_000))).await;
-    // On a busy machine the nodes may reply before the first poll is over. Then the test tries again.
+    // On a busy machine the nodes may reply before the first poll is over. Then the test tries
+    // again.
     let mut request = loop {
         let mut request = redlock.lock("k").without_waiting().into_future();
         tokio::select! {
@@ -130,13 +135,16 @@ async fn grants_read_after_expiry_give_no_lock() {
 
     let result = (&mut request).await;
 
-    let Err(AcquireError::TooSlow { remaining, needed, report, .. }) = result else { panic!("{result:?}") };
+    let Err(AcquireError::TooSlow { remaining, needed, report, .. }) = result else {
+        panic!("{result:?}")
+    };
     assert!(remaining < needed && needed == TTL - ms(3_000), "{remaining:?} of {needed:?}");
     assert!(report.granted() >= 2, "{report}");
     cluster.no_key("k", SOON).await;
 }
 
-/// If one node forgets the key early, the next extension heals it, and no other client gets a quorum meanwhile.
+/// If one node forgets the key early, the next extension heals it, and no other client gets a
+/// quorum meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extending_restores_the_key_on_a_node_that_lost_it() {
     let cluster = ServerSet::start(5);
@@ -168,7 +176,8 @@ async fn extending_restores_the_key_on_a_node_that_lost_it() {
     cluster.no_key("k", SOON).await;
 }
 
-/// An extension after the end of validity does not bring the lock back, whether another client held it meanwhile or not.
+/// An extension after the end of validity does not bring the lock back, whether another client held
+/// it meanwhile or not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lock_is_never_revived() {
     let cluster = ServerSet::start(3);
@@ -214,7 +223,8 @@ async fn a_late_extension_leaves_the_next_holder_alone() {
     assert!(theirs.is_valid());
 }
 
-/// The release of a lock that is known to be lost is not repeated. It still sends one release to every node.
+/// The release of a lock that is known to be lost is not repeated. It still sends one release to
+/// every node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releasing_a_lost_lock_takes_one_round() {
     let cluster = ServerSet::start(3);
@@ -229,7 +239,8 @@ async fn releasing_a_lost_lock_takes_one_round() {
     assert!(matches!(released, Err(ReleaseError::Expired { .. })), "{released:?}");
     assert!(redlock.close(SOON).await);
     for (server, before) in cluster.iter().zip(before) {
-        // A native delete cannot distinguish an absent key from a revoked one, so a script checks that.
+        // A native delete cannot distinguish an absent key from a revoked one, so a script checks
+        // that.
         let is_native = server.commandstats_of(["delifeq", "delex"]) != [0, 0];
         assert_eq!(scripts(server) - before, 1 + u64::from(is_native));
     }

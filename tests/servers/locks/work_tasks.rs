@@ -1,4 +1,5 @@
-//! `run_to_completion` spawns its work on its caller's runtime, although the client has a runtime of its own.
+//! `run_to_completion` spawns its work on its caller's runtime, although the client has a runtime
+//! of its own.
 
 use std::pin::pin;
 use std::thread;
@@ -23,7 +24,8 @@ fn work_runs_on_the_callers_runtime_which_needs_no_drivers() {
     let redlock = runtime().block_on(client(servers.urls()));
     let callers = Builder::new_current_thread().build().expect("a runtime");
 
-    let call = redlock.lock("k").run_to_completion(async |_| Ok::<_, Error>(thread::current().id()));
+    let call =
+        redlock.lock("k").run_to_completion(async |_| Ok::<_, Error>(thread::current().id()));
 
     assert_eq!(callers.block_on(call).expect("done"), thread::current().id());
 }
@@ -35,7 +37,8 @@ fn without_a_runtime_the_call_fails_before_it_locks() {
     // A call that asked for the lock first would be refused.
     let _held = pollster::block_on(redlock.acquire("k")).expect("free");
 
-    let result = pollster::block_on(redlock.lock("k").without_waiting().run_to_completion(must_not_run));
+    let result =
+        pollster::block_on(redlock.lock("k").without_waiting().run_to_completion(must_not_run));
 
     assert!(matches!(result, Err(Error::NoRuntime)), "{result:?}");
 }

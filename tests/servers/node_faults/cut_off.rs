@@ -39,7 +39,8 @@ async fn a_client_with_an_outdated_password_on_a_majority_keeps_nobody_from_the_
     until_waiting(&healthy, "k", WAITERS + 1).await;
 
     let queue_node = servers.iter().find(|server| server.exists("{k}:redquorum:line")).unwrap();
-    let rotated: Vec<_> = servers.iter().filter(|server| server.port() != queue_node.port()).collect();
+    let rotated: Vec<_> =
+        servers.iter().filter(|server| server.port() != queue_node.port()).collect();
     for server in &rotated {
         set_password(server, "new");
         server.command(&["CLIENT", "KILL", "USER", "app"]);
@@ -55,10 +56,15 @@ async fn a_client_with_an_outdated_password_on_a_majority_keeps_nobody_from_the_
     let text = format!("{error:#}");
     assert!(!error.is_contention() && text.contains("no quorum"), "{text}");
     assert!(rotated.iter().all(|server| text.contains(&format!(":{}", server.port()))), "{text}");
-    assert_eq!(healthy.inspect("k").await.unwrap().waiting(), 0, "waiters without a quorum are first again");
+    assert_eq!(
+        healthy.inspect("k").await.unwrap().waiting(),
+        0,
+        "waiters without a quorum are first again"
+    );
 
     drop(held);
     rotated.iter().for_each(|server| set_password(server, "old"));
-    let served = tokio::time::timeout(3 * SOON, waiters.join_all()).await.expect("the waiters return");
+    let served =
+        tokio::time::timeout(3 * SOON, waiters.join_all()).await.expect("the waiters return");
     assert!(served.iter().all(Result::is_ok), "{served:?}");
 }

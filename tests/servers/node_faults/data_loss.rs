@@ -1,5 +1,6 @@
-//! Nodes that roll back, lose their data together, are replaced behind their address, or have a clock jump.
-//! No client counts their grants while a lock that they may have lost can still be held.
+//! Nodes that roll back, lose their data together, are replaced behind their address, or have a
+//! clock jump. No client counts their grants while a lock that they may have lost can still be
+//! held.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,9 +51,12 @@ async fn aged(servers: &[Server], delay: Duration) {
     .await;
 }
 
-/// Lets another client try every millisecond until it gets the lock. Returns how long after `since` that was,
-/// the number of attempts, and the first error.
-async fn asked_without_pause(rival: &Redlock, since: Instant) -> (Duration, u32, Option<AcquireError>) {
+/// Lets another client try every millisecond until it gets the lock. Returns how long after `since`
+/// that was, the number of attempts, and the first error.
+async fn asked_without_pause(
+    rival: &Redlock,
+    since: Instant,
+) -> (Duration, u32, Option<AcquireError>) {
     let (mut first, mut tries) = (None, 0);
     loop {
         tries += 1;
@@ -69,14 +73,17 @@ async fn asked_without_pause(rival: &Redlock, since: Instant) -> (Duration, u32,
     }
 }
 
-/// All nodes forget at the same moment, in one of several ways. Another client, which was connected all the time, asks every
-/// millisecond. It is refused from its first try until the restart delay is over.
+/// All nodes forget at the same moment, in one of several ways. Another client, which was connected
+/// all the time, asks every millisecond. It is refused from its first try until the restart delay
+/// is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_lose_data_together_stop_voting_at_once() {
     let cluster = ServerSet::just_started(3);
     aged(&cluster, DELAY).await;
     let rival = client(&cluster).await;
-    for forget in [&["FLUSHALL"][..], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "redquorum:node"]] {
+    for forget in
+        [&["FLUSHALL"][..], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "redquorum:node"]]
+    {
         until_status(&rival, SOON, "all count", all_count).await;
         let holder = client(&cluster).await;
         a_moment(PROBE_INTERVAL).await;
@@ -94,12 +101,13 @@ async fn nodes_that_lose_data_together_stop_voting_at_once() {
     }
 }
 
-/// All nodes are flushed while the only client that knows them is stopped. The next client finds no marker, and does not take
-/// them for new nodes.
+/// All nodes are flushed while the only client that knows them is stopped. The next client finds no
+/// marker, and does not take them for new nodes.
 #[test]
 fn a_flush_while_no_client_runs_is_detected() {
     // A runtime that is not polled is paused, like a stopped process.
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
     // Old servers that no client has used.
@@ -107,7 +115,8 @@ fn a_flush_while_no_client_runs_is_detected() {
     cluster.command(&["DEL", "redquorum:node"]);
     let build = || Redlock::builder().nodes(cluster.urls()).ttl(longer).on_current_runtime();
     let (known, guard) = stopped.block_on(async {
-        // A client that reaches one node late cannot tell that all are unused, and waits for a restart delay.
+        // A client that reaches one node late cannot tell that all are unused, and waits for a
+        // restart delay.
         let known = counting(longer + SOON, build).await;
         let guard = clients::held_on_all(&known, "k").await;
         (known, guard)
@@ -122,12 +131,13 @@ fn a_flush_while_no_client_runs_is_detected() {
     drop((guard, known));
 }
 
-/// A replica takes its primary's place while the only client that knows them is stopped. It was up for long,
-/// and has a copy of the marker, but it lacks the newest lock. The next client sees that the node has no
-/// canary script.
+/// A replica takes its primary's place while the only client that knows them is stopped. It was up
+/// for long, and has a copy of the marker, but it lacks the newest lock. The next client sees that
+/// the node has no canary script.
 #[test]
 fn a_promotion_while_no_client_runs_is_detected() {
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
     let cluster = ServerSet::just_started(2);
@@ -149,7 +159,8 @@ fn a_promotion_while_no_client_runs_is_detected() {
     });
 
     move_address(&address, replica);
-    let seconds = [(); 2].map(|()| running.block_on(async { built(build).await.try_acquire("k").await }));
+    let seconds =
+        [(); 2].map(|()| running.block_on(async { built(build).await.try_acquire("k").await }));
 
     assert!(guard.is_valid(), "the test took too long");
     for second in seconds {
@@ -159,8 +170,8 @@ fn a_promotion_while_no_client_runs_is_detected() {
     drop((guard, known));
 }
 
-/// The documented figure: after a FLUSHALL of all nodes, attempts every millisecond get no grant until the 5
-/// s restart delay is over.
+/// The documented figure: after a FLUSHALL of all nodes, attempts every millisecond get no grant
+/// until the 5 s restart delay is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_attempt_succeeds_within_five_seconds_of_a_flush() {
     let (ttl, delay) = (Duration::from_secs(5), Duration::from_millis(5_052));
@@ -198,8 +209,8 @@ async fn a_flush_notification_is_handled_before_later_replies() {
     }
 }
 
-/// The library relies on this order from the server and the `redis` crate: a push that was sent before a
-/// reply is delivered before it, also between the replies of a pipeline.
+/// The library relies on this order from the server and the `redis` crate: a push that was sent
+/// before a reply is delivered before it, also between the replies of a pipeline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_are_delivered_before_later_replies() {
     let server = Server::builder().just_started().start();
@@ -217,13 +228,24 @@ async fn pushes_are_delivered_before_later_replies() {
     let mut tracked = connect().await.expect("connected");
     let mut other = connect().await.expect("connected");
     let mut on = redis::cmd("CLIENT");
-    on.arg("TRACKING").arg("ON").arg("OPTIN").arg("NOLOOP").exec_async(&mut tracked).await.expect("on");
+    on.arg("TRACKING")
+        .arg("ON")
+        .arg("OPTIN")
+        .arg("NOLOOP")
+        .exec_async(&mut tracked)
+        .await
+        .expect("on");
     for number in 1..=harness::repeats::<u64>(600, 5_000) {
         let mut look = redis::pipe();
         look.cmd("CLIENT").arg("CACHING").arg("YES").ignore().cmd("GET").arg("marker").ignore();
         look.exec_async(&mut tracked).await.expect("looked");
-        assert_eq!(pushes.load(Ordering::SeqCst), number - 1, "what was set by others alone is told");
-        let (forget, set) = (redis::cmd(["FLUSHALL", "FLUSHDB"][number as usize % 2]), redis::cmd("SET"));
+        assert_eq!(
+            pushes.load(Ordering::SeqCst),
+            number - 1,
+            "what was set by others alone is told"
+        );
+        let (forget, set) =
+            (redis::cmd(["FLUSHALL", "FLUSHDB"][number as usize % 2]), redis::cmd("SET"));
         forget.exec_async(&mut other).await.expect("forgotten");
 
         // As in the library: alone, or together with other commands.
@@ -238,8 +260,8 @@ async fn pushes_are_delivered_before_later_replies() {
     }
 }
 
-/// Without the permissions for these checks, locks still work. A flush is noticed at the next probe, and a
-/// restarted durable node votes when its uptime is long enough.
+/// Without the permissions for these checks, locks still work. A flush is noticed at the next
+/// probe, and a restarted durable node votes when its uptime is long enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_the_permissions_for_loss_detection() {
     let server = Server::builder().just_started().aof().start();
@@ -248,14 +270,16 @@ async fn locks_work_without_the_permissions_for_loss_detection() {
     server.command(&user.clone().collect::<Vec<_>>());
     let redlock = counting(SOON, || delayed([server.url_with(Some("app"), Some("pw"), 0)])).await;
     let guard = redlock.acquire("k").await.expect("free");
-    // Each write goes to the disk before its reply. On a busy machine that may take longer than a release
-    // waits.
+    // Each write goes to the disk before its reply. On a busy machine that may take longer than a
+    // release waits.
     let _ = guard.release().await;
     assert!(!server.exists("redquorum:beat"));
 
     server.command(&["FLUSHALL"]);
-    until_status(&redlock, PROBE_INTERVAL + SOON, "the look notices it", |votes| is_too_young(&votes[0]))
-        .await;
+    until_status(&redlock, PROBE_INTERVAL + SOON, "the look notices it", |votes| {
+        is_too_young(&votes[0])
+    })
+    .await;
     until_status(&redlock, SOON, "it counts again", all_count).await;
 
     server.kill9();
@@ -267,7 +291,8 @@ async fn locks_work_without_the_permissions_for_loss_detection() {
     .await;
 }
 
-/// RESP2 servers, and a client that has just been paused for more than two probes. Needs a current-thread runtime.
+/// RESP2 servers, and a client that has just been paused for more than two probes. Needs a
+/// current-thread runtime.
 async fn paused_without_pushes() -> (ServerSet, Redlock) {
     let cluster = ServerSet::start_with(3, |_| {
         Server::builder().just_started().args(["--rename-command", "HELLO", ""])
@@ -281,8 +306,8 @@ async fn paused_without_pushes() -> (ServerSet, Redlock) {
     (cluster, redlock)
 }
 
-/// A client that was paused for more than two probe intervals, and gets no pushes (RESP2), probes a node
-/// before it counts that node's grant.
+/// A client that was paused for more than two probe intervals, and gets no pushes (RESP2), probes a
+/// node before it counts that node's grant.
 #[tokio::test]
 async fn a_grant_counts_only_after_a_recent_probe() {
     let (cluster, redlock) = paused_without_pushes().await;
@@ -298,7 +323,13 @@ async fn a_grant_counts_only_after_a_recent_probe() {
 async fn a_paused_client_probes_before_counting_grants() {
     let (_cluster, redlock) = paused_without_pushes().await;
 
-    redlock.try_acquire("k").await.expect("nothing was forgotten").release().await.expect("released");
+    redlock
+        .try_acquire("k")
+        .await
+        .expect("nothing was forgotten")
+        .release()
+        .await
+        .expect("released");
 }
 
 /// Moves a virtual address to another server, which ends its connections.
@@ -317,8 +348,8 @@ async fn holder_and_rival(address: &Proxy) -> (Redlock, Redlock) {
     (holder, rival)
 }
 
-/// Right after an address has moved: the rival never gets the lock before its deadline, on which a holder that is
-/// cut off would rely.
+/// Right after an address has moved: the rival never gets the lock before its deadline, on which a
+/// holder that is cut off would rely.
 async fn refused_until(rival: &Redlock, deadline: Instant) {
     let moved = Instant::now();
     while Instant::now() < deadline {
@@ -330,9 +361,9 @@ async fn refused_until(rival: &Redlock, deadline: Instant) {
     assert!(moved.elapsed() > TTL, "nothing was tried");
 }
 
-/// A replica takes its primary's place behind the same address. It has been up for long, and has the marker
-/// and the probe counters, but may lack a lock. The client does not take it for a restarted durable node, and
-/// its grants do not count at first.
+/// A replica takes its primary's place behind the same address. It has been up for long, and has
+/// the marker and the probe counters, but may lack a lock. The client does not take it for a
+/// restarted durable node, and its grants do not count at first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     let (primary, replica) =
@@ -351,7 +382,8 @@ async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
         eventually(PROBE_INTERVAL + SOON, "a probe has seen the replica", knows_replica).await;
     }
     let counters = |server: &Server| server.command(&["HGETALL", "redquorum:beat"]);
-    eventually(SOON, "the replica has the counters", || counters(&replica) == counters(&primary)).await;
+    eventually(SOON, "the replica has the counters", || counters(&replica) == counters(&primary))
+        .await;
     replica.command(&["REPLICAOF", "NO", "ONE"]);
 
     a_moment(PROBE_INTERVAL).await;
@@ -363,12 +395,13 @@ async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     refused_until(&rival, deadline).await;
 }
 
-/// An administrator moves a durable node to a new server: as its replica, which is then promoted. All of that
-/// happens between two probes of the client. The new server is no restart of the old one, and may lack a
-/// lock.
+/// An administrator moves a durable node to a new server: as its replica, which is then promoted.
+/// All of that happens between two probes of the client. The new server is no restart of the old
+/// one, and may lack a lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_migrated_by_replication_does_not_vote_at_once() {
-    let primary = Server::builder().just_started().aof().args(["--repl-diskless-sync-delay", "0"]).start();
+    let primary =
+        Server::builder().just_started().aof().args(["--repl-diskless-sync-delay", "0"]).start();
     let address = Proxy::start(&primary);
     aged(std::slice::from_ref(&primary), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
@@ -381,7 +414,8 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     let new = Server::builder().just_started().aof().start();
     new.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
     eventually(SOON, "in step", || new.get("redquorum:node").is_some()).await;
-    // A replica rewrites its append-only file after the synchronisation, and is not durable meanwhile.
+    // A replica rewrites its append-only file after the synchronisation, and is not durable
+    // meanwhile.
     eventually(SOON, "its file is written", || {
         new.info("persistence", "aof_rewrite_in_progress").as_deref() == Some("0")
     })
@@ -395,8 +429,8 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     refused_until(&rival, deadline).await;
 }
 
-/// Only clients that knew the node before can detect these losses. Once they have, a new client does not
-/// count its vote either.
+/// Only clients that knew the node before can detect these losses. Once they have, a new client
+/// does not count its vote either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_clients_learn_of_data_loss_that_others_detected() {
     type Forget = fn(&Server, &Server, &Proxy);
@@ -409,8 +443,10 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
         let longer = 5 * TTL;
         // Redis 6.2 does not know this setting, and allows the command.
         let start = || {
-            let allowed =
-                Server::builder().just_started().args(["--enable-debug-command", "yes"]).try_start();
+            let allowed = Server::builder()
+                .just_started()
+                .args(["--enable-debug-command", "yes"])
+                .try_start();
             allowed.unwrap_or_else(|_| Server::builder().just_started().start())
         };
         let (node, replica) = (start(), start());
@@ -424,10 +460,14 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
         let marker = node.get("redquorum:node");
         eventually(SOON, "in step", || replica.get("redquorum:node") == marker).await;
         replica.command(&["REPLICAOF", "NO", "ONE"]);
-        eventually(SOON, "a snapshot, after the replica's", || node.try_command(&["SAVE"]).is_ok()).await;
+        eventually(SOON, "a snapshot, after the replica's", || node.try_command(&["SAVE"]).is_ok())
+            .await;
         let looks = || node.command(&["HVALS", "redquorum:beat"]);
         let copied = looks();
-        eventually(PROBE_INTERVAL + SOON, "a look after the copies were made", || looks() != copied).await;
+        eventually(PROBE_INTERVAL + SOON, "a look after the copies were made", || {
+            looks() != copied
+        })
+        .await;
         a_moment(PROBE_INTERVAL).await;
         let guard = known.acquire("k").await.expect("free");
         let deadline = Instant::now() + guard.remaining();
@@ -435,7 +475,8 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
         forget(&node, &replica, &address);
 
         // While the client is not sure, it does not know for how long.
-        let is_lost = |votes: &[NodeVote]| matches!(votes[0], NodeVote::TooYoung { remaining: Some(_) });
+        let is_lost =
+            |votes: &[NodeVote]| matches!(votes[0], NodeVote::TooYoung { remaining: Some(_) });
         until_status(&known, PROBE_INTERVAL + SOON, what, is_lost).await;
         let mut poller = Poller::new(SOON);
         while !is_too_young(&built(|| build(0)).await.nodes()[0].vote) {
@@ -450,8 +491,8 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
     futures::future::join_all(rounds).await;
 }
 
-/// Many clients detect a loss within one round trip, and each would replace the marker. They must converge on
-/// one at once, or they would keep suspending the node's vote for each other.
+/// Many clients detect a loss within one round trip, and each would replace the marker. They must
+/// converge on one at once, or they would keep suspending the node's vote for each other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_clients_agree_on_one_marker() {
     let node = Server::builder().just_started().start();
@@ -459,7 +500,8 @@ async fn concurrent_clients_agree_on_one_marker() {
     proxy.requests(Mode::Delay(ms(20)));
     proxy.replies(Mode::Delay(ms(20)));
     aged(std::slice::from_ref(&node), DELAY).await;
-    let build = |database: u32| delayed([format!("{}/{database}", proxy.url())]).connect_timeout(SOON);
+    let build =
+        |database: u32| delayed([format!("{}/{database}", proxy.url())]).connect_timeout(SOON);
     let _other = counting(SOON, || build(1)).await;
     let crowd = futures::future::join_all((0..60).map(|_| built(|| build(0)))).await;
     for client in &crowd {
@@ -484,8 +526,8 @@ async fn concurrent_clients_agree_on_one_marker() {
     assert!(markers.len() <= 7, "{} markers", markers.len());
 }
 
-/// The clock of one node is set ahead, so its keys end early, and its marker seems older than it is. The clients that noticed
-/// give it a new one.
+/// The clock of one node is set ahead, so its keys end early, and its marker seems older than it
+/// is. The clients that noticed give it a new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_clients_learn_of_a_node_clock_jump() {
     let Some((clock, cluster)) = with_movable_clocks(1) else { return };
@@ -503,8 +545,9 @@ async fn new_clients_learn_of_a_node_clock_jump() {
     assert!(all_count(&[known.nodes()[1].vote, known.nodes()[2].vote]), "the others keep theirs");
 }
 
-/// A durable node comes back with an older state. Clients that were connected notice it, and a new client goes by the
-/// uptime. If the node has its own last state, it votes at once for clients that were connected.
+/// A durable node comes back with an older state. Clients that were connected notice it, and a new
+/// client goes by the uptime. If the node has its own last state, it votes at once for clients that
+/// were connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_durable_node_restored_from_a_backup_is_detected() {
     let server = Server::builder().just_started().aof().start();
@@ -514,8 +557,15 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
 
     server.kill9();
     server.restart();
-    clients::until_votes(&old, |seen| matches!(seen[0], Outcome::Granted | Outcome::TooYoung { .. })).await;
-    assert!(all_count(&[old.nodes()[0].vote]), "its own state, and it was seen: {}", old.nodes()[0].vote);
+    clients::until_votes(&old, |seen| {
+        matches!(seen[0], Outcome::Granted | Outcome::TooYoung { .. })
+    })
+    .await;
+    assert!(
+        all_count(&[old.nodes()[0].vote]),
+        "its own state, and it was seen: {}",
+        old.nodes()[0].vote
+    );
     let fresh = built(build).await;
     assert!(is_too_young(&fresh.nodes()[0].vote), "a newcomer cannot know");
     fresh.close(SOON).await;
@@ -525,8 +575,10 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
     let backup = folder.path().join("backup");
     server.back_up(&backup);
     let probes = server.commandstats("hincrby");
-    eventually(PROBE_INTERVAL + SOON, "a probe after the copy", || server.commandstats("hincrby") > probes)
-        .await;
+    eventually(PROBE_INTERVAL + SOON, "a probe after the copy", || {
+        server.commandstats("hincrby") > probes
+    })
+    .await;
     a_moment(PROBE_INTERVAL).await;
     let guard = old.acquire("k").await.expect("free");
     let deadline = Instant::now() + guard.remaining();
@@ -551,8 +603,8 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
     assert!(asked > 0);
 }
 
-/// A durable node refuses to increment the probe counter, for instance because it is full. An older state
-/// then has the value that the client remembers, so a match proves nothing.
+/// A durable node refuses to increment the probe counter, for instance because it is full. An older
+/// state then has the value that the client remembers, so a match proves nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() {
     let server = Server::builder().just_started().aof().start();
@@ -573,8 +625,8 @@ async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() 
     until_status(&redlock, SOON, "it does not vote", |votes| is_too_young(&votes[0])).await;
 }
 
-/// Connected clients reload their canary script after the nodes' scripts are flushed. So the next client
-/// detects a later flush that none of them noticed.
+/// Connected clients reload their canary script after the nodes' scripts are flushed. So the next
+/// client detects a later flush that none of them noticed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flushed_canary_script_is_reloaded() {
     let cluster = ServerSet::just_started(1);
@@ -585,8 +637,8 @@ async fn a_flushed_canary_script_is_reloaded() {
     eventually(PROBE_INTERVAL + SOON, "a script", || scripts() != "0").await;
 }
 
-/// A clock file, and three servers of which the first `movable` follow it. `None` if libfaketime is not installed, or if the
-/// server program does not start with it.
+/// A clock file, and three servers of which the first `movable` follow it. `None` if libfaketime is
+/// not installed, or if the server program does not start with it.
 fn with_movable_clocks(movable: usize) -> Option<(TempPath, ServerSet)> {
     let clock = NamedTempFile::new().expect("a file").into_temp_path();
     set_clock(&clock, 0.0);
@@ -601,12 +653,15 @@ fn with_movable_clocks(movable: usize) -> Option<(TempPath, ServerSet)> {
         return None;
     }
     let cluster =
-        ServerSet::start_with(3, |index| if index < movable { moving() } else { Server::builder() });
+        ServerSet::start_with(
+            3,
+            |index| if index < movable { moving() } else { Server::builder() },
+        );
     Some((clock, cluster))
 }
 
-/// If all nodes' clocks jump ahead by a minute at once, the client concludes that its own clock was paused.
-/// Its locks end, and the nodes keep their votes.
+/// If all nodes' clocks jump ahead by a minute at once, the client concludes that its own clock was
+/// paused. Its locks end, and the nodes keep their votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_client_clock_ends_held_locks() {
     let Some((clock, cluster)) = with_movable_clocks(3) else { return };
@@ -633,15 +688,18 @@ async fn a_clock_jump_on_one_node_suspends_only_its_vote() {
 
     set_clock(&clock, 60.0);
 
-    until_status(&redlock, PROBE_INTERVAL + SOON, "the first stands aside, the others do not", |votes| {
-        is_too_young(&votes[0]) && all_count(&votes[1..])
-    })
+    until_status(
+        &redlock,
+        PROBE_INTERVAL + SOON,
+        "the first stands aside, the others do not",
+        |votes| is_too_young(&votes[0]) && all_count(&votes[1..]),
+    )
     .await;
     assert!(guard.is_valid());
 }
 
-/// A node's clock is set ahead, so it does not vote. The client is given the same nodes with another user. What it knows of them
-/// stays, and that node still does not vote.
+/// A node's clock is set ahead, so it does not vote. The client is given the same nodes with
+/// another user. What it knows of them stays, and that node still does not vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
     let Some((clock, cluster)) = with_movable_clocks(1) else { return };
@@ -649,8 +707,10 @@ async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
     let redlock = counting(SOON, || clients::builder(cluster.urls())).await;
 
     set_clock(&clock, 60.0);
-    until_status(&redlock, PROBE_INTERVAL + SOON, "the first stands aside", |votes| is_too_young(&votes[0]))
-        .await;
+    until_status(&redlock, PROBE_INTERVAL + SOON, "the first stands aside", |votes| {
+        is_too_young(&votes[0])
+    })
+    .await;
     redlock.change_nodes(cluster.urls_as("app", "pw"), []).await.expect("the same nodes");
     clients::all_connected(&redlock).await;
 
@@ -658,8 +718,8 @@ async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
     assert!(is_too_young(&votes[0]) && all_count(&votes[1..]), "{votes:?}");
 }
 
-/// If another server appears behind an open connection, the next probe treats it as a restart. If two servers
-/// reply in turn, the client detects that, and neither votes.
+/// If another server appears behind an open connection, the next probe treats it as a restart. If
+/// two servers reply in turn, the client detects that, and neither votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     let (one, other) = (Server::builder().just_started().start(), Server::start());
@@ -695,8 +755,8 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     }
 }
 
-/// A marker without a date, or from its node's future, is replaced once. It keeps the node's vote from a client for one
-/// restart delay, and not from each new client again.
+/// A marker without a date, or from its node's future, is replaced once. It keeps the node's vote
+/// from a client for one restart delay, and not from each new client again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_marker_without_a_timestamp_is_replaced() {
     let cluster = ServerSet::just_started(3);

@@ -1,4 +1,5 @@
-//! A rival whose restart delay is shorter than the holder's TTL. The holder must find data loss before the rival may start.
+//! A rival whose restart delay is shorter than the holder's TTL. The holder must find data loss
+//! before the rival may start.
 
 use std::time::Duration;
 
@@ -40,14 +41,16 @@ fn after_a_restart_the_holder_stops_before_a_client_with_a_shorter_ttl_acquires(
         let guards = hold(&holder).await;
         a_moment(Duration::from_secs(3)).await;
 
-        // With the other nodes in reach, the holder would restore its keys on each server that returns.
+        // With the other nodes in reach, the holder would restore its keys on each server that
+        // returns.
         proxies.iter().for_each(Proxy::black_hole);
         majority.iter().for_each(Server::kill9);
         majority.iter().for_each(Server::restart);
 
         take_over(&client(cluster.urls(), rival_ttl).await, &holder, &guards).await;
     };
-    // Starting and stopping servers blocks. On a worker thread, that would pause another case's holder.
+    // Starting and stopping servers blocks. On a worker thread, that would pause another case's
+    // holder.
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     std::thread::scope(|scope| {
         for (nodes, ttls) in TTLS.into_iter().flat_map(|ttls| [(1, ttls), (5, ttls)]) {
@@ -106,7 +109,8 @@ async fn a_failover_ends_only_the_locks_that_the_new_primary_lacks() {
     proxy.leads_to(&group[1]);
     proxy.reset();
 
-    take_over(&client(vec![format!("{}?confirm=1", group[1].url())], 1).await, &holder, &[missing]).await;
+    take_over(&client(vec![format!("{}?confirm=1", group[1].url())], 1).await, &holder, &[missing])
+        .await;
     assert!(kept[0].is_valid());
     assert_eq!(kept[1].lost().await, Lost::Expired);
 }

@@ -1,4 +1,5 @@
-//! A server that syncs every write, but skips what scripts wrote when it loads its append-only file.
+//! A server that syncs every write, but skips what scripts wrote when it loads its append-only
+//! file.
 //!
 //! Redis 7 and Valkey replay that file with the default user's permissions (valkey-io/valkey#3983).
 
@@ -30,13 +31,15 @@ async fn restart(server: &Server, redlock: &Redlock) {
     .await;
 }
 
-/// Returns a rival's result for a write lock after a restart, during which a reader held it. A script writes each read lock.
+/// Returns a rival's result for a write lock after a restart, during which a reader held it. A
+/// script writes each read lock.
 async fn try_after_restart(program: PathBuf, default_user: &[&str]) -> Result<(), AcquireError> {
     let rule = [&["--user", "default"], default_user].concat();
     let app = ["--user", "app", "on", ">secret", "~*", "&*", "+@all"];
     let server = Server::builder().binary(program).aof().args(rule).args(app).start();
     let url = server.url_with(Some("app"), Some("secret"), 0);
-    let connect = async || clients::connected(Redlock::builder().node(url.clone()).ttl(NEVER)).await;
+    let connect =
+        async || clients::connected(Redlock::builder().node(url.clone()).ttl(NEVER)).await;
     let (holder, rival) = (connect().await, connect().await);
     let _reader = holder.rw_lock("k").read().await.expect("free");
 

@@ -8,7 +8,8 @@ use harness::{LogCapture, ServerSet, eventually};
 async fn an_idle_client_without_a_restart_delay_reports_a_full_node_once() {
     let servers = ServerSet::start(1);
     let (logs, _listening) = LogCapture::start();
-    let redlock = connected(builder(servers.urls()).probe_interval(ms(200)).without_restart_delay()).await;
+    let redlock =
+        connected(builder(servers.urls()).probe_interval(ms(200)).without_restart_delay()).await;
 
     servers.command(&["CONFIG", "SET", "maxmemory", "1"]);
     eventually(SOON, "it is noticed", || redlock.nodes()[0].to_string().contains("OOM")).await;

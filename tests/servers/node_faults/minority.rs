@@ -38,8 +38,10 @@ fn restart(server: &Server, how: fn(&Server)) {
 async fn a_lost_lock_excludes_rivals_for_the_time_that_it_promised() {
     let servers = ServerSet::start(5);
     // The holder knows of the loss only if its check gets the reply of every node.
-    let redlock =
-        clients::connected(Redlock::builder().nodes(servers.urls()).ttl(TTL).reply_timeout(TTL / 2)).await;
+    let redlock = clients::connected(
+        Redlock::builder().nodes(servers.urls()).ttl(TTL).reply_timeout(TTL / 2),
+    )
+    .await;
     let rival = client(servers.urls()).await;
     let guard = on_a_bare_quorum(&servers, redlock.lock("k").without_keep_alive()).await;
     let promised = tokio::time::Instant::now() + guard.remaining();

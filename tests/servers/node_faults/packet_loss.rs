@@ -45,7 +45,8 @@ impl Resource {
             match self.kind {
                 Kind::Lock => self.work(PERMITS, redlock.acquire(name).await.unwrap()).await,
                 Kind::Permits => {
-                    self.work(1, redlock.semaphore(name, PERMITS as _).acquire().await.unwrap()).await
+                    self.work(1, redlock.semaphore(name, PERMITS as _).acquire().await.unwrap())
+                        .await
                 }
                 Kind::ReadWrite if is_writer => {
                     self.work(PERMITS, redlock.rw_lock(name).write().await.unwrap()).await
@@ -79,7 +80,8 @@ impl Resource {
     }
 }
 
-/// Lets the clients contend for a lock whose queue is on `server`. The servers' random markers decide which names have that.
+/// Lets the clients contend for a lock whose queue is on `server`. The servers' random markers
+/// decide which names have that.
 async fn contend_on(
     server: &Server,
     kind: Kind,
@@ -123,7 +125,8 @@ async fn locks_work_and_their_queues_move(nodes: usize, percent: u32) {
         Ok(loss) => loss,
         Err(reason) => return harness::skip(&reason),
     };
-    // Waiters also leave a node for two seconds after a timeout, so a move must last longer than that.
+    // Waiters also leave a node for two seconds after a timeout, so a move must last longer than
+    // that.
     let has_moved = async |resource: &Arc<Resource>| {
         let mut poller = Poller::new(Duration::from_secs(120));
         while resource.queues_on(sick, 200).await {
@@ -135,7 +138,8 @@ async fn locks_work_and_their_queues_move(nodes: usize, percent: u32) {
     resources.iter().for_each(|resource| resource.is_done.store(true, SeqCst));
     soon(tasks.join_all()).await;
     drop(loss);
-    // Without its TTL, a key can only go by a release. A client need not release one that expires before it has reconnected.
+    // Without its TTL, a key can only go by a release. A client need not release one that expires
+    // before it has reconnected.
     for server in servers.iter() {
         for key in lock_keys(server).iter().filter(|key| server.pttl(key) > Some(ms(7_000))) {
             server.command(&["PERSIST", key]);

@@ -1,13 +1,13 @@
-//! Nodes that may have forgotten a lock: restarted, flushed, promoted, or one server under two names. Their grants do not
-//! count until every lock that they may have forgotten has ended.
+//! Nodes that may have forgotten a lock: restarted, flushed, promoted, or one server under two
+//! names. Their grants do not count until every lock that they may have forgotten has ended.
 
 use std::time::{Duration, Instant};
 
 use clients::{SOON, all_count, ms, until_status};
 use harness::{Server, ServerSet, eventually};
 use redquorum::{
-    AcquireError, BuildError, ExtendError, Health, IntoNode, NodeVote, Outcome, Persistence, Redlock,
-    RedlockBuilder, Role,
+    AcquireError, BuildError, ExtendError, Health, IntoNode, NodeVote, Outcome, Persistence,
+    Redlock, RedlockBuilder, Role,
 };
 
 /// Short, so that restart delays are short.
@@ -62,7 +62,8 @@ async fn second_holder(cluster: &ServerSet, rival: RedlockBuilder) -> Result<(),
     let rival = rival.ttl(ttl).build().await.expect("three nodes");
 
     let mut result = rival.try_acquire("k").await;
-    // No other client gets the lock before its deadline, on which a holder that is cut off would rely.
+    // No other client gets the lock before its deadline, on which a holder that is cut off would
+    // rely.
     while Instant::now() < deadline && result.is_err() {
         tokio::time::sleep(ms(10)).await;
         let again = rival.try_acquire("k").await;
@@ -74,8 +75,8 @@ async fn second_holder(cluster: &ServerSet, rival: RedlockBuilder) -> Result<(),
     result.map(|_| ())
 }
 
-/// A node that was restarted empty does not vote for a second holder while the first may hold the lock. Afterwards it votes
-/// again.
+/// A node that was restarted empty does not vote for a second holder while the first may hold the
+/// lock. Afterwards it votes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_allows_no_second_holder() {
     let cluster = ServerSet::start(3);
@@ -83,13 +84,16 @@ async fn a_wiped_node_allows_no_second_holder() {
     let refused = second_holder(&cluster, delayed(cluster.urls())).await;
 
     let error = refused.expect_err("the lock is held");
-    assert!(matches!(error, AcquireError::NodesTooYoung { .. } | AcquireError::Held { .. }), "{error}");
+    assert!(
+        matches!(error, AcquireError::NodesTooYoung { .. } | AcquireError::Held { .. }),
+        "{error}"
+    );
     let redlock = client(&cluster).await;
     redlock.lock("k").wait(SOON).await.expect("the guard ends").release().await.expect("released");
 }
 
-/// The same without the restart delay: two clients hold the lock. This shows why the delay is there, and that the test above
-/// can fail.
+/// The same without the restart delay: two clients hold the lock. This shows why the delay is
+/// there, and that the test above can fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_restart_delay_a_wiped_node_allows_two_holders() {
     let cluster = ServerSet::start(3);
@@ -99,8 +103,8 @@ async fn without_the_restart_delay_a_wiped_node_allows_two_holders() {
     granted.expect("two holders at once");
 }
 
-/// New nodes do not vote until the restart delay ends. A client that tries once fails at once with the
-/// remaining time. A client that may wait sleeps until then, and sends no needless requests.
+/// New nodes do not vote until the restart delay ends. A client that tries once fails at once with
+/// the remaining time. A client that may wait sleeps until then, and sends no needless requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_sleeps_until_the_restart_delay_ends() {
     let started = Instant::now();
@@ -117,12 +121,20 @@ async fn acquire_sleeps_until_the_restart_delay_ends() {
     assert!(waited >= GUARD, "{waited:?}");
     if early {
         for error in [once.expect_err("fresh nodes"), short.expect_err("too short a wait")] {
-            let AcquireError::NodesTooYoung { remaining, report, .. } = &error else { panic!("{error}") };
-            assert!(remaining.is_some_and(|left| left > Duration::ZERO && left <= GUARD), "{error}");
-            let outcome = |outcome: &Outcome| matches!(outcome, Outcome::TooYoung { .. } | Outcome::Pending);
+            let AcquireError::NodesTooYoung { remaining, report, .. } = &error else {
+                panic!("{error}")
+            };
+            assert!(
+                remaining.is_some_and(|left| left > Duration::ZERO && left <= GUARD),
+                "{error}"
+            );
+            let outcome =
+                |outcome: &Outcome| matches!(outcome, Outcome::TooYoung { .. } | Outcome::Pending);
             assert!(report.nodes().iter().all(|node| outcome(&node.outcome)), "{report}");
             assert!(
-                error.to_string().contains("the restart delay keeps too many nodes from voting, for another"),
+                error
+                    .to_string()
+                    .contains("the restart delay keeps too many nodes from voting, for another"),
                 "{error}"
             );
         }
@@ -135,7 +147,8 @@ async fn acquire_sleeps_until_the_restart_delay_ends() {
     }
 }
 
-/// Nodes that were up long before their first use vote at once, for the first client and for the next.
+/// Nodes that were up long before their first use vote at once, for the first client and for the
+/// next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_a_long_uptime_vote_at_once() {
     let cluster = ServerSet::just_started(3);
@@ -151,8 +164,8 @@ async fn nodes_with_a_long_uptime_vote_at_once() {
     assert!(all_count(&third.nodes().iter().map(|node| node.vote).collect::<Vec<_>>()));
 }
 
-/// If one node has no marker and the others have theirs, it has lost its memory, however long it has been up. A client that
-/// never saw the node before notices this too.
+/// If one node has no marker and the others have theirs, it has lost its memory, however long it
+/// has been up. A client that never saw the node before notices this too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_nodes_are_not_mistaken_for_new_ones() {
     let cluster = ServerSet::start(3);
@@ -168,8 +181,9 @@ async fn flushed_nodes_are_not_mistaken_for_new_ones() {
     until_status(&client(&cluster).await, SOON, "all count", all_count).await;
 }
 
-/// Each client loads a canary script on a node that has its own marker. So the next one notices a flush, also
-/// after the server forgot its scripts. A replica gets none, since its marker may be another node's.
+/// Each client loads a canary script on a node that has its own marker. So the next one notices a
+/// flush, also after the server forgot its scripts. A replica gets none, since its marker may be
+/// another node's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_canary_script_is_loaded_only_on_nodes_with_their_own_marker() {
     let cluster = marked().await;
@@ -177,36 +191,47 @@ async fn a_canary_script_is_loaded_only_on_nodes_with_their_own_marker() {
     cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
     // Of a server without scripts, because Redis 6.2 replicates them.
     let primary = Server::builder().just_started().start();
-    primary.command(&["SET", "redquorum:node", &cluster[0].get("redquorum:node").expect("a marker")]);
+    primary.command(&[
+        "SET",
+        "redquorum:node",
+        &cluster[0].get("redquorum:node").expect("a marker"),
+    ]);
     cluster[2].command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
 
     let second = client(&cluster).await;
-    until_status(&second, SOON, "the replica does not vote", |votes| votes[2] == NodeVote::Replica).await;
+    until_status(&second, SOON, "the replica does not vote", |votes| votes[2] == NodeVote::Replica)
+        .await;
 
     let has_it = |server: &Server| server.command(&["SCRIPT", "EXISTS", sign.get_hash()]);
     let [yes, no] = [1, 0].map(|has| redis::Value::Array(vec![redis::Value::Int(has)]));
-    eventually(SOON, "the primaries have it", || has_it(&cluster[0]) == yes && has_it(&cluster[1]) == yes)
-        .await;
+    eventually(SOON, "the primaries have it", || {
+        has_it(&cluster[0]) == yes && has_it(&cluster[1]) == yes
+    })
+    .await;
     assert_eq!(has_it(&cluster[2]), no);
 }
 
-/// A node that lost its marker is marked anew well within the connect timeout, however short that is.
+/// A node that lost its marker is marked anew well within the connect timeout, however short that
+/// is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_marker_is_rewritten_within_the_connect_timeout() {
     harness::no_late_node("its connect timeout is shorter than the delay");
     let cluster = marked().await;
     cluster[0].command(&["DEL", "redquorum:node"]);
 
-    // A busy machine makes some attempts time out, but too long a wait before marking would make all of them.
+    // A busy machine makes some attempts time out, but too long a wait before marking would make
+    // all of them.
     let second = delayed(cluster.urls()).connect_timeout(ms(200)).build_lazy().expect("a client");
 
     let all_up = || second.nodes().iter().all(|node| node.health == Health::Up);
-    eventually(6 * SOON, "all are connected and marked", || all_up() && cluster[0].exists("redquorum:node"))
-        .await;
+    eventually(6 * SOON, "all are connected and marked", || {
+        all_up() && cluster[0].exists("redquorum:node")
+    })
+    .await;
 }
 
-/// The next probe, at most five seconds later, detects a FLUSHALL. The node gets a new marker and restart
-/// delay.
+/// The next probe, at most five seconds later, detects a FLUSHALL. The node gets a new marker and
+/// restart delay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flush_is_noticed_while_connected() {
     let cluster = ServerSet::just_started(3);
@@ -224,12 +249,14 @@ async fn a_flush_is_noticed_while_connected() {
     until_status(&redlock, SOON, "all count again", all_count).await;
 
     assert!(flushed.elapsed() >= GUARD, "{:?}", flushed.elapsed());
-    assert!(marker.is_some() && cluster[0].get("redquorum:node").is_some_and(|new| Some(new) != marker));
+    assert!(
+        marker.is_some() && cluster[0].get("redquorum:node").is_some_and(|new| Some(new) != marker)
+    );
 }
 
-/// A node that writes every change to disk before it replies votes at once after a restart, for clients that
-/// were connected before. A node that writes every second does not. A new client cannot know whether the node
-/// has an older state, and waits.
+/// A node that writes every change to disk before it replies votes at once after a restart, for
+/// clients that were connected before. A node that writes every second does not. A new client
+/// cannot know whether the node has an older state, and waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_durable_nodes_vote_after_a_restart() {
     let durable = ServerSet::start_with(3, |_| Server::builder().just_started().aof());
@@ -270,8 +297,8 @@ async fn only_durable_nodes_vote_after_a_restart() {
     }
 }
 
-/// Takes fenced locks until the first node's vote is as wanted. The rounds end before the next regular probe, unless the
-/// machine is slow, and each lets that node run.
+/// Takes fenced locks until the first node's vote is as wanted. The rounds end before the next
+/// regular probe, unless the machine is slow, and each lets that node run.
 async fn requests_reveal(redlock: &Redlock, first: &Server, wanted: fn(NodeVote) -> bool) {
     for _ in 0..100 {
         drop(redlock.lock("k").fenced().await.expect("two nodes grant"));
@@ -295,8 +322,8 @@ async fn three_nodes_with_a_replica() -> (ServerSet, Redlock) {
     (cluster, redlock)
 }
 
-/// A node that becomes a replica does not vote, whether it takes writes or not. After its promotion it has to wait for the
-/// restart delay, and then votes again.
+/// A node that becomes a replica does not vote, whether it takes writes or not. After its promotion
+/// it has to wait for the restart delay, and then votes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
     let (cluster, redlock) = three_nodes_with_a_replica().await;
@@ -320,8 +347,8 @@ async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
     assert!(promoted.elapsed() >= GUARD, "{:?}", promoted.elapsed());
 }
 
-/// A promotion is noticed by the first grant of a replica, a fenced one as well, and not only by the next
-/// regular probe.
+/// A promotion is noticed by the first grant of a replica, a fenced one as well, and not only by
+/// the next regular probe.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_is_detected_during_a_fenced_acquire() {
     let (cluster, redlock) = three_nodes_with_a_replica().await;
@@ -334,9 +361,10 @@ async fn a_promotion_is_detected_during_a_fenced_acquire() {
 /// A young node that still has the key counts for extensions like any other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_in_their_restart_delay_count_for_extensions() {
-    // Such a node may have lost the last second, for all that the client knows. So it is young after each restart. An orderly
-    // one keeps the key for certain.
-    let cluster = ServerSet::start_with(3, |_| Server::builder().aof().args(["--appendfsync", "everysec"]));
+    // Such a node may have lost the last second, for all that the client knows. So it is young
+    // after each restart. An orderly one keeps the key for certain.
+    let cluster =
+        ServerSet::start_with(3, |_| Server::builder().aof().args(["--appendfsync", "everysec"]));
     let redlock = clients::client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("a quorum grants");
     eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
@@ -352,8 +380,9 @@ async fn nodes_in_their_restart_delay_count_for_extensions() {
     guard.release().await.expect("released");
 }
 
-/// A node that forgot the key gets it back. It may have forgotten another client's vote, too, so it counts for extensions when it
-/// is old enough. Until then the lock is held for the rest of its validity.
+/// A node that forgot the key gets it back. It may have forgotten another client's vote, too, so it
+/// counts for extensions when it is old enough. Until then the lock is held for the rest of its
+/// validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_key_confirms_extensions_only_after_the_nodes_restart_delay() {
     let cluster = ServerSet::start(3);
@@ -385,8 +414,9 @@ async fn a_restored_key_confirms_extensions_only_after_the_nodes_restart_delay()
     guard.release().await.expect("released");
 }
 
-/// The client recognises two addresses of one server by the server's run id, or by the marker if the run id may not be read.
-/// The second address does not vote. The client can be built if the other nodes are a quorum.
+/// The client recognises two addresses of one server by the server's run id, or by the marker if
+/// the run id may not be read. The second address does not vote. The client can be built if the
+/// other nodes are a quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_server_has_one_vote() {
     let (one, other) = (Server::builder().just_started().start(), Server::start());
@@ -399,9 +429,12 @@ async fn one_server_has_one_vote() {
         [url(&one), url(&other), url(&one).replace("127.0.0.1", "localhost")]
     };
     for user in [None, Some("app")] {
-        let redlock = delayed(spelt(user)).build().await.expect("two servers are a quorum of three");
+        let redlock =
+            delayed(spelt(user)).build().await.expect("two servers are a quorum of three");
         until_status(&redlock, SOON, "the later does not vote", |votes| {
-            votes[2] == NodeVote::SameServer { earlier: 1 } && votes[1] != votes[2] && votes[0] != votes[2]
+            votes[2] == NodeVote::SameServer { earlier: 1 }
+                && votes[1] != votes[2]
+                && votes[0] != votes[2]
         })
         .await;
         let [first, _, third] = spelt(user);
@@ -421,7 +454,10 @@ async fn one_server_has_one_vote() {
     drop(guard);
     other.kill9();
     let refused = redlock.try_acquire("k").await;
-    assert!(matches!(refused, Err(AcquireError::NoQuorum { .. } | AcquireError::Held { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(AcquireError::NoQuorum { .. } | AcquireError::Held { .. })),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -434,7 +470,8 @@ async fn node_status_shows_server_info() {
             "s3cret",
         ])
     });
-    let mut nodes: Vec<_> = cluster.iter().map(|server| server.url_with(None, Some("s3cret"), 0)).collect();
+    let mut nodes: Vec<_> =
+        cluster.iter().map(|server| server.url_with(None, Some("s3cret"), 0)).collect();
     nodes.push("redis://127.0.0.1:1".to_owned());
     let redlock = delayed(nodes).without_restart_delay().build().await.expect("two nodes");
     redlock.try_acquire("k").await.expect("acquired").release().await.expect("released");
@@ -447,12 +484,20 @@ async fn node_status_shows_server_info() {
     assert_eq!(seen[0].run_id.as_deref(), cluster[0].info("server", "run_id").as_deref());
     assert!(seen[0].uptime.is_some_and(|uptime| uptime < SOON), "{:?}", seen[0].uptime);
     assert!(seen[0].round_trip.is_some_and(|took| took > Duration::ZERO && took < SOON));
-    assert!(matches!(&seen[2].health, redquorum::Health::Down(why) if !why.is_empty()), "{:?}", seen[2]);
+    assert!(
+        matches!(&seen[2].health, redquorum::Health::Down(why) if !why.is_empty()),
+        "{:?}",
+        seen[2]
+    );
     let line = seen[0].to_string();
-    assert!(line.contains("votes") && line.contains("allkeys-lru") && !line.contains("s3cret"), "{line}");
+    assert!(
+        line.contains("votes") && line.contains("allkeys-lru") && !line.contains("s3cret"),
+        "{line}"
+    );
 }
 
-/// New nodes wait for each other to date their markers, but not for a share of a long connect timeout.
+/// New nodes wait for each other to date their markers, but not for a share of a long connect
+/// timeout.
 #[tokio::test]
 async fn a_hung_node_does_not_hold_up_the_first_client() {
     let cluster = ServerSet::just_started(3);

@@ -1,5 +1,5 @@
-//! Servers that refuse: full, read-only, loading, busy, in cluster mode, or without the lock's key. The other nodes decide,
-//! the error names the cause, and the client need not be built again.
+//! Servers that refuse: full, read-only, loading, busy, in cluster mode, or without the lock's key.
+//! The other nodes decide, the error names the cause, and the client need not be built again.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -12,7 +12,9 @@ use redquorum::{AcquireError, ExtendError, Outcome, Redlock, ReleaseError};
 /// Whether an outcome names this cause.
 fn names(outcome: &Outcome, cause: &str) -> bool {
     match outcome {
-        Outcome::Refused(text) | Outcome::NotSent(text) | Outcome::Unknown(text) => text.contains(cause),
+        Outcome::Refused(text) | Outcome::NotSent(text) | Outcome::Unknown(text) => {
+            text.contains(cause)
+        }
         _ => false,
     }
 }
@@ -33,8 +35,8 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
     ("OOM", &["CONFIG", "SET", "maxmemory", "1"], &["CONFIG", "SET", "maxmemory", "0"]),
 ];
 
-/// A node that refuses costs its own vote. If a quorum of nodes refuses, that is an outage: the error names the cause, and
-/// the grants of the others are undone.
+/// A node that refuses costs its own vote. If a quorum of nodes refuses, that is an outage: the
+/// error names the cause, and the grants of the others are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_are_reported_and_partial_grants_undone() {
     use clients::undelayed::client;
@@ -85,8 +87,9 @@ async fn a_node_at_maxmemory_refuses_acquires_but_allows_extend_and_release() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A server whose background save fails refuses every write. The release is unconfirmed and names the cause, and another
-/// client is refused. After the repair, the same clients work again, and the open release is settled.
+/// A server whose background save fails refuses every write. The release is unconfirmed and names
+/// the cause, and another client is refused. After the repair, the same clients work again, and the
+/// open release is settled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_and_release_are_refused_while_background_saves_fail() {
     let cluster = ServerSet::start(3);
@@ -103,7 +106,11 @@ async fn acquire_and_release_are_refused_while_background_saves_fail() {
 
     let Err(ReleaseError::Unconfirmed { report, .. }) = &released else { panic!("{released:?}") };
     assert!(report.granted() <= 1, "{report}");
-    assert_eq!(report.nodes().iter().filter(|node| names(&node.outcome, "MISCONF")).count(), 2, "{report}");
+    assert_eq!(
+        report.nodes().iter().filter(|node| names(&node.outcome, "MISCONF")).count(),
+        2,
+        "{report}"
+    );
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
     assert!(report.to_string().contains("MISCONF"), "{report}");
     eventually(SOON, "the third node has the release", || !cluster[2].exists("k")).await;
@@ -122,7 +129,9 @@ async fn acquire_and_release_are_refused_while_background_saves_fail() {
 
 /// Puts a directory in the place of the server's file for saving, and switches saving on.
 fn block_saves(server: &Server) -> std::path::PathBuf {
-    let Value::Array(answer) = server.command(&["CONFIG", "GET", "dir"]) else { panic!("no directory") };
+    let Value::Array(answer) = server.command(&["CONFIG", "GET", "dir"]) else {
+        panic!("no directory")
+    };
     let Some(Value::BulkString(dir)) = answer.get(1) else { panic!("{answer:?}") };
     let obstacle = std::path::Path::new(std::str::from_utf8(dir).expect("a path")).join("dump.rdb");
     std::fs::create_dir_all(obstacle.join("in the way")).expect("make the obstacle");
@@ -139,8 +148,8 @@ async fn save_until(server: &Server, status: &str) {
     .await;
 }
 
-/// Extensions restore a key that one node evicted. If a quorum evicts it, the next extension reports the lock
-/// as lost.
+/// Extensions restore a key that one node evicted. If a quorum evicts it, the next extension
+/// reports the lock as lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() {
     use clients::undelayed::client;
@@ -185,8 +194,8 @@ fn evict(server: &Server) {
     server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
 }
 
-/// A node comes back empty, like a replica that never saw the key. The holder keeps its quorum, no other client gets one,
-/// and the holder's extensions heal the node.
+/// A node comes back empty, like a replica that never saw the key. The holder keeps its quorum, no
+/// other client gets one, and the holder's extensions heal the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
     let cluster = ServerSet::start(3);
@@ -214,14 +223,18 @@ async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
     cluster.no_key("k", SOON).await;
 }
 
-/// After a server has loaded its data, the handshake is complete: the client is logged in, and in the right database.
+/// After a server has loaded its data, the handshake is complete: the client is logged in, and in
+/// the right database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loading_server_votes_once_it_is_ready() {
     let Some(program) = harness::server_where(|version| version.at_least((7, 0), (0, 0))) else {
         return harness::skip("needs Redis 7");
     };
-    let server =
-        Server::builder().binary(program).just_started().args(["--enable-debug-command", "yes"]).start();
+    let server = Server::builder()
+        .binary(program)
+        .just_started()
+        .args(["--enable-debug-command", "yes"])
+        .start();
     let mut admin = TcpStream::connect(("127.0.0.1", server.port())).expect("a connection");
     server.command(&["DEBUG", "POPULATE", "5000", "filler", "1024"]);
     server.command(&[
@@ -236,10 +249,12 @@ async fn a_loading_server_votes_once_it_is_ready() {
     ]);
     server.command(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
     writeln!(admin, "AUTH secret\nDEBUG RELOAD").expect("sent");
-    eventually(SOON, "it loads", || server.info("persistence", "loading").as_deref() == Some("1")).await;
+    eventually(SOON, "it loads", || server.info("persistence", "loading").as_deref() == Some("1"))
+        .await;
 
-    let redlock =
-        clients::undelayed::builder([server.url_with(None, Some("secret"), 3)]).build_lazy().expect("valid");
+    let redlock = clients::undelayed::builder([server.url_with(None, Some("secret"), 3)])
+        .build_lazy()
+        .expect("valid");
     until_cause(&redlock, 0, "LOADING").await;
     server.command(&["CONFIG", "SET", "key-load-delay", "0"]);
 
@@ -258,7 +273,13 @@ async fn a_node_busy_with_a_script_is_left_without_keys() {
 
     let mut poller = harness::Poller::new(SOON);
     while !redlock.nodes()[0].to_string().contains("BUSY") {
-        redlock.acquire("k").await.expect("two nodes grant").release().await.expect("two nodes confirm");
+        redlock
+            .acquire("k")
+            .await
+            .expect("two nodes grant")
+            .release()
+            .await
+            .expect("two nodes confirm");
         assert!(poller.again().await, "{}", redlock.nodes()[0]);
     }
     cluster[0].command(&["SCRIPT", "KILL"]);
@@ -267,7 +288,8 @@ async fn a_node_busy_with_a_script_is_left_without_keys() {
     eventually(SOON, "nothing is left", || clients::keys_left(&cluster) == 0).await;
 }
 
-/// A node in cluster mode does not vote, and the report says why. The client does not follow its redirect.
+/// A node in cluster mode does not vote, and the report says why. The client does not follow its
+/// redirect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_in_cluster_mode_refuses_with_a_reason() {
     let plain = ServerSet::start(2);
@@ -276,7 +298,13 @@ async fn a_node_in_cluster_mode_refuses_with_a_reason() {
     let redlock = client_of_two(nodes).await;
 
     until_cause(&redlock, 2, "CLUSTERDOWN").await;
-    redlock.try_acquire("k").await.expect("two nodes grant").release().await.expect("two nodes confirm");
+    redlock
+        .try_acquire("k")
+        .await
+        .expect("two nodes grant")
+        .release()
+        .await
+        .expect("two nodes confirm");
 
     // All slots are on another server, so every command gets a redirect.
     let slots: Vec<_> = (0..16_384).map(|slot| slot.to_string()).collect();
@@ -285,7 +313,13 @@ async fn a_node_in_cluster_mode_refuses_with_a_reason() {
     elsewhere.command(&command);
     without_slots.command(&["CLUSTER", "MEET", "127.0.0.1", &elsewhere.port().to_string()]);
     until_cause(&redlock, 2, "MOVED").await;
-    redlock.try_acquire("k").await.expect("two nodes grant").release().await.expect("two nodes confirm");
+    redlock
+        .try_acquire("k")
+        .await
+        .expect("two nodes grant")
+        .release()
+        .await
+        .expect("two nodes confirm");
     assert_eq!(elsewhere.connected_clients(), 0, "the redirect was not followed");
 }
 
@@ -293,7 +327,8 @@ async fn client_of_two(nodes: [String; 3]) -> Redlock {
     builder(nodes).build().await.expect("two nodes are enough")
 }
 
-/// A server in cluster mode. Its second port is the first plus 10 000. That port may be taken or too high.
+/// A server in cluster mode. Its second port is the first plus 10 000. That port may be taken or
+/// too high.
 fn cluster_mode() -> Server {
     let start = || -> Result<Server, String> {
         let builder: ServerBuilder = Server::builder();
@@ -312,7 +347,8 @@ fn without_holders(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     [&b"EVAL"[..], script, b"1", key, value, ttl].map(<[u8]>::to_vec).into()
 }
 
-/// A held lock is never granted again, not even by a server that reports a version whose `SET … NX GET` it does not have.
+/// A held lock is never granted again, not even by a server that reports a version whose
+/// `SET … NX GET` it does not have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_misreported_version_never_grants_a_held_lock() {
     let cluster = ServerSet::start(1);
@@ -332,8 +368,12 @@ async fn a_misreported_version_never_grants_a_held_lock() {
         // A new client sends its first request before it knows the result of the check.
         for fenced in [false, true] {
             let first = async |key| {
-                let request =
-                    builder([url.clone()]).build().await.expect("a node").lock(key).without_waiting();
+                let request = builder([url.clone()])
+                    .build()
+                    .await
+                    .expect("a node")
+                    .lock(key)
+                    .without_waiting();
                 if fenced { request.fenced().await } else { request.await }
             };
             let refused = first("k").await;

@@ -26,7 +26,8 @@ async fn stalls_that_end_connections_are_logged_once_but_hide_no_outage() {
     let proxy = Proxy::start(&server);
     let redlock = client([proxy.url()]).await;
     let warnings = |cause: &str| {
-        let is_wanted = |line: &&str| line.contains("not connected, trying again") && line.contains(cause);
+        let is_wanted =
+            |line: &&str| line.contains("not connected, trying again") && line.contains(cause);
         logs.text().lines().filter(is_wanted).count()
     };
 

@@ -1,4 +1,5 @@
-//! An error reply that the client does not know ends a node's vote only if the node gives it no locks.
+//! An error reply that the client does not know ends a node's vote only if the node gives it no
+//! locks.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,11 @@ const FILTER: &[Quirk] = &[Quirk::Rejects(&["XX", "blocked"], "ERR not allowed")
 
 /// Such a client keeps a probe counter. Its restart delay is short, because the server is new.
 fn with_delay(hosted: &StandIn) -> RedlockBuilder {
-    Redlock::builder().nodes([hosted.url()]).ttl(ms(3_000)).probe_interval(ms(200)).without_address_check()
+    Redlock::builder()
+        .nodes([hosted.url()])
+        .ttl(ms(3_000))
+        .probe_interval(ms(200))
+        .without_address_check()
 }
 
 fn without_delay(hosted: &StandIn) -> RedlockBuilder {

@@ -23,12 +23,13 @@ async fn both(cluster: &ServerSet) -> Redlock {
     clients::settled(joint).await
 }
 
-/// A client with both lists excludes clients with either list, in any order. Clients that are two steps apart
-/// can both hold the lock.
+/// A client with both lists excludes clients with either list, in any order. Clients that are two
+/// steps apart can both hold the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_one_reconfiguration_step_apart_exclude_each_other() {
     let cluster = ServerSet::start(5);
-    let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
+    let (before, joint, after) =
+        (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
 
     for (one, other) in
         [(&before, &joint), (&joint, &before), (&joint, &joint), (&joint, &after), (&after, &joint)]
@@ -41,7 +42,10 @@ async fn clients_one_reconfiguration_step_apart_exclude_each_other() {
     }
 
     let skipped = (before.try_acquire("k").await, after.try_acquire("k").await);
-    assert!(skipped.0.is_ok() && skipped.1.is_ok(), "this is why no step may be skipped: {skipped:?}");
+    assert!(
+        skipped.0.is_ok() && skipped.1.is_ok(),
+        "this is why no step may be skipped: {skipped:?}"
+    );
 }
 
 /// A node in both lists is asked once. The status says which list each node is in.
@@ -54,7 +58,10 @@ async fn a_node_in_both_lists_gets_one_request() {
 
     assert_eq!((guard.report().nodes().len(), guard.report().needed()), (5, 3));
     let lists: Vec<_> = joint.nodes().iter().map(|node| node.list).collect();
-    assert_eq!(lists, [NodeList::Present, NodeList::Present, NodeList::Both, NodeList::Next, NodeList::Next]);
+    assert_eq!(
+        lists,
+        [NodeList::Present, NodeList::Present, NodeList::Both, NodeList::Next, NodeList::Next]
+    );
     let seen = joint.inspect("k").await.expect("a name");
     assert!(seen.holder().is_some(), "{seen}");
 }
@@ -76,15 +83,21 @@ async fn a_majority_of_each_list_is_needed() {
     [3, 4].into_iter().for_each(|node| cluster[node].kill9());
     let refused = joint.try_acquire("other").await;
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
-    assert!(report.to_string().contains("2 of the 3 present and 2 of the 3 next needed"), "{report}");
+    assert!(
+        report.to_string().contains("2 of the 3 present and 2 of the 3 next needed"),
+        "{report}"
+    );
 }
 
 /// Clients that are one step apart wait for each other's locks, and not in vain.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_one_reconfiguration_step_apart_wait_for_each_other() {
     let cluster = ServerSet::start(5);
-    let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
-    for (holder, waiter) in [(&before, &joint), (&joint, &before), (&joint, &after), (&after, &joint)] {
+    let (before, joint, after) =
+        (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
+    for (holder, waiter) in
+        [(&before, &joint), (&joint, &before), (&joint, &after), (&after, &joint)]
+    {
         let guard = holder.try_acquire("k").await.expect("free");
         let waiting = tokio::spawn({
             let waiter = waiter.clone();
@@ -99,8 +112,9 @@ async fn clients_one_reconfiguration_step_apart_wait_for_each_other() {
     }
 }
 
-/// A client with both lists hands over to clients with only the next one, whose queue is on other nodes. So none of them waits in
-/// vain, although the first client wants the lock again at once, each time.
+/// A client with both lists hands over to clients with only the next one, whose queue is on other
+/// nodes. So none of them waits in vain, although the first client wants the lock again at once,
+/// each time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releases_wake_waiters_in_the_next_lists_queue() {
     let cluster = ServerSet::start(5);
@@ -124,8 +138,8 @@ async fn releases_wake_waiters_in_the_next_lists_queue() {
     }
 }
 
-/// The small case of a change: another machine with an empty disk takes a node's place under its name. The restart delay
-/// covers this, so no client needs another list.
+/// The small case of a change: another machine with an empty disk takes a node's place under its
+/// name. The restart delay covers this, so no client needs another list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
     let cluster = ServerSet::start(4);
@@ -152,7 +166,8 @@ async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
     next.release().await.expect("released");
 }
 
-/// A running client takes all steps of a change while its locks are in use. Then it leaves the old nodes.
+/// A running client takes all steps of a change while its locks are in use. Then it leaves the old
+/// nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_client_follows_every_reconfiguration_step() {
     let cluster = ServerSet::start(5);

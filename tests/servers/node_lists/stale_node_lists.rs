@@ -1,5 +1,5 @@
-//! Clients with an outdated node list. Clients record their lists on each node, and a starting client checks
-//! that record.
+//! Clients with an outdated node list. Clients record their lists on each node, and a starting
+//! client checks that record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,11 +37,13 @@ fn record(server: &Server, prefix: &str) -> String {
 /// The lists of the last client that began to take locks.
 fn last_start(server: &Server) -> Option<String> {
     let record = record(server, "");
-    record.split_once("start ").map(|(_, lists)| lists.chars().take_while(|end| *end != '\'').collect())
+    record
+        .split_once("start ")
+        .map(|(_, lists)| lists.chars().take_while(|end| *end != '\'').collect())
 }
 
-/// Builds a client, takes a lock, and waits until its next probe has recorded it on its nodes as the last to
-/// start.
+/// Builds a client, takes a lock, and waits until its next probe has recorded it on its nodes as
+/// the last to start.
 async fn working(cluster: &ServerSet, list: [usize; 3], builder: RedlockBuilder) -> Redlock {
     let before = list.map(|node| last_start(&cluster[node]));
     let redlock = clients::settled(builder).await;
@@ -56,8 +58,9 @@ async fn working(cluster: &ServerSet, list: [usize; 3], builder: RedlockBuilder)
     redlock
 }
 
-/// Builds a client with the old list, which gets no quorum before the leaving node is connected. `build` waits only briefly
-/// for a node beyond its quorum, and without that node the old list does not conflict with the new one.
+/// Builds a client with the old list, which gets no quorum before the leaving node is connected.
+/// `build` waits only briefly for a node beyond its quorum, and without that node the old list does
+/// not conflict with the new one.
 async fn build_with_old_list(
     cluster: &ServerSet,
     third_url: String,
@@ -66,8 +69,10 @@ async fn build_with_old_list(
     let second = Proxy::start(&cluster[1]);
     second.replies(Mode::Hold);
     let let_second_answer = async {
-        eventually(SOON, "the leaving node is connected", || logs.text().contains("=connected node=n1"))
-            .await;
+        eventually(SOON, "the leaving node is connected", || {
+            logs.text().contains("=connected node=n1")
+        })
+        .await;
         second.replies(Mode::Pass);
     };
     let building = builder([cluster[0].url(), second.url(), third_url]).build();
@@ -75,8 +80,9 @@ async fn build_with_old_list(
     built
 }
 
-/// A client with the old list is refused while all others have the new one. The error says which lists are in use. Clients
-/// that the others exclude start at once, however their addresses are written.
+/// A client with the old list is refused while all others have the new one. The error says which
+/// lists are in use. Clients that the others exclude start at once, however their addresses are
+/// written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[expect(deprecated, reason = "released calls keep working")]
 async fn a_client_with_an_outdated_list_is_refused() {
@@ -111,7 +117,8 @@ async fn a_client_with_an_outdated_list_is_refused() {
     assert!(logs.text().contains(WAITS), "{}", logs.text());
 }
 
-/// `build` has a quorum without the distant node, but only that node makes the conflict a majority's.
+/// `build` has a quorum without the distant node, but only that node makes the conflict a
+/// majority's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_an_outdated_list_is_refused_although_a_shared_node_connects_late() {
     let cluster = ServerSet::start(4);
@@ -125,7 +132,8 @@ async fn a_client_with_an_outdated_list_is_refused_although_a_shared_node_connec
     assert!(matches!(refused, Err(BuildError::OtherLists { .. })), "{refused:?}");
 }
 
-/// After all clients were stopped, one forgotten client with the old list does not keep those with the new list away.
+/// After all clients were stopped, one forgotten client with the old list does not keep those with
+/// the new list away.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_outdated_client_does_not_block_the_new_list() {
     let cluster = ServerSet::start(4);
@@ -153,7 +161,9 @@ async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
                 if over.load(Ordering::Relaxed) {
                     return;
                 }
-                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a time");
+                let now = std::time::SystemTime::now()
+                    .duration_since(std::time::UNIX_EPOCH)
+                    .expect("a time");
                 let at = (now.as_micros() as u64 + at).to_string();
                 for entry in entries {
                     cluster[1].command(&["ZADD", "redquorum:lists", &at, entry]);
@@ -191,7 +201,8 @@ async fn locks_work_without_permission_for_the_list_record() {
     assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
 }
 
-/// Both clients have read the record before either wrote to it, as when two hosts start the same job.
+/// Both clients have read the record before either wrote to it, as when two hosts start the same
+/// job.
 #[tokio::test]
 async fn node_lists_that_share_only_a_minority_cause_a_warning_at_the_first_lock() {
     let cluster = ServerSet::start(5);

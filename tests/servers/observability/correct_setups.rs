@@ -96,7 +96,9 @@ const SETUPS: &[(&str, fn())] = &[
     }),
     ("proxies with run IDs of their own", || {
         let node = StandIn::start(&[Reports("run_id", "a1"), Omits("master_replid")]);
-        assert_quiet(&node.url(), || node.set_profile(&[Reports("run_id", "b2"), Omits("master_replid")]));
+        assert_quiet(&node.url(), || {
+            node.set_profile(&[Reports("run_id", "b2"), Omits("master_replid")])
+        });
     }),
     ("Kvrocks, which reports Redis 4.0", || match Kvrocks::start() {
         Some(server) => assert_quiet(&server.url(), || ()),
@@ -108,7 +110,12 @@ const SETUPS: &[(&str, fn())] = &[
 fn a_correct_setup_draws_no_hazard() {
     // A thread for each, so that its failure has its name and does not hide the others.
     let fails = |(name, test): &&(&str, fn())| {
-        thread::Builder::new().name(name.to_string()).spawn(*test).expect("a thread").join().is_err()
+        thread::Builder::new()
+            .name(name.to_string())
+            .spawn(*test)
+            .expect("a thread")
+            .join()
+            .is_err()
     };
     assert_eq!(Vec::from_iter(SETUPS.iter().filter(fails).map(|(name, _)| *name)), [""; 0]);
 }

@@ -1,4 +1,5 @@
-//! The process-wide logger of `log`, subscriber of `tracing` and recorder of `metrics`. Each test has a process of its own.
+//! The process-wide logger of `log`, subscriber of `tracing` and recorder of `metrics`. Each test
+//! has a process of its own.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -34,13 +35,16 @@ async fn a_program_that_uses_the_log_crate_gets_the_warnings() {
     log::set_max_level(log::LevelFilter::Warn);
     let server = Server::start();
 
-    let _redlock =
-        builder([format!("{}?confirm=1", server.url())]).without_restart_delay().build_lazy().unwrap();
+    let _redlock = builder([format!("{}?confirm=1", server.url())])
+        .without_restart_delay()
+        .build_lazy()
+        .unwrap();
 
     eventually(SOON, "a safety warning", || LINES.0.lock().unwrap().contains("safety=true")).await;
 }
 
-/// Records for each event whether the subscriber can be found while it handles the event, as `Span::current()` must.
+/// Records for each event whether the subscriber can be found while it handles the event, as
+/// `Span::current()` must.
 struct Formatter(&'static Mutex<Vec<bool>>);
 
 impl tracing::Subscriber for Formatter {
@@ -63,7 +67,8 @@ impl tracing::Subscriber for Formatter {
     fn exit(&self, _: &Id) {}
 }
 
-/// While any thread has a subscriber of its own, `tracing` hides the global one from its formatter on all threads.
+/// While any thread has a subscriber of its own, `tracing` hides the global one from its formatter
+/// on all threads.
 #[tokio::test]
 async fn a_global_subscribers_formatter_finds_the_current_span() {
     static EVENTS: Mutex<Vec<bool>> = Mutex::new(Vec::new());
@@ -163,7 +168,10 @@ async fn the_exporters_of_both_metrics_versions_get_all_series() {
     let lines = |text: String| -> BTreeSet<_> {
         text.lines().filter(|line| !line.contains("_sum")).map(str::to_owned).collect()
     };
-    assert!(lines(new.render()).contains(r#"redquorum_acquires_total{outcome="held",kind="invoice"} 1"#));
+    assert!(
+        lines(new.render())
+            .contains(r#"redquorum_acquires_total{outcome="held",kind="invoice"} 1"#)
+    );
     eventually(SOON, "both show the same", || lines(old.render()) == lines(new.render())).await;
 }
 
@@ -182,7 +190,8 @@ async fn a_local_recorder_of_the_newer_version_gets_the_series_of_the_nodes() {
 
 #[tokio::test]
 async fn a_node_stays_up_while_clients_on_other_threads_come_and_go() {
-    if !alone("observability::facades::a_node_stays_up_while_clients_on_other_threads_come_and_go") {
+    if !alone("observability::facades::a_node_stays_up_while_clients_on_other_threads_come_and_go")
+    {
         return;
     }
     let metrics = PrometheusBuilder::new().install_recorder().unwrap();
@@ -193,8 +202,9 @@ async fn a_node_stays_up_while_clients_on_other_threads_come_and_go() {
     assert!(closed.close(SOON).await);
     drop(dropped);
 
-    let is_one =
-        |name: &str| metrics.render().lines().any(|line| line.starts_with(name) && line.ends_with(" 1"));
+    let is_one = |name: &str| {
+        metrics.render().lines().any(|line| line.starts_with(name) && line.ends_with(" 1"))
+    };
     for name in ["redquorum_node_listed", "redquorum_node_votes", "redquorum_node_up"] {
         eventually(SOON, name, || is_one(name)).await;
     }

@@ -66,7 +66,10 @@ async fn a_lasting_mistake_counts_until_its_client_is_closed() {
         ("no-marker", builder(timeless.url())),
         ("stray-prefix", builder(server.url()).prefix("'app:'")),
         ("insecure-tls", builder(format!("rediss://127.0.0.1:{}/#insecure", server.port()))),
-        ("no-restart-delay", builder(format!("{}?confirm=1", server.url())).without_restart_delay()),
+        (
+            "no-restart-delay",
+            builder(format!("{}?confirm=1", server.url())).without_restart_delay(),
+        ),
     ] {
         Monitoring::during(async |monitoring| {
             let redlock = builder.build_lazy().expect("valid settings");
@@ -82,8 +85,9 @@ async fn a_lasting_mistake_counts_until_its_client_is_closed() {
 #[tokio::test]
 async fn eviction_counts_until_a_new_connection_finds_it_turned_off() {
     Monitoring::during(async |monitoring| {
-        let server =
-            Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"]).start();
+        let server = Server::builder()
+            .args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
+            .start();
         let proxy = Proxy::start(&server);
         let _redlock = connect(proxy.url()).await;
         monitoring.until_lasting("eviction").await;
@@ -157,7 +161,8 @@ async fn a_name_with_the_addresses_of_two_servers_is_reported() {
     let Some(network) = Network::enter() else { return };
     let first = Server::start();
     let port = first.port().to_string();
-    let _unused = Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
+    let _unused =
+        Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
     network.resolve("node.redquorum.test", &[1, 2].map(|host| Ipv4Addr::new(127, 0, 0, host)));
 
     Monitoring::during(async |monitoring| {
@@ -171,7 +176,8 @@ async fn a_name_with_the_addresses_of_two_servers_is_reported() {
 async fn the_address_check_takes_eight_connections_once_unless_it_is_turned_off() {
     let (logs, _capturing) = LogCapture::start();
     let until_checks = async |count| {
-        eventually(SOON, ADDRESS_CHECKED, || logs.text().matches(ADDRESS_CHECKED).count() >= count).await;
+        eventually(SOON, ADDRESS_CHECKED, || logs.text().matches(ADDRESS_CHECKED).count() >= count)
+            .await;
     };
     let server = Server::start();
     let (spared, checked) = (Proxy::start(&server), Proxy::start(&server));

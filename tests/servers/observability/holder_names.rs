@@ -27,7 +27,15 @@ async fn record_after_extensions(server: &Server) -> Option<String> {
 #[tokio::test]
 async fn a_server_that_denies_the_records_key_still_locks() {
     let server = Server::start();
-    server.command(&["ACL", "SETUSER", "default", "resetkeys", "~k", "~redquorum:*", "~*:redquorum:l*"]);
+    server.command(&[
+        "ACL",
+        "SETUSER",
+        "default",
+        "resetkeys",
+        "~k",
+        "~redquorum:*",
+        "~*:redquorum:l*",
+    ]);
 
     assert_eq!(record_after_extensions(&server).await, None);
     assert!(server.info("errorstats", "errorstat_NOPERM").is_some(), "the client has tried");

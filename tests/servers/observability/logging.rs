@@ -1,5 +1,5 @@
-//! The client's warnings about its nodes: one for each state change, with plausible numbers and relevant
-//! hints.
+//! The client's warnings about its nodes: one for each state change, with plausible numbers and
+//! relevant hints.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -50,8 +50,8 @@ impl Change {
     }
 }
 
-/// Each change of a node causes one warning. A restart causes another one, for the connection that it ends.
-/// The remaining time is logged only if it is known.
+/// Each change of a node causes one warning. A restart causes another one, for the connection that
+/// it ends. The remaining time is logged only if it is known.
 #[tokio::test]
 async fn each_node_state_change_logs_one_warning() {
     let flushes: [&[&str]; 4] =
@@ -68,8 +68,9 @@ async fn each_node_state_change_logs_one_warning() {
     })
     .await;
     let (logs, capturing) = LogCapture::start();
-    let build =
-        |server: &Server| Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(TTL * 3 / 4).build();
+    let build = |server: &Server| {
+        Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(TTL * 3 / 4).build()
+    };
     let clients = join_all(changed.iter().map(|(server, ..)| build(server))).await;
     let clients: Vec<_> = clients.into_iter().map(|client| client.expect("a node")).collect();
     let all_count = || clients.iter().all(|redlock| redlock.nodes()[0].vote == NodeVote::Counts);
@@ -86,9 +87,9 @@ async fn each_node_state_change_logs_one_warning() {
     tokio::time::sleep(PROBE_INTERVAL + ms(1_000)).await;
     eventually(2 * SOON, "they count again", all_count).await;
     let is_logged = |server: &Server| {
-        logs.text()
-            .lines()
-            .any(|line| line.contains("votes again") && line.ends_with(&format!(":{}", server.port())))
+        logs.text().lines().any(|line| {
+            line.contains("votes again") && line.ends_with(&format!(":{}", server.port()))
+        })
     };
     let flushed = changed.iter().filter(|(.., change)| matches!(change, Change::Command(_)));
     eventually(PROBE_INTERVAL + SOON, "their return is logged", || {
@@ -100,17 +101,25 @@ async fn each_node_state_change_logs_one_warning() {
     let log = logs.text();
     for (server, aof, change) in &changed {
         let warned = warnings(&log, server);
-        assert_eq!(warned.len(), change.warnings(*aof), "{change:?}, append-only: {aof}: {warned:#?}");
+        assert_eq!(
+            warned.len(),
+            change.warnings(*aof),
+            "{change:?}, append-only: {aof}: {warned:#?}"
+        );
     }
-    let remaining = log.lines().filter_map(|line| line.split_once(" remaining=")?.1.split(' ').next());
+    let remaining =
+        log.lines().filter_map(|line| line.split_once(" remaining=")?.1.split(' ').next());
     for left in remaining {
         let short = left.strip_suffix('s').and_then(|seconds| seconds.parse::<f64>().ok());
-        assert!(left == "not" || left.ends_with("ms") || short.is_some_and(|left| left < 3.0), "{left}");
+        assert!(
+            left == "not" || left.ends_with("ms") || short.is_some_and(|left| left < 3.0),
+            "{left}"
+        );
     }
 }
 
-/// If a server closes connections without a reply, the hint about TLS is given only if the server has never
-/// replied to this client.
+/// If a server closes connections without a reply, the hint about TLS is given only if the server
+/// has never replied to this client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_previously_working_server_gets_no_tls_hint() {
     let server = Server::start();
@@ -120,7 +129,8 @@ async fn a_previously_working_server_gets_no_tls_hint() {
     for proxy in [&worked, &never_worked] {
         proxy.slow_connect(ms(50));
     }
-    let redlock = Redlock::builder().nodes([worked.url(), never_worked.url()]).build_lazy().expect("lazy");
+    let redlock =
+        Redlock::builder().nodes([worked.url(), never_worked.url()]).build_lazy().expect("lazy");
     let health = |node: usize| redlock.nodes()[node].health.to_string();
     eventually(SOON, "it is connected", || health(0) == "up").await;
 
@@ -144,21 +154,23 @@ async fn a_server_that_shuts_down_during_the_first_handshake_gets_no_tls_hint() 
     });
     let (logs, _capturing) = LogCapture::start();
 
-    let _redlock = Redlock::builder().node(format!("redis://{address}")).build_lazy().expect("lazy");
+    let _redlock =
+        Redlock::builder().node(format!("redis://{address}")).build_lazy().expect("lazy");
 
     eventually(SOON, "a warning", || logs.text().contains("not connected")).await;
     assert!(logs.text().contains("refused") && !logs.text().contains("TLS"), "{}", logs.text());
 }
 
-/// Each missing documented permission is logged once with the affected feature, however many connections
-/// there are. With all permissions, nothing is logged.
+/// Each missing documented permission is logged once with the affected feature, however many
+/// connections there are. With all permissions, nothing is logged.
 #[tokio::test]
 async fn each_missing_permission_is_logged_once() {
     let server = Server::start();
     let documented = crate::security::access::documented_rules();
     let permissions: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
     // Without this permission a client cannot connect to another database, which is another error.
-    let without = permissions.iter().copied().filter(|permission| *permission != "select").chain([""]);
+    let without =
+        permissions.iter().copied().filter(|permission| *permission != "select").chain([""]);
     for (number, permission) in without.enumerate() {
         let user = format!("app{number}");
         let rules = documented.iter().filter(|rule| rule.strip_prefix('+') != Some(permission));
@@ -177,13 +189,16 @@ async fn each_missing_permission_is_logged_once() {
         let up = || redlock.nodes()[0].health == redquorum::Health::Up;
         let connections = || logs.text().matches(" message=connected ").count();
         let permission_warnings = || {
-            let is_relevant =
-                |line: &&str| line.contains("works without them") || line.contains("cannot wake waiters");
+            let is_relevant = |line: &&str| {
+                line.contains("works without them") || line.contains("cannot wake waiters")
+            };
             logs.text().lines().filter(is_relevant).map(str::to_owned).collect::<Vec<_>>()
         };
         if !permission.is_empty() {
-            eventually(SOON, &format!("a warning about {permission}"), || !permission_warnings().is_empty())
-                .await;
+            eventually(SOON, &format!("a warning about {permission}"), || {
+                !permission_warnings().is_empty()
+            })
+            .await;
         }
 
         // What the second connection has found is logged before the third is.

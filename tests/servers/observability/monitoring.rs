@@ -33,8 +33,13 @@ async fn alerts_and_dashboard_use_only_metrics_that_are_emitted() {
     for file in [ALERTS, DASHBOARD] {
         assert!(pattern.is_match(file));
         for name in pattern.find_iter(file).map(|name| name.as_str()) {
-            let is_emitted =
-                || recorder.handle().render().lines().any(|line| line.split([' ', '{']).next() == Some(name));
+            let is_emitted = || {
+                recorder
+                    .handle()
+                    .render()
+                    .lines()
+                    .any(|line| line.split([' ', '{']).next() == Some(name))
+            };
             eventually(SOON, name, is_emitted).await;
         }
     }

@@ -11,7 +11,8 @@ use tokio::time::sleep;
 async fn a_lock_that_a_wrong_route_ends_is_not_blamed_on_the_process() {
     let servers = ServerSet::start(3);
     let proxies = servers.proxies();
-    let redlock = connected(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).keep_alive()).await;
+    let redlock =
+        connected(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).keep_alive()).await;
     let guard = held_on_all(&redlock, "leader").await;
 
     for proxy in &proxies[1..] {
@@ -32,7 +33,8 @@ async fn two_closes_that_are_far_apart_are_no_idle_timeout() {
     let (logs, _capturing) = LogCapture::start();
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let _redlock = connected(Redlock::builder().node(proxy.url()).probe_interval(PROBE_INTERVAL)).await;
+    let _redlock =
+        connected(Redlock::builder().node(proxy.url()).probe_interval(PROBE_INTERVAL)).await;
     let close_while_idle = async || {
         let mut replies = 0;
         while replies != proxy.traffic().replies.forwarded {

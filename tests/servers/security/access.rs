@@ -1,4 +1,5 @@
-//! Access to servers: users, passwords, databases, sockets, old protocols, and missing ACL permissions.
+//! Access to servers: users, passwords, databases, sockets, old protocols, and missing ACL
+//! permissions.
 
 use std::collections::BTreeSet;
 use std::future::IntoFuture;
@@ -40,7 +41,8 @@ async fn the_client_falls_back_to_resp2_without_hello() {
     let cluster = ServerSet::start_with(3, |_| {
         Server::builder().args(["--rename-command", "HELLO", "", "--requirepass", "p@ss/w:rd %"])
     });
-    let redlock = client(cluster.iter().map(|server| server.url_with(None, Some("p@ss/w:rd %"), 2))).await;
+    let redlock =
+        client(cluster.iter().map(|server| server.url_with(None, Some("p@ss/w:rd %"), 2))).await;
 
     round_trip(&redlock, "k").await;
 
@@ -76,8 +78,8 @@ async fn a_plain_lock_needs_few_permissions() {
     }
 }
 
-/// A user who may not use the server's own compare-and-delete releases by script. An attempt right behind the release finds the
-/// lock free.
+/// A user who may not use the server's own compare-and-delete releases by script. An attempt right
+/// behind the release finds the lock free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
     let cluster = ServerSet::start(3);
@@ -95,8 +97,8 @@ async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
     next.release().await.expect("still ours");
 }
 
-/// The error names the missing permission, and nothing else fails. The test uses a key outside the user's
-/// pattern, and commands that the user may not run.
+/// The error names the missing permission, and nothing else fails. The test uses a key outside the
+/// user's pattern, and commands that the user may not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_name_missing_permissions() {
     let cluster = ServerSet::start(3);
@@ -112,7 +114,8 @@ async fn errors_name_missing_permissions() {
     cluster[0].command(&["SET", "control", "x"]);
     assert!(has_logged_set(&cluster[0], "control"));
 
-    // A user who cannot release or extend a lock gets none. See no_scripts.rs for users who may run no scripts.
+    // A user who cannot release or extend a lock gets none. See no_scripts.rs for users who may run
+    // no scripts.
     for (right, others) in
         [("DEL", &["-delifeq", "-delex"][..]), ("PEXPIRE", &[]), ("GET", &["-delifeq", "-delex"])]
     {
@@ -129,7 +132,10 @@ async fn errors_name_missing_permissions() {
             }
             Err(AcquireError::NoQuorum { report, .. }) => {
                 assert!(report.to_string().contains(&format!("allow {right}")), "{report}");
-                assert!(!cluster.iter().any(|server| has_logged_set(server, "k")), "nothing was set");
+                assert!(
+                    !cluster.iter().any(|server| has_logged_set(server, "k")),
+                    "nothing was set"
+                );
             }
             other => panic!("without {right}: {other:?}"),
         }
@@ -147,8 +153,9 @@ fn has_logged_set(server: &Server, key: &str) -> bool {
         .any(|words| words.starts_with(&set))
 }
 
-/// Releasing a lock needs no access to its queue. A user without the commands of sorted sets and hashes frees
-/// the lock at once, although others wait. The same is true if another type of data has the queue's name.
+/// Releasing a lock needs no access to its queue. A user without the commands of sorted sets and
+/// hashes frees the lock at once, although others wait. The same is true if another type of data
+/// has the queue's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_works_without_access_to_the_queue() {
     use clients::undelayed::{builder, client};
@@ -161,21 +168,27 @@ async fn release_works_without_access_to_the_queue() {
     let guard = clients::held_on_all(&redlock, "k").await;
     let waits = tokio::spawn(others.lock("k").wait(SOON).into_future());
     let line = "{k}:redquorum:line";
-    eventually(SOON, "a client waits in the queue", || cluster.iter().any(|server| server.exists(line)))
-        .await;
+    eventually(SOON, "a client waits in the queue", || {
+        cluster.iter().any(|server| server.exists(line))
+    })
+    .await;
     guard.release().await.expect("three nodes confirm");
     waits.await.expect("no panic").expect("it is free").release().await.expect("handed over");
     cluster.no_key("k", SOON).await;
 
-    for foreign in [&["SET", line, "x"][..], &["RPUSH", line, "x"], &["SET", "{k}:redquorum:lives", "x"]] {
+    for foreign in
+        [&["SET", line, "x"][..], &["RPUSH", line, "x"], &["SET", "{k}:redquorum:lives", "x"]]
+    {
         cluster.command(&["FLUSHALL"]);
         cluster.command(foreign);
         let guard = others.try_acquire("k").await.expect("free");
         guard.release().await.unwrap_or_else(|error| panic!("{foreign:?}: {error}"));
         cluster.no_key("k", SOON).await;
     }
-    eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() + others.pending_cleanups() == 0)
-        .await;
+    eventually(SOON, "no cleanup is pending", || {
+        redlock.pending_cleanups() + others.pending_cleanups() == 0
+    })
+    .await;
 }
 
 /// The release on the queue node names the queue's keys, which such an ACL refuses.
@@ -234,8 +247,10 @@ async fn every_kind_of_address_works() {
 
     let guard = redlock.try_acquire("k").await.expect("acquired");
     eventually(SOON, "the first has it", || cluster[0].exists("k")).await;
-    eventually(SOON, "the second has it in database 5", || cluster[1].info("keyspace", "db5").is_some())
-        .await;
+    eventually(SOON, "the second has it in database 5", || {
+        cluster[1].info("keyspace", "db5").is_some()
+    })
+    .await;
     eventually(SOON, "the third has it", || cluster[2].exists("k")).await;
     assert!(!cluster[1].exists("k"));
     let names = guard.report().to_string();
@@ -272,9 +287,9 @@ pub fn documented_rules() -> Vec<String> {
     line.split_whitespace().skip(2).map(str::to_owned).collect()
 }
 
-/// The documented permissions are enough for everything, also for the restart delay and the queue. No server
-/// refuses a command, and no node reports a missing permission. Every command that a script calls is among
-/// them.
+/// The documented permissions are enough for everything, also for the restart delay and the queue.
+/// No server refuses a command, and no node reports a missing permission. Every command that a
+/// script calls is among them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_permissions_are_enough() {
     let cluster = ServerSet::start(3);
@@ -288,12 +303,15 @@ async fn the_documented_permissions_are_enough() {
     set_user(&cluster, "app", rules.iter().map(String::as_str));
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
     let ttl = clients::TTL;
-    let of_user = |nodes: Vec<String>| redquorum::Redlock::builder().nodes(nodes).prefix("app:").ttl(ttl);
+    let of_user =
+        |nodes: Vec<String>| redquorum::Redlock::builder().nodes(nodes).prefix("app:").ttl(ttl);
     let urls: Vec<_> = urls.collect();
     let (one, other) = tokio::join!(of_user(urls.clone()).build(), of_user(urls).build());
     let (one, other) = (one.expect("nodes"), other.expect("nodes"));
-    eventually(SOON, "all nodes", || one.nodes().iter().all(|node| node.health == redquorum::Health::Up))
-        .await;
+    eventually(SOON, "all nodes", || {
+        one.nodes().iter().all(|node| node.health == redquorum::Health::Up)
+    })
+    .await;
 
     let mut guard = clients::held_on_all(&one, "k").await;
     let (waiter, second) =
@@ -327,8 +345,8 @@ async fn the_documented_permissions_are_enough() {
         assert!(log == "Array([])" || log == "array([])", "{log}");
         assert!(server.exists("app:redquorum:node"));
     }
-    let folders =
-        ["src/node/scripts", "src/node/scripts/primitives"].map(|folder| harness::top().join(folder));
+    let folders = ["src/node/scripts", "src/node/scripts/primitives"]
+        .map(|folder| harness::top().join(folder));
     let paths = folders
         .iter()
         .flat_map(|folder| folder.read_dir().expect("scripts"))
@@ -346,8 +364,8 @@ async fn the_documented_permissions_are_enough() {
 /// The commands of a plain lock. Without them nothing else works.
 const LOCK: &[&str] = &["lock", "fenced", "line", "woken", "waits", "told", "beat"];
 
-/// For each documented permission, what does not work without it, as [`probe`] names it. Everything else
-/// works. Servers before 7.0 cannot compare TTLs by themselves, and need `pttl` as well.
+/// For each documented permission, what does not work without it, as [`probe`] names it. Everything
+/// else works. Servers before 7.0 cannot compare TTLs by themselves, and need `pttl` as well.
 const LOST: [(&str, &[&str]); 35] = [
     ("ping", &[]),
     // Only batching is lost, which `batching.rs` tests.
@@ -398,14 +416,16 @@ const LOST_BESIDE_OWN_COMMANDS: [(&str, &[&str]); 3] = [
 const EVERYTHING: [&str; 11] =
     ["lock", "fenced", "line", "woken", "waits", "run", "fsync", "marker", "named", "told", "beat"];
 
-/// Whether a client with a restart delay is notified at once when a node's marker is deleted, and whether
-/// every node has a probe counter.
+/// Whether a client with a restart delay is notified at once when a node's marker is deleted, and
+/// whether every node has a probe counter.
 async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) {
-    let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
+    let urls: Vec<_> =
+        cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = redquorum::Redlock::builder().nodes(urls).prefix(prefix).without_wait_queue();
     // A regular probe would find the deletion too.
     let builder = builder.probe_interval(clients::NEVER);
-    let redlock = builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build().await.expect("nodes");
+    let redlock =
+        builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build().await.expect("nodes");
     clients::all_connected(&redlock).await;
     let marker = format!("{prefix}redquorum:node");
     let marked = || cluster.iter().all(|server| server.exists(&marker));
@@ -424,7 +444,8 @@ async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) 
 /// Tries everything as this user, under a prefix of its own, and returns what works.
 async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'static str> {
     use clients::undelayed::builder;
-    let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
+    let urls: Vec<_> =
+        cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = builder(urls).prefix(prefix).client_name(user).reply_timeout(ms(2_000));
     let builder = builder.connect_timeout(SOON);
     let redlock = builder.clone().build().await.expect("nodes");
@@ -448,7 +469,8 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     note("fsync", nodes.iter().all(fsync));
     note("marker", cluster.iter().all(|server| server.exists(&format!("{prefix}redquorum:node"))));
     let name = format!("name={user}@");
-    let named = |server: &Server| format!("{:?}", server.command(&["CLIENT", "LIST"])).contains(&name);
+    let named =
+        |server: &Server| format!("{:?}", server.command(&["CLIENT", "LIST"])).contains(&name);
     note("named", cluster.iter().all(named));
     if !works.contains("lock") {
         return works;
@@ -468,8 +490,9 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     };
     note("fenced", fenced.await.is_some());
 
-    // Two clients wait. One is handed the lock, then the other. The last one finds that the lock was taken from its holder.
-    // The holder is another client, because a hand-over within a client needs fewer commands.
+    // Two clients wait. One is handed the lock, then the other. The last one finds that the lock
+    // was taken from its holder. The holder is another client, because a hand-over within a client
+    // needs fewer commands.
     let holder = builder.build().await.expect("nodes");
     let held = holder.lock("line").keep_alive().await.expect("a free lock");
     let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(12 * SOON).into_future());
@@ -477,7 +500,8 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     let name = |end: &str| format!("{prefix}{{{prefix}line}}:redquorum:{end}");
     let in_queue = || cluster.iter().any(|server| server.exists(&name("line")));
     let woken = || cluster.iter().any(|server| is_woken(server, &name("lives")));
-    // A script that may not use all of its commands leaves an entry for a moment. So both have to last.
+    // A script that may not use all of its commands leaves an entry for a moment. So both have to
+    // last.
     let (mut queued, mut waking) = (0, 0);
     for _ in 0..15 {
         tokio::time::sleep(ms(100)).await;
@@ -490,7 +514,10 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     }
     note("line", queued >= 4);
     note("woken", waking >= 4);
-    assert!(!waiters.iter().any(tokio::task::JoinHandle::is_finished), "{user}: a wait ended early");
+    assert!(
+        !waiters.iter().any(tokio::task::JoinHandle::is_finished),
+        "{user}: a wait ended early"
+    );
     let _ = held.release().await;
     let mut all = true;
     for waiter in waiters {
@@ -523,8 +550,8 @@ fn is_woken(server: &Server, lives: &str) -> bool {
     notes.iter().any(|note| matches!(note, Value::BulkString(note) if note.starts_with(b"w")))
 }
 
-/// Commands that only scripts call, except that the client asks whether scripts may call them. Without the other commands no
-/// lock is set, so that no script runs.
+/// Commands that only scripts call, except that the client asks whether scripts may call them.
+/// Without the other commands no lock is set, so that no script runs.
 const IN_SCRIPTS: [&str; 12] = [
     "exists",
     "expire",
@@ -553,10 +580,15 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
         _ => None,
     });
     let field = |fields: &[Value], name: &str| {
-        fields.chunks(2).find(|pair| text(&pair[0]) == name).map(|pair| text(&pair[1])).unwrap_or_default()
+        fields
+            .chunks(2)
+            .find(|pair| text(&pair[0]) == name)
+            .map(|pair| text(&pair[1]))
+            .unwrap_or_default()
     };
     let of_user = fields.filter(|fields| field(fields, "username") == user);
-    // The client first asks whether scripts may call a command. That question does not count as a use of it.
+    // The client first asks whether scripts may call a command. That question does not count as a
+    // use of it.
     let used = of_user.filter(|fields| {
         field(fields, "context") != "toplevel"
             || !IN_SCRIPTS.contains(&&*field(fields, "object").to_lowercase())
@@ -564,13 +596,14 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
     used.map(|fields| field(fields, "object").to_lowercase()).collect()
 }
 
-/// The documented permissions are minimal: each is used, and removing it loses exactly the features that the
-/// documentation names.
+/// The documented permissions are minimal: each is used, and removing it loses exactly the features
+/// that the documentation names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_documented_permission_is_needed_for_its_stated_feature() {
     use clients::undelayed::builder;
     harness::no_late_replies("it tells a queue from a leftover entry by how long that lasts");
-    let cluster = ServerSet::start_with(3, |_| Server::builder().aof().args(["--acllog-max-len", "100000"]));
+    let cluster =
+        ServerSet::start_with(3, |_| Server::builder().aof().args(["--acllog-max-len", "100000"]));
     let documented = documented_rules();
     let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
     let probes = [""].iter().chain(&rights).enumerate().map(|(number, right)| {
@@ -590,12 +623,17 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
     assert_eq!(known, rights.iter().copied().collect(), "the rights of docs/acl.md");
     let has_own_commands = cluster[0].version().at_least((8, 4), (8, 1));
     for (right, user, works) in &probed[1..] {
-        let lost: BTreeSet<_> = EVERYTHING.iter().filter(|what| !works.contains(**what)).copied().collect();
+        let lost: BTreeSet<_> =
+            EVERYTHING.iter().filter(|what| !works.contains(**what)).copied().collect();
         let listed = |list: &[(&str, &'static [&str])]| {
-            list.iter().find(|(name, _)| name == right).map(|(_, lost)| lost.iter().copied().collect())
+            list.iter()
+                .find(|(name, _)| name == right)
+                .map(|(_, lost)| lost.iter().copied().collect())
         };
         let documented: BTreeSet<_> = match *right {
-            "pttl" if !cluster[0].version().at_least((7, 0), (0, 0)) => LOCK.iter().copied().collect(),
+            "pttl" if !cluster[0].version().at_least((7, 0), (0, 0)) => {
+                LOCK.iter().copied().collect()
+            }
             _ => listed(&LOST).unwrap_or_default(),
         };
         let own = listed(&LOST_BESIDE_OWN_COMMANDS).filter(|_| has_own_commands);
@@ -605,7 +643,8 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
             // Servers before 7.0 cannot tell subcommands apart.
             let command = right.split('|').next().unwrap_or(right);
             // Only the node that keeps the queue gets the queue's commands.
-            let refused: BTreeSet<_> = cluster.iter().flat_map(|server| refused(server, user)).collect();
+            let refused: BTreeSet<_> =
+                cluster.iter().flat_map(|server| refused(server, user)).collect();
             assert!(
                 refused.contains(*right) || refused.contains(command),
                 "{right} is never used: {refused:?}"
@@ -613,8 +652,11 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
         }
     }
 
-    let of = |right: &str| rights.iter().position(|name| *name == right).map(|at| format!("app{}", at + 1));
-    let (without_select, without_eval) = (of("select").expect("documented"), of("eval").expect("documented"));
+    let of = |right: &str| {
+        rights.iter().position(|name| *name == right).map(|at| format!("app{}", at + 1))
+    };
+    let (without_select, without_eval) =
+        (of("select").expect("documented"), of("eval").expect("documented"));
     let urls = |user: &str, db: u32| -> Vec<_> {
         cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), db)).collect()
     };
@@ -641,11 +683,18 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
     assert!(cluster.iter().all(|server| server.pttl(&key).is_none_or(|left| left <= TTL)));
     cluster.command(&["PEXPIRE", &key, "1"]);
     let again = builder(urls(&without_eval, 0)).prefix(&prefix).build().await.expect("nodes");
-    again.lock("forgotten").wait(SOON).await.expect("the TTL frees it").release().await.expect("released");
+    again
+        .lock("forgotten")
+        .wait(SOON)
+        .await
+        .expect("the TTL frees it")
+        .release()
+        .await
+        .expect("released");
 }
 
-/// If the user may not set a TTL on a queue, none of its keys is written. So a waiter that gives up leaves
-/// no key without a TTL.
+/// If the user may not set a TTL on a queue, none of its keys is written. So a waiter that gives up
+/// leaves no key without a TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_queue_key_is_written_without_permission_to_expire_it() {
     use clients::undelayed::builder;
@@ -663,13 +712,14 @@ async fn no_queue_key_is_written_without_permission_to_expire_it() {
     }
 
     for server in cluster.iter() {
-        let endless = server.keys().into_iter().filter(|key| server.pttl(key) == Some(Duration::MAX));
+        let endless =
+            server.keys().into_iter().filter(|key| server.pttl(key) == Some(Duration::MAX));
         assert_eq!(endless.filter(|key| key != "app:redquorum:node").collect::<Vec<_>>(), [""; 0]);
     }
 }
 
-/// The documented patterns are minimal too. Without the pattern of keys, the pattern of channels or the
-/// password, the client gets the right error, or loses exactly what is documented.
+/// The documented patterns are minimal too. Without the pattern of keys, the pattern of channels or
+/// the password, the client gets the right error, or loses exactly what is documented.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_acl_patterns_and_password_are_all_required() {
     let cluster = ServerSet::start(3);
@@ -708,6 +758,9 @@ async fn the_documented_acl_patterns_and_password_are_all_required() {
     for part in [">", "on"] {
         allow(&without(part));
         let error = format!("{:#}", built().await.expect_err("no client comes in"));
-        assert!(error.contains("WRONGPASS") || error.contains("authentication failed"), "{part}: {error}");
+        assert!(
+            error.contains("WRONGPASS") || error.contains("authentication failed"),
+            "{part}: {error}"
+        );
     }
 }

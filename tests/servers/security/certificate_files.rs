@@ -1,4 +1,5 @@
-//! Certificate files that change while a client runs. The client presents the server's own certificate, which the server trusts.
+//! Certificate files that change while a client runs. The client presents the server's own
+//! certificate, which the server trusts.
 
 use std::fs;
 use std::path::PathBuf;
@@ -31,14 +32,16 @@ async fn a_client_with_a_wrong_certificate_backs_off_and_recovers() {
         let proxy = Proxy::start(&server);
         let folder = tempfile::tempdir().expect("a folder");
         let paths = ["ca", "cert", "key"].map(|name| folder.path().join(name));
-        let install =
-            |from: &Server, index: usize| fs::copy(&files(from)[index], &paths[index]).expect("a copy");
+        let install = |from: &Server, index: usize| {
+            fs::copy(&files(from)[index], &paths[index]).expect("a copy")
+        };
         for index in 0..paths.len() {
             install(if wrong.contains(&index) { &other } else { &server }, index);
         }
         let began = Instant::now();
         let builder = builder([proxy.url()]).tls_root_certificates_file(&paths[0]);
-        let redlock = builder.tls_client_certificate_files(&paths[1], &paths[2]).build_lazy().expect("lazy");
+        let redlock =
+            builder.tls_client_certificate_files(&paths[1], &paths[2]).build_lazy().expect("lazy");
 
         tokio::time::sleep(Duration::from_secs(10)).await;
         // The pause reaches its cap of nearly 2 s after five attempts.
@@ -75,7 +78,8 @@ async fn a_held_lock_survives_the_renewal_of_all_certificates() {
     }
     let server = server();
     let [roots, chain, key] = files(&server);
-    let settings = json!({ "nodes": server.url(), "tls_roots": roots, "tls_cert": chain, "tls-key": key });
+    let settings =
+        json!({ "nodes": server.url(), "tls_roots": roots, "tls_cert": chain, "tls-key": key });
     let settings: Settings = serde_json::from_value(settings).expect("valid");
     let redlock = settings.builder().ttl(TTL).build().await.expect("connected");
     let mut guard = redlock.acquire("k").await.expect("free");
@@ -137,7 +141,12 @@ async fn a_file_that_breaks_again_in_the_same_way_is_reported_again() {
         for _ in 0..3 {
             builder.clone().build().await.expect("the last good file is used");
         }
-        assert_eq!(log.text().matches("a TLS file is unusable").count(), warnings, "{}", log.text());
+        assert_eq!(
+            log.text().matches("a TLS file is unusable").count(),
+            warnings,
+            "{}",
+            log.text()
+        );
     }
 }
 
@@ -154,16 +163,22 @@ async fn a_file_that_is_unusable_from_the_start_fails_the_build() {
         (json!({ "tls_roots": huge }), "larger than the limit"),
         (json!({ "tls_cert": empty }), "empty.pem"),
         (json!({ "tls_key": empty }), "without tls_cert"),
-        (json!({ "tls_cert": empty, "tls_key": "-----BEGIN PRIVATE KEY-----\nZebra" }), "not its contents"),
+        (
+            json!({ "tls_cert": empty, "tls_key": "-----BEGIN PRIVATE KEY-----\nZebra" }),
+            "not its contents",
+        ),
     ] {
         let settings: Settings = serde_json::from_value(settings).expect("valid");
         let built = settings.builder().build().await;
-        let Err(BuildError::MalformedCertificate { reason, .. }) = built else { panic!("{built:?}") };
+        let Err(BuildError::MalformedCertificate { reason, .. }) = built else {
+            panic!("{built:?}")
+        };
         assert!(reason.contains(cause) && !reason.contains("Zebra"), "{reason}");
     }
 }
 
-/// Windows editors begin a file with a byte order mark, and `cat` moves it into the middle of a bundle.
+/// Windows editors begin a file with a byte order mark, and `cat` moves it into the middle of a
+/// bundle.
 #[tokio::test]
 async fn byte_order_marks_in_keys_certificates_and_bundles_are_ignored() {
     if !tls_is_there() {
@@ -177,6 +192,10 @@ async fn byte_order_marks_in_keys_certificates_and_bundles_are_ignored() {
 
     for (roots, chain, key) in [(&root, &chain, &key), (&bundle, &combined, &combined)] {
         let builder = builder([server.url()]).tls_root_certificates(roots.as_bytes());
-        builder.tls_client_certificate(chain.as_bytes(), key.as_bytes()).build().await.expect("connected");
+        builder
+            .tls_client_certificate(chain.as_bytes(), key.as_bytes())
+            .build()
+            .await
+            .expect("connected");
     }
 }

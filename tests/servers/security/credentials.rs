@@ -13,12 +13,23 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::block_in_place;
 
-/// Each rotation kills the connections, and the next one waits until every lock has been renewed over new ones.
+/// Each rotation kills the connections, and the next one waits until every lock has been renewed
+/// over new ones.
 fn rotate_passwords(callers_runtime: &Runtime) {
     let (cluster, current) = (ServerSet::start(3), Arc::<AtomicU64>::default());
     let set_password = |number: u64| {
         let password = format!(">token-{number}");
-        cluster.command(&["ACL", "SETUSER", "app", "on", "resetpass", &password, "~*", "&*", "+@all"]);
+        cluster.command(&[
+            "ACL",
+            "SETUSER",
+            "app",
+            "on",
+            "resetpass",
+            &password,
+            "~*",
+            "&*",
+            "+@all",
+        ]);
         cluster.command(&["CLIENT", "KILL", "USER", "app"]);
         current.store(number, Ordering::SeqCst);
     };
@@ -26,12 +37,14 @@ fn rotate_passwords(callers_runtime: &Runtime) {
     set_password(0);
     let read = current.clone();
     let caller = std::thread::current().id();
-    let builder = Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
-        // A provider may block. On the client's thread, this would panic.
-        let block = || format!("token-{}", read.load(Ordering::SeqCst));
-        let token = if std::thread::current().id() == caller { block() } else { block_in_place(block) };
-        async { Ok::<_, String>(Credentials::new("app", token)) }
-    });
+    let builder =
+        Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
+            // A provider may block. On the client's thread, this would panic.
+            let block = || format!("token-{}", read.load(Ordering::SeqCst));
+            let token =
+                if std::thread::current().id() == caller { block() } else { block_in_place(block) };
+            async { Ok::<_, String>(Credentials::new("app", token)) }
+        });
     let redlock = callers_runtime.block_on(connected(builder));
     let requests = try_join_all((0..100).map(|key| redlock.acquire(format!("k{key}"))));
     let guards = callers_runtime.block_on(requests).expect("granted");
@@ -40,9 +53,9 @@ fn rotate_passwords(callers_runtime: &Runtime) {
         set_password(number);
         let beyond_any_earlier_ttl = Instant::now() + ms(10_000);
         eventually_blocking(SOON, "every lock is renewed", || {
-            guards
-                .iter()
-                .all(|guard| guard.is_valid() && Instant::now() + guard.remaining() > beyond_any_earlier_ttl)
+            guards.iter().all(|guard| {
+                guard.is_valid() && Instant::now() + guard.remaining() > beyond_any_earlier_ttl
+            })
         });
     }
 }
@@ -58,23 +71,29 @@ fn locks_survive_rotating_passwords_while_the_callers_runtime_is_blocked() {
     rotate_passwords(&Builder::new_current_thread().enable_all().build().expect("a runtime"));
 }
 
-/// The task blocks its thread until the test ends. On the client's thread, it would stop all renewals.
+/// The task blocks its thread until the test ends. On the client's thread, it would stop all
+/// renewals.
 #[test]
 fn a_task_that_a_provider_spawns_beside_a_blocked_runtime_stops_no_renewal() {
     let cluster = ServerSet::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">token", "~*", "&*", "+@all"]);
     let (hand_out, blocked_tasks) = mpsc::channel();
     let caller = std::thread::current().id();
-    let builder = Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
-        let hand_out = hand_out.clone();
-        async move {
-            if std::thread::current().id() != caller {
-                let (unblock, unblocked) = mpsc::channel::<()>();
-                let _ = tokio::spawn(async move { hand_out.send(unblock).map(|()| unblocked.recv()) }).await;
+    let builder =
+        Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
+            let hand_out = hand_out.clone();
+            async move {
+                if std::thread::current().id() != caller {
+                    let (unblock, unblocked) = mpsc::channel::<()>();
+                    let _ =
+                        tokio::spawn(
+                            async move { hand_out.send(unblock).map(|()| unblocked.recv()) },
+                        )
+                        .await;
+                }
+                Ok::<_, String>(Credentials::new("app", "token"))
             }
-            Ok::<_, String>(Credentials::new("app", "token"))
-        }
-    });
+        });
     let callers_runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let redlock = callers_runtime.block_on(connected(builder));
     let guard = callers_runtime.block_on(clients::held_on_all(&redlock, "k"));
@@ -126,7 +145,8 @@ fn a_task_that_a_provider_starts_beside_a_blocked_runtime_lasts_as_long_as_the_c
     eventually_blocking(SOON, "the task ends with the client", || token_client.is_closed());
 }
 
-/// A provider that is slower than a stalled connection, or than a whole attempt, is called once and not dropped.
+/// A provider that is slower than a stalled connection, or than a whole attempt, is called once and
+/// not dropped.
 #[tokio::test]
 async fn a_slow_credentials_provider_still_connects() {
     let server = Server::builder().args(["--requirepass", "token"]).start();
@@ -150,12 +170,16 @@ async fn a_slow_credentials_provider_still_connects() {
     assert_eq!(calls.load(Ordering::SeqCst), 2);
 }
 
-/// A provider's error is the node's reason. Its password does not show, even if the server quotes it.
+/// A provider's error is the node's reason. Its password does not show, even if the server quotes
+/// it.
 #[tokio::test]
 async fn a_failing_credentials_provider_gives_a_clear_error_without_the_secret() {
-    let server = harness::StandIn::start(&[harness::Quirk::Lacks("HELLO"), harness::Quirk::Lacks("AUTH")]);
+    let server =
+        harness::StandIn::start(&[harness::Quirk::Lacks("HELLO"), harness::Quirk::Lacks("AUTH")]);
     let secret = Credentials::password("Zebra-Quartz");
-    for (result, expected) in [(Err("vault is sealed"), "vault is sealed"), (Ok(secret), "authentication")] {
+    for (result, expected) in
+        [(Err("vault is sealed"), "vault is sealed"), (Ok(secret), "authentication")]
+    {
         let shown = format!("{result:?}");
         let builder = Redlock::builder()
             .node(server.url())
@@ -177,17 +201,28 @@ async fn custom_roots_and_client_certificates_work() {
         Server::builder().tls().args(["--tls-auth-clients", "yes"]).start(),
         Server::builder().tls().start(),
     );
-    let pem =
-        |server: &Server, name: &str| std::fs::read(server.ca().with_file_name(name)).expect("a PEM file");
+    let pem = |server: &Server, name: &str| {
+        std::fs::read(server.ca().with_file_name(name)).expect("a PEM file")
+    };
     let to = |url: String| Redlock::builder().node(url);
-    let identified =
-        |url| to(url).tls_client_certificate(pem(&server, "server.pem"), pem(&server, "server.key"));
+    let identified = |url| {
+        to(url).tls_client_certificate(pem(&server, "server.pem"), pem(&server, "server.key"))
+    };
 
     for (key, builder) in [
         ("verified", identified(server.url()).tls_root_certificates(pem(&server, "ca.pem"))),
         ("insecure", identified(server.url() + "#insecure")),
     ] {
-        builder.build().await.expect(key).try_acquire(key).await.expect(key).release().await.expect(key);
+        builder
+            .build()
+            .await
+            .expect(key)
+            .try_acquire(key)
+            .await
+            .expect(key)
+            .release()
+            .await
+            .expect(key);
     }
     for builder in [
         to(server.url()).tls_root_certificates(pem(&server, "ca.pem")),
@@ -201,13 +236,15 @@ async fn custom_roots_and_client_certificates_work() {
     }
     for builder in [
         to(server.url()).tls_root_certificates("not PEM"),
-        to(server.url()).tls_client_certificate(pem(&server, "server.key"), pem(&server, "server.pem")),
-        to(server.url()).tls_client_certificate(pem(&server, "server.pem"), pem(&other, "server.key")),
+        to(server.url())
+            .tls_client_certificate(pem(&server, "server.key"), pem(&server, "server.pem")),
+        to(server.url())
+            .tls_client_certificate(pem(&server, "server.pem"), pem(&other, "server.key")),
     ] {
         assert!(matches!(builder.build().await, Err(BuildError::MalformedCertificate { .. })));
     }
-    let old =
-        to(server.url()).tls_client_certificate(include_str!("version1.pem"), pem(&server, "server.key"));
+    let old = to(server.url())
+        .tls_client_certificate(include_str!("version1.pem"), pem(&server, "server.key"));
     let error = old.build().await.expect_err("rustls needs version 3").to_string();
     assert!(error.contains("X.509 version 1"), "{error}");
 }

@@ -44,23 +44,37 @@ impl Rotating {
 
     /// A field of `CLIENT LIST` for the connection that carries the client's requests.
     fn connection(&self, servers: &[Server], field: &str) -> Option<String> {
-        let list = |server: &Server| redis::from_redis_value::<String>(server.command(&["CLIENT", "LIST"]));
+        let list = |server: &Server| {
+            redis::from_redis_value::<String>(server.command(&["CLIENT", "LIST"]))
+        };
         let lists: String = servers.iter().map(|server| list(server).expect("a text")).collect();
         let line = lists.lines().find(|line| line.contains(&self.redlock.client_name()))?;
-        line.split(' ').find_map(|pair| Some(pair.strip_prefix(field)?.strip_prefix('=')?.to_owned()))
+        line.split(' ')
+            .find_map(|pair| Some(pair.strip_prefix(field)?.strip_prefix('=')?.to_owned()))
     }
 }
 
 fn add_user(server: &Server, user: &str) {
-    server.command(&["ACL", "SETUSER", user, "on", &format!(">{user}-password"), "~*", "&*", "+@all"]);
+    server.command(&[
+        "ACL",
+        "SETUSER",
+        user,
+        "on",
+        &format!(">{user}-password"),
+        "~*",
+        "&*",
+        "+@all",
+    ]);
 }
 
 fn refused_logins(servers: &[Server]) -> u64 {
-    let errors = servers.iter().filter_map(|server| server.info("errorstats", "errorstat_WRONGPASS"));
+    let errors =
+        servers.iter().filter_map(|server| server.info("errorstats", "errorstat_WRONGPASS"));
     errors.filter_map(|count| count.strip_prefix("count=")?.parse::<u64>().ok()).sum()
 }
 
-/// Keeps the connection busy with tries of a held key and of free ones, while the servers refuse the new credentials.
+/// Keeps the connection busy with tries of a held key and of free ones, while the servers refuse
+/// the new credentials.
 async fn rotate_under_load(url: String, servers: &[Server]) {
     let client = Rotating::start(url, servers).await;
     let mut guard = client.redlock.acquire("held").await.expect("free");
@@ -70,8 +84,10 @@ async fn rotate_under_load(url: String, servers: &[Server]) {
             let redlock = client.redlock.clone();
             tokio::spawn(async move {
                 loop {
-                    let (free, held) =
-                        tokio::join!(redlock.try_acquire(task.to_string()), redlock.try_acquire("held"));
+                    let (free, held) = tokio::join!(
+                        redlock.try_acquire(task.to_string()),
+                        redlock.try_acquire("held")
+                    );
                     assert!(held.is_err(), "a second holder");
                     free.expect("free").release().await.expect("released");
                 }
@@ -81,7 +97,8 @@ async fn rotate_under_load(url: String, servers: &[Server]) {
 
     client.provide("new");
     let has_failed = || tasks.iter().any(|task| task.is_finished());
-    eventually(3 * SOON, "logins are refused", || refused_logins(servers) >= 5 || has_failed()).await;
+    eventually(3 * SOON, "logins are refused", || refused_logins(servers) >= 5 || has_failed())
+        .await;
     servers.iter().for_each(|server| add_user(server, "new"));
     client.until_logged_in(servers, "new").await;
 
@@ -96,7 +113,8 @@ async fn rotate_under_load(url: String, servers: &[Server]) {
 /// These servers send no reply to a failed `AUTH` while they have other replies to send.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_credentials_cost_a_busy_client_no_connection_and_no_lock() {
-    let Some(program) = harness::server_where(|version| version.at_least((7, 4), (u32::MAX, 0))) else {
+    let Some(program) = harness::server_where(|version| version.at_least((7, 4), (u32::MAX, 0)))
+    else {
         return harness::skip("needs Redis 7.4 or newer");
     };
     let server = Server::builder().binary(program).start();
@@ -114,7 +132,9 @@ async fn a_broken_connection_is_replaced_while_the_new_credentials_are_refused()
     let server = Server::start();
     let cluster = Sharded::start();
     let in_cluster = cluster.as_ref().map(|cluster| (cluster.url(), &cluster[..]));
-    for (url, servers) in [(server.url(), std::slice::from_ref(&server))].into_iter().chain(in_cluster) {
+    for (url, servers) in
+        [(server.url(), std::slice::from_ref(&server))].into_iter().chain(in_cluster)
+    {
         let client = Rotating::start(url, servers).await;
         let mut guard = client.redlock.acquire("held").await.expect("free");
 
@@ -125,9 +145,12 @@ async fn a_broken_connection_is_replaced_while_the_new_credentials_are_refused()
             let broken = client.connection(servers, "id");
             servers.iter().for_each(|server| drop(server.command(&["ACL", "DELUSER", refused])));
             client.provide(refused);
-            servers.iter().for_each(|server| drop(server.command(&["CLIENT", "KILL", "USER", accepted])));
+            servers
+                .iter()
+                .for_each(|server| drop(server.command(&["CLIENT", "KILL", "USER", accepted])));
 
-            let is_replaced = || client.connection(servers, "id").is_some_and(|id| Some(id) != broken);
+            let is_replaced =
+                || client.connection(servers, "id").is_some_and(|id| Some(id) != broken);
             eventually(SOON, "the client reconnects", is_replaced).await;
             clients::all_vote(&client.redlock).await;
             guard.extend(TTL).await.expect("still held");
@@ -135,7 +158,8 @@ async fn a_broken_connection_is_replaced_while_the_new_credentials_are_refused()
     }
 }
 
-/// Connections that break within a minute would otherwise hide a mistyped password until the old one is removed.
+/// Connections that break within a minute would otherwise hide a mistyped password until the old
+/// one is removed.
 #[tokio::test]
 async fn a_reconnection_with_the_last_credentials_is_logged() {
     let (log, _capturing) = LogCapture::start();

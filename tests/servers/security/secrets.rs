@@ -1,4 +1,5 @@
-//! Passwords are never shown: not in errors, not in debug output, not in any log line, not even at level `trace`.
+//! Passwords are never shown: not in errors, not in debug output, not in any log line, not even at
+//! level `trace`.
 
 use std::time::Duration;
 
@@ -39,8 +40,9 @@ async fn exercise(logs: &LogCapture, redlock: &Redlock) {
     }
 }
 
-/// There are wrong hosts, wrong passwords, servers without HELLO that repeat its arguments, refused and broken connections.
-/// The client logs and counts them all. The password is in none of these texts, nor in the labels of metrics.
+/// There are wrong hosts, wrong passwords, servers without HELLO that repeat its arguments, refused
+/// and broken connections. The client logs and counts them all. The password is in none of these
+/// texts, nor in the labels of metrics.
 ///
 /// The test uses one thread, so that it gets all log lines of the client's tasks.
 #[tokio::test]
@@ -50,7 +52,8 @@ async fn passwords_never_appear_in_output() {
     let metrics = recorder.handle();
     let (logs, listening) = LogCapture::start();
     let cluster = ServerSet::start_with(4, |i| {
-        let server = Server::builder().args(["--requirepass", if i == 1 { "another" } else { SECRET }]);
+        let server =
+            Server::builder().args(["--requirepass", if i == 1 { "another" } else { SECRET }]);
         if i == 2 { server.args(["--rename-command", "HELLO", ""]) } else { server }
     });
     let proxy = Proxy::start(&cluster[3]);
@@ -115,9 +118,16 @@ async fn passwords_never_appear_in_output() {
     let shows: Vec<_> = heard.lines().filter(|line| line.contains(SECRET)).collect();
     assert!(shows.is_empty(), "{shows:#?}");
     // The log lines were really collected: each kind of fault is among them.
-    for said in
-        ["connected", "not connected", "WRONGPASS", "refused", "malformed", "acquire", "TRACE", "DEBUG"]
-    {
+    for said in [
+        "connected",
+        "not connected",
+        "WRONGPASS",
+        "refused",
+        "malformed",
+        "acquire",
+        "TRACE",
+        "DEBUG",
+    ] {
         assert!(heard.contains(said), "{said:?} was never said:\n{heard}");
     }
 }
@@ -128,13 +138,18 @@ async fn percent_encoded_passwords_are_hidden_too() {
     let password = "S3nt:@/inel %41";
     let (logs, _listening) = LogCapture::start();
     let cluster = ServerSet::start_with(2, |i| {
-        let server = Server::builder().args(["--requirepass", if i == 0 { password } else { "another" }]);
+        let server =
+            Server::builder().args(["--requirepass", if i == 0 { password } else { "another" }]);
         if i == 1 { server.args(["--rename-command", "HELLO", ""]) } else { server }
     });
 
-    let good = builder([cluster[0].url_with(None, Some(password), 0)]).build().await.expect("one node");
+    let good =
+        builder([cluster[0].url_with(None, Some(password), 0)]).build().await.expect("one node");
     exercise(&logs, &good).await;
-    let bad = builder([cluster[1].url_with(None, Some(password), 0)]).connect_timeout(ms(300)).build().await;
+    let bad = builder([cluster[1].url_with(None, Some(password), 0)])
+        .connect_timeout(ms(300))
+        .build()
+        .await;
     logs.note(format!("{bad:?} {}", bad.as_ref().expect_err("no quorum")));
     assert!(good.close(SOON).await);
 
@@ -144,7 +159,8 @@ async fn percent_encoded_passwords_are_hidden_too() {
     }
 }
 
-/// A server without AUTH repeats its arguments, and cuts long ones short. No part of the password is shown.
+/// A server without AUTH repeats its arguments, and cuts long ones short. No part of the password
+/// is shown.
 #[tokio::test]
 async fn a_truncated_password_echoed_by_the_server_is_masked() {
     let password = "S3ntinel".repeat(40);
@@ -157,8 +173,9 @@ async fn a_truncated_password_echoed_by_the_server_is_masked() {
             let Ok((mut stream, _)) = listener.accept().await else { return };
             let mut request = [0; 4096];
             while stream.read(&mut request).await.is_ok_and(|read| read > 0) {
-                let line =
-                    format!("-ERR unknown command 'AUTH', with args beginning with: '{repeated}' \r\n");
+                let line = format!(
+                    "-ERR unknown command 'AUTH', with args beginning with: '{repeated}' \r\n"
+                );
                 let _ = stream.write_all(line.repeat(8).as_bytes()).await;
             }
         }

@@ -1,4 +1,5 @@
-//! TLS with trusted and distrusted certificates, TLS to a plain port, and plain connections to a TLS port.
+//! TLS with trusted and distrusted certificates, TLS to a plain port, and plain connections to a
+//! TLS port.
 
 use clients::{SOON, builder, client, ms};
 use harness::{Certificate, Server, ServerSet, eventually};
@@ -33,9 +34,13 @@ async fn locks_work_over_tls() {
         return;
     }
     let cluster =
-        ServerSet::start_with(3, |i| if i < 2 { Server::builder().tls() } else { Server::builder() });
-    let node =
-        |info: ConnectionInfo| -> NodeAddress { redquorum::IntoNode::into_node(info).expect("an address") };
+        ServerSet::start_with(
+            3,
+            |i| if i < 2 { Server::builder().tls() } else { Server::builder() },
+        );
+    let node = |info: ConnectionInfo| -> NodeAddress {
+        redquorum::IntoNode::into_node(info).expect("an address")
+    };
     let plain = redquorum::IntoNode::into_node(cluster[2].url()).expect("an address");
     let redlock = client([node(trusting(&cluster[0])), node(trusting(&cluster[1])), plain]).await;
 
@@ -47,15 +52,18 @@ async fn locks_work_over_tls() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A plain connection to a TLS port, TLS to a plain port, and a certificate of an unknown authority. The error names
-/// the cause for each node.
+/// A plain connection to a TLS port, TLS to a plain port, and a certificate of an unknown
+/// authority. The error names the cause for each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_mismatches_are_reported_with_their_cause() {
     if !tls_is_there() {
         return;
     }
     let cluster =
-        ServerSet::start_with(3, |i| if i < 2 { Server::builder().tls() } else { Server::builder() });
+        ServerSet::start_with(
+            3,
+            |i| if i < 2 { Server::builder().tls() } else { Server::builder() },
+        );
     let plain_to_tls = cluster[0].url().replace("rediss:", "redis:");
     let distrusted = cluster[1].url();
     let tls_to_plain = cluster[2].url().replace("redis:", "rediss:");
@@ -63,10 +71,14 @@ async fn tls_mismatches_are_reported_with_their_cause() {
     // Loading the platform's roots may take a second in a debug build.
     let budget = ms(5_000);
 
-    // A node's timeout begins when its task first runs. On a busy machine, an equal startup timeout would end before it.
-    let built = builder(nodes.clone()).connect_timeout(budget).startup_timeout(budget + SOON).build().await;
+    // A node's timeout begins when its task first runs. On a busy machine, an equal startup timeout
+    // would end before it.
+    let built =
+        builder(nodes.clone()).connect_timeout(budget).startup_timeout(budget + SOON).build().await;
     let error = built.expect_err("no node can be used");
-    let BuildError::NotConnected { connected: 0, trouble, .. } = &error else { panic!("{error:?}") };
+    let BuildError::NotConnected { connected: 0, trouble, .. } = &error else {
+        panic!("{error:?}")
+    };
     let troubles: Vec<_> = trouble.as_str().split("; n").collect();
     assert_eq!(troubles.len(), 3, "{trouble}");
     assert!(troubles[0].contains("speak TLS"), "{trouble}");
@@ -88,8 +100,8 @@ async fn tls_mismatches_are_reported_with_their_cause() {
     }
 }
 
-/// A server has to prove by its certificate who it is. Another authority, another name and a past date are refused,
-/// each with the cause.
+/// A server has to prove by its certificate who it is. Another authority, another name and a past
+/// date are refused, each with the cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_certificate_is_refused_with_its_cause() {
     if !tls_is_there() {
@@ -121,7 +133,8 @@ async fn an_invalid_certificate_is_refused_with_its_cause() {
     good.lock("k").wait(SOON).await.expect("acquired").release().await.expect("released");
 }
 
-/// A server with TLS 1.2 at most works like any other node. One with only older versions is refused.
+/// A server with TLS 1.2 at most works like any other node. One with only older versions is
+/// refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_1_2_is_the_minimum_version() {
     if !tls_is_there() {
@@ -133,12 +146,15 @@ async fn tls_1_2_is_the_minimum_version() {
     redlock.lock("k").wait(SOON).await.expect("acquired").release().await.expect("released");
 
     // Many builds of the server do not have such old versions.
-    let Ok(old) = with("TLSv1.1").try_start() else { return harness::skip_version("no server with TLS 1.1") };
+    let Ok(old) = with("TLSv1.1").try_start() else {
+        return harness::skip_version("no server with TLS 1.1");
+    };
     let refused = builder([trusting(&old)]).connect_timeout(ms(500)).build().await;
     assert!(matches!(refused, Err(BuildError::NotConnected { .. })), "{refused:?}");
 }
 
-/// Not a test, but the process of the next one, in which the platform trusts the server's authority.
+/// Not a test, but the process of the next one, in which the platform trusts the server's
+/// authority.
 #[tokio::test]
 #[ignore = "the child process of another test"]
 async fn child_process_trusts_the_platform_root_certificates() {
@@ -146,7 +162,10 @@ async fn child_process_trusts_the_platform_root_certificates() {
     let redlock = builder([url]).build().await.expect("the node");
     redlock.try_acquire("k").await.expect("free").release().await.expect("released");
 
-    assert!(rustls::crypto::CryptoProvider::get_default().is_none(), "that choice is the application's");
+    assert!(
+        rustls::crypto::CryptoProvider::get_default().is_none(),
+        "that choice is the application's"
+    );
 
     let before = clients::resident();
     let mut most = before;
@@ -157,8 +176,8 @@ async fn child_process_trusts_the_platform_root_certificates() {
     assert!(most < before + (16 << 20), "{} MiB more", (most - before) >> 20);
 }
 
-/// A node whose certificate is trusted by the platform works like any other, and its reply size is limited as
-/// over plain TCP. Other roots of the platform may be broken.
+/// A node whose certificate is trusted by the platform works like any other, and its reply size is
+/// limited as over plain TCP. Other roots of the platform may be broken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_with_platform_roots_works_and_limits_reply_size() {
     if !tls_is_there() {
@@ -184,28 +203,36 @@ async fn tls_with_platform_roots_works_and_limits_reply_size() {
     assert!(ended.await.expect("no panic").success());
 }
 
-/// Certificates that `openssl` makes by default are refused with the cause. The command in the manual makes one that works.
+/// Certificates that `openssl` makes by default are refused with the cause. The command in the
+/// manual makes one that works.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn self_signed_certificates_work_or_get_a_clear_error() {
     if !tls_is_there() {
         return;
     }
-    let manual = std::fs::read_to_string(harness::top().join("docs/security.md")).expect("the manual");
-    let documented = manual.split("```").find_map(|block| block.strip_prefix("sh\n")).expect("a command");
+    let manual =
+        std::fs::read_to_string(harness::top().join("docs/security.md")).expect("the manual");
+    let documented =
+        manual.split("```").find_map(|block| block.strip_prefix("sh\n")).expect("a command");
     let documented = documented.replace("10.0.0.1", "127.0.0.1");
     let authority = documented.replace("CA:FALSE", "CA:TRUE");
     for (command, cause) in [(&documented, None), (&authority, Some("CA:FALSE"))] {
         let folder = tempfile::tempdir().expect("a folder");
-        let made =
-            std::process::Command::new("sh").args(["-c", command]).current_dir(&folder).output().expect("sh");
+        let made = std::process::Command::new("sh")
+            .args(["-c", command])
+            .current_dir(&folder)
+            .output()
+            .expect("sh");
         if made.status.code() == Some(127) {
             return harness::skip("needs openssl");
         }
         assert!(made.status.success(), "{made:?}");
         let [certificate, key] =
             ["node.crt", "node.key"].map(|name| folder.path().join(name).display().to_string());
-        let server =
-            Server::builder().tls().args(["--tls-cert-file", &certificate, "--tls-key-file", &key]).start();
+        let server = Server::builder()
+            .tls()
+            .args(["--tls-cert-file", &certificate, "--tls-key-file", &key])
+            .start();
         let roots = std::fs::read(&certificate).expect("the certificate");
 
         match (

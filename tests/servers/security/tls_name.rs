@@ -26,11 +26,13 @@ async fn the_name_is_verified_in_place_of_a_tunnels_host() {
     let tunnel = Proxy::start(&server);
     let url = format!("{}?tls_name={NAME}", tunnel.url());
 
-    let redlock = builder([&url]).tls_root_certificates_file(server.ca()).build().await.expect("verified");
+    let redlock =
+        builder([&url]).tls_root_certificates_file(server.ca()).build().await.expect("verified");
     assert_locks(&redlock).await;
 
     let settings: Settings =
-        serde_json::from_value(json!({ "nodes": [url], "tls_roots": server.ca() })).expect("settings");
+        serde_json::from_value(json!({ "nodes": [url], "tls_roots": server.ca() }))
+            .expect("settings");
     assert_locks(&settings.builder().build().await.expect("verified")).await;
 }
 
@@ -45,8 +47,10 @@ async fn the_name_weakens_no_check() {
         [(NAME, &server, "not valid for name"), ("localhost", &other, "Signature")]
     {
         let builder = builder([format!("{}?tls_name={name}", server.url())]);
-        let redlock = builder.tls_root_certificates_file(authority.ca()).build_lazy().expect("lazy");
-        let is_refused = || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains(cause));
+        let redlock =
+            builder.tls_root_certificates_file(authority.ca()).build_lazy().expect("lazy");
+        let is_refused =
+            || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains(cause));
         eventually(SOON, cause, is_refused).await;
     }
 }
@@ -59,8 +63,16 @@ async fn the_name_applies_to_the_seeds_and_to_the_servers_that_they_announce() {
     for (certificate, is_valid) in [(Certificate::OtherName, true), (Certificate::Good, false)] {
         let server = Server::builder().tls_with(certificate).start();
         let sentinel = Server::builder().tls_with(Certificate::OtherName).sentinel().start();
-        sentinel.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &server.port().to_string(), "9"]);
-        let roots = [&sentinel, &server].map(|it| fs::read(it.ca()).expect("the authority")).concat();
+        sentinel.command(&[
+            "SENTINEL",
+            "MONITOR",
+            Group::NAME,
+            "127.0.0.1",
+            &server.port().to_string(),
+            "9",
+        ]);
+        let roots =
+            [&sentinel, &server].map(|it| fs::read(it.ca()).expect("the authority")).concat();
         let url = format!(
             "rediss+sentinel://localhost:{}/{}?confirm=0&tls_name={NAME}",
             sentinel.port(),
@@ -73,7 +85,8 @@ async fn the_name_applies_to_the_seeds_and_to_the_servers_that_they_announce() {
         } else {
             let redlock = builder.startup_timeout(FAIL_FAST).build_lazy().expect("lazy");
             let trouble = || redlock.nodes()[0].health.to_string();
-            eventually(SOON, "the primary is refused", || trouble().contains("not valid for name")).await;
+            eventually(SOON, "the primary is refused", || trouble().contains("not valid for name"))
+                .await;
         }
     }
 }
@@ -92,7 +105,9 @@ fn a_misplaced_or_malformed_name_is_refused() {
         ("rediss://a?tls_name=b&tls_name=c", "twice"),
         ("rediss://a?tls_server_name=b", "tls_name="),
     ] {
-        let Err(BuildError::MalformedUrl { reason, .. }) = address.into_node() else { panic!("{address}") };
+        let Err(BuildError::MalformedUrl { reason, .. }) = address.into_node() else {
+            panic!("{address}")
+        };
         assert!(reason.contains(cause), "{address}: {reason}");
     }
 }
@@ -118,7 +133,11 @@ fn sni_is_ignored_with_a_pointer_to_the_option() {
     let node = "rediss://a?sni=b".into_node().expect("valid");
 
     assert_eq!(node.redacted_url(), "rediss://a:6379");
-    assert!(logs.text().contains("no effect") && logs.text().contains("tls_name="), "{}", logs.text());
+    assert!(
+        logs.text().contains("no effect") && logs.text().contains("tls_name="),
+        "{}",
+        logs.text()
+    );
 }
 
 /// A gateway may lead each name to another server, whose locks the next list would then lack.
@@ -130,9 +149,13 @@ async fn a_change_of_nodes_cannot_change_only_the_name() {
         assert!(error.contains("tls_name") && error.contains("host name"), "{error}");
     };
 
-    for (old, new) in [("?tls_name=old", "?tls_name=new"), ("", "?tls_name=new"), ("?tls_name=old", "")] {
+    for (old, new) in
+        [("?tls_name=old", "?tls_name=new"), ("", "?tls_name=new"), ("?tls_name=old", "")]
+    {
         let (old, new) = ([url(old)], [url(new)]);
-        assert_advises(builder(&old).next_nodes(&new).build_lazy().expect_err("refused").to_string());
+        assert_advises(
+            builder(&old).next_nodes(&new).build_lazy().expect_err("refused").to_string(),
+        );
 
         let redlock = builder(&old).build_lazy().expect("one list");
         assert_advises(redlock.change_nodes(&old, &new).await.expect_err("refused").to_string());

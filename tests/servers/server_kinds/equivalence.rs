@@ -1,7 +1,7 @@
 //! The in-memory node replies exactly as a real server does, for random sequences of operations.
 //!
-//! Everything that runs on in-memory nodes relies on this: the simulations, the demo, users' own tests.
-//! `make test-matrix` runs it against each supported server.
+//! Everything that runs on in-memory nodes relies on this: the simulations, the demo, users' own
+//! tests. `make test-matrix` runs it against each supported server.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant as Wall, SystemTime, UNIX_EPOCH};
@@ -10,7 +10,9 @@ use harness::Server;
 use proptest::prelude::*;
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
-use redquorum::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
+use redquorum::protocol::lock::message::{
+    ClientId, Holder, HolderValue, Key, Operation, Owner, Reply,
+};
 use redquorum::protocol::lock::{Drift, Instant, Ttl};
 use redquorum::testing::RawNode;
 
@@ -44,10 +46,11 @@ enum Step {
 /// TTLs that outlast a run, and differ enough to distinguish an extended key from an unchanged one.
 const TTLS: [u64; 3] = [60_000, 120_000, 240_000];
 
-/// Counter values in microseconds from the start of the test: in the past, an hour and ten years ahead, and
-/// close to the maximum. They differ from each other and from the current time by far more than the two
-/// clocks can.
-const NUMBERS: [i64; 5] = [-1_000_000_000_000, -5_000_000_000, 3_600_000_000, 315_360_000_000_000, i64::MAX];
+/// Counter values in microseconds from the start of the test: in the past, an hour and ten years
+/// ahead, and close to the maximum. They differ from each other and from the current time by far
+/// more than the two clocks can.
+const NUMBERS: [i64; 5] =
+    [-1_000_000_000_000, -5_000_000_000, 3_600_000_000, 315_360_000_000_000, i64::MAX];
 
 fn number(which: usize) -> u64 {
     match NUMBERS[which] {
@@ -63,17 +66,32 @@ fn beginning() -> u64 {
 }
 
 fn keys() -> [Key; 4] {
-    [Key::new(*b"k"), Key::new(*b"{tag}:x"), Key::new(*b"\x00\xff\r\n"), Key::new(vec![b'x'; 2_000])]
+    [
+        Key::new(*b"k"),
+        Key::new(*b"{tag}:x"),
+        Key::new(*b"\x00\xff\r\n"),
+        Key::new(vec![b'x'; 2_000]),
+    ]
 }
 
 fn operation() -> impl Strategy<Value = Step> {
     let fencing = (0..5usize, 0..3usize);
-    (0..14, 0..4usize, 0..3u8, 0..3usize, 1..3u8, any::<bool>(), proptest::option::of(0..3u8), fencing)
+    (
+        0..14,
+        0..4usize,
+        0..3u8,
+        0..3usize,
+        1..3u8,
+        any::<bool>(),
+        proptest::option::of(0..3u8),
+        fencing,
+    )
         .prop_map(|drawn| {
             let (kind, key, owner, ttl, client, polls, earlier, (which, days)) = drawn;
             let retention = Retention::new(Duration::from_secs(86_400 * (1 + days as u64)));
             let carry = Carry { token: FencingToken::new(number(which)), retention };
-            // Client 1 is the node's own and listens on its channel. Client 2 does not listen, and counts as dead.
+            // Client 1 is the node's own and listens on its channel. Client 2 does not listen, and
+            // counts as dead.
             let client = ClientId::from_bytes([client; 16]);
             let rename_from = earlier.map(|byte| Owner::from_bytes([byte; 16]));
             let (key, owner) = (keys()[key].clone(), Owner::from_bytes([owner; 16]));
@@ -93,8 +111,10 @@ fn operation() -> impl Strategy<Value = Step> {
                 6 => Operation::Inspect { key },
                 7 => {
                     // Some of them are fenced, as the bits of the random number say.
-                    let carried = |key: &Key| (key.as_bytes().len() % 3 == which % 3).then_some(carry);
-                    let extension = |key: Key| Operation::Extend { carry: carried(&key), key, owner, ttl };
+                    let carried =
+                        |key: &Key| (key.as_bytes().len() % 3 == which % 3).then_some(carry);
+                    let extension =
+                        |key: Key| Operation::Extend { carry: carried(&key), key, owner, ttl };
                     return Step::Batch(keys().map(extension).into());
                 }
                 8 | 9 => {
@@ -168,10 +188,11 @@ impl Pair {
                 );
             }
             Step::Batch(operations) => {
-                let expected = operations.each_ref().map(|operation| self.store.execute(operation, now));
+                let expected =
+                    operations.each_ref().map(|operation| self.store.execute(operation, now));
                 let real = self.node.execute_together(&operations[..]).await;
-                let agrees =
-                    (0..4).all(|index| self.agree(&operations[index], &expected[index], &real[index]));
+                let agrees = (0..4)
+                    .all(|index| self.agree(&operations[index], &expected[index], &real[index]));
                 prop_assert!(agrees, "{operations:?}: expected {expected:?}, real {real:?}");
             }
             Step::Foreign { key, value, expires } => {
@@ -180,7 +201,11 @@ impl Pair {
                 self.store.put_foreign(key, value, ttl, now);
                 self.server.command(&[b"SET", key.as_bytes(), value]);
                 if *expires {
-                    self.server.command(&[b"PEXPIRE", key.as_bytes(), TTLS[1].to_string().as_bytes()]);
+                    self.server.command(&[
+                        b"PEXPIRE",
+                        key.as_bytes(),
+                        TTLS[1].to_string().as_bytes(),
+                    ]);
                 }
             }
             Step::OtherType { key } => {
@@ -213,19 +238,22 @@ impl Pair {
         self.compare()
     }
 
-    /// Whether two replies match, allowing for what this server cannot report. Before Redis 7.0 a refused set
-    /// does not name the holder. A native compare-and-delete does not report why it deleted nothing.
+    /// Whether two replies match, allowing for what this server cannot report. Before Redis 7.0 a
+    /// refused set does not name the holder. A native compare-and-delete does not report why it
+    /// deleted nothing.
     fn agree(&self, operation: &Operation, expected: &Reply, real: &Reply) -> bool {
         let version = self.server.version();
         match (expected, real) {
             (Reply::Held(expected), Reply::Held(real)) => {
                 let named = expected.value == real.value;
-                let unnamed = matches!(operation, Operation::Set { .. } | Operation::SetFenced { .. })
-                    && real.value == HolderValue::Unnamed
-                    && !version.at_least((7, 0), (0, 0));
+                let unnamed =
+                    matches!(operation, Operation::Set { .. } | Operation::SetFenced { .. })
+                        && real.value == HolderValue::Unnamed
+                        && !version.at_least((7, 0), (0, 0));
                 (named || unnamed) && close(expected, real)
             }
-            // A set found the client's own value: this round made it, or the server does not report that.
+            // A set found the client's own value: this round made it, or the server does not report
+            // that.
             (Reply::Granted | Reply::Fenced(_), Reply::Held(real)) => {
                 matches!(operation, Operation::Set { .. } | Operation::SetFenced { .. })
                     && real.value == HolderValue::Unnamed
@@ -239,9 +267,12 @@ impl Pair {
                 (expected.before, expected.entered) == (real.before, real.entered)
                     && like(expected.holder.as_ref(), real.holder.as_ref())
             }
-            (Reply::Fenced(expected), Reply::Fenced(real)) => near(expected.as_u64(), real.as_u64()),
+            (Reply::Fenced(expected), Reply::Fenced(real)) => {
+                near(expected.as_u64(), real.as_u64())
+            }
             (Reply::Found(expected), Reply::Found(real)) => {
-                expected.waiting == real.waiting && like(expected.holder.as_ref(), real.holder.as_ref())
+                expected.waiting == real.waiting
+                    && like(expected.holder.as_ref(), real.holder.as_ref())
             }
             (expected, real) => expected == real,
         }
@@ -278,9 +309,18 @@ impl Pair {
     fn compare_counters(&mut self, key: &Key, now: Instant) -> Result<(), TestCaseError> {
         let expected = self.store.counter(key, now);
         let real = self.server.fencing_counter(counter(key));
-        prop_assert_eq!(expected.is_some(), real.is_some(), "the counter of {} is on one side only", key);
+        prop_assert_eq!(
+            expected.is_some(),
+            real.is_some(),
+            "the counter of {} is on one side only",
+            key
+        );
         let (Some(expected), Some(number)) = (expected, real) else { return Ok(()) };
-        prop_assert!(near(expected.number, number), "{key}: expected {}, real {number}", expected.number);
+        prop_assert!(
+            near(expected.number, number),
+            "{key}: expected {}, real {number}",
+            expected.number
+        );
         // A new counter gets its TTL right after the reply.
         let started = Wall::now();
         let mut left = self.server.pttl(counter(key)).unwrap_or_default();
@@ -289,7 +329,10 @@ impl Pair {
         }
         let left = left.as_millis() as u64;
         let expected = expected.expires - now.as_nanos() / 1_000_000;
-        prop_assert!(expected.abs_diff(left) < 2_000, "{key}: lives for {left} ms, not {expected} ms");
+        prop_assert!(
+            expected.abs_diff(left) < 2_000,
+            "{key}: lives for {left} ms, not {expected} ms"
+        );
         Ok(())
     }
 }
@@ -322,8 +365,8 @@ fn close(expected: &Holder, real: &Holder) -> bool {
     }
 }
 
-/// For every sequence of operations, foreign writes and script flushes, both nodes give the same replies and
-/// keep the same data.
+/// For every sequence of operations, foreign writes and script flushes, both nodes give the same
+/// replies and keep the same data.
 #[test]
 fn in_memory_node_matches_a_real_server() {
     let server = Server::start();

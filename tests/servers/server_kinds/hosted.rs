@@ -1,4 +1,5 @@
-//! One suite on hosted and compatible servers: real Kvrocks, and stand-ins for the rest. The restart delay is on.
+//! One suite on hosted and compatible servers: real Kvrocks, and stand-ins for the rest. The
+//! restart delay is on.
 
 use std::time::Duration;
 
@@ -32,7 +33,10 @@ async fn suite(urls: &[String], supports: Supports) {
     match second.try_acquire("free").await {
         Ok(_) => assert!(supports.uptime, "granted without evidence of the nodes' age"),
         Err(error) => {
-            assert!(!supports.uptime && matches!(error, AcquireError::NodesTooYoung { .. }), "{error:#}");
+            assert!(
+                !supports.uptime && matches!(error, AcquireError::NodesTooYoung { .. }),
+                "{error:#}"
+            );
             let message = error.to_string();
             assert!(message.contains("uptime") && message.contains("INFO"), "{message}");
         }
@@ -56,7 +60,10 @@ async fn suite(urls: &[String], supports: Supports) {
                 guard.release().await.expect("released");
             }
             Err(error) => {
-                assert!(!supports.fencing && matches!(error, AcquireError::NoQuorum { .. }), "{error:#}");
+                assert!(
+                    !supports.fencing && matches!(error, AcquireError::NoQuorum { .. }),
+                    "{error:#}"
+                );
                 assert!(format!("{error:#}").contains("TIME"), "{error:#}");
             }
         }
@@ -84,11 +91,13 @@ profiles! {
         Supports { uptime: false, fencing: false };
 }
 
-/// A flush does not free a held lock for a second client, and a listing fails rather than omit that lock.
+/// A flush does not free a held lock for a second client, and a listing fails rather than omit that
+/// lock.
 #[tokio::test]
 async fn dragonfly_gets_a_marker_and_no_empty_listing() {
     let node = StandIn::start(&DRAGONFLY);
-    let connect = async || Redlock::builder().node(node.url()).ttl(TTL).build().await.expect("connected");
+    let connect =
+        async || Redlock::builder().node(node.url()).ttl(TTL).build().await.expect("connected");
     let first = connect().await;
     let _held = first.acquire("k").await.expect("granted");
     assert!(node.server.exists("redquorum:node"));
@@ -101,10 +110,14 @@ async fn dragonfly_gets_a_marker_and_no_empty_listing() {
     assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })), "{refused:?}");
 }
 
-/// A cluster's endpoint replies so to a read lock whose name has a stray `}`, unless the prefix has a hash tag.
+/// A cluster's endpoint replies so to a read lock whose name has a stray `}`, unless the prefix has
+/// a hash tag.
 #[tokio::test]
 async fn an_error_about_slots_advises_a_hash_tag() {
-    let node = StandIn::start(&[Rejects(&["a}b"], "CROSSSLOT Keys in request don't hash to the same slot")]);
+    let node = StandIn::start(&[Rejects(
+        &["a}b"],
+        "CROSSSLOT Keys in request don't hash to the same slot",
+    )]);
     let redlock = clients::undelayed::client([node.url()]).await;
 
     let error = redlock.rw_lock("a}b").try_read().await.expect_err("refused").to_string();
@@ -121,7 +134,9 @@ async fn locks_work_with_an_acl_that_denies_dangerous_commands() {
 
 #[tokio::test]
 async fn locks_work_on_kvrocks() {
-    let Some(server) = Kvrocks::start() else { return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)") };
+    let Some(server) = Kvrocks::start() else {
+        return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
+    };
     wake_ups_shift_no_reply(&server.url()).await;
     suite(&[server.url()], ALL).await;
 }
@@ -134,7 +149,8 @@ async fn wake_ups_sent_as_arrays_are_not_mistaken_for_replies() {
 /// While two clients hand a lock back and forth, each reply reaches its own request.
 async fn wake_ups_shift_no_reply(url: &str) {
     use clients::undelayed::builder;
-    let mut raw = redis::Client::open(url).and_then(|client| client.get_connection()).expect("connected");
+    let mut raw =
+        redis::Client::open(url).and_then(|client| client.get_connection()).expect("connected");
     redis::cmd("SET").arg("held").arg("foreign").exec(&mut raw).expect("set");
     let work = async |id: u32| {
         let redlock = builder([url]).reply_timeout(SOON).build().await.expect("connected");
@@ -148,8 +164,12 @@ async fn wake_ups_shift_no_reply(url: &str) {
         let attempts = async {
             for round in 0.. {
                 let free = format!("free-{id}-{round}");
-                let (free, held) = tokio::join!(redlock.try_acquire(&free), redlock.try_acquire("held"));
-                assert!(free.is_ok() && matches!(held, Err(AcquireError::Held { .. })), "{free:?} {held:?}");
+                let (free, held) =
+                    tokio::join!(redlock.try_acquire(&free), redlock.try_acquire("held"));
+                assert!(
+                    free.is_ok() && matches!(held, Err(AcquireError::Held { .. })),
+                    "{free:?} {held:?}"
+                );
             }
         };
         tokio::select! {
@@ -196,7 +216,8 @@ async fn a_redirect_is_explained_as_a_sharded_cluster() {
     shards[0].command(&["CLUSTER", "ADDSLOTS", "0"]);
     shards[1].command(&["CLUSTER", "ADDSLOTSRANGE", "1", "16383"]);
     shards[0].command(&["CLUSTER", "MEET", "127.0.0.1", &shards[1].port().to_string(), &bus(1)]);
-    let redirects = || shards[0].try_command(&["GET", "k"]).is_err_and(|error| error.code() == Some("MOVED"));
+    let redirects =
+        || shards[0].try_command(&["GET", "k"]).is_err_and(|error| error.code() == Some("MOVED"));
     harness::eventually(3 * SOON, "the cluster is formed", redirects).await;
 
     let error = Redlock::builder()
@@ -222,7 +243,8 @@ async fn locks_work_behind_a_proxy_that_takes_the_argument_of_ping_for_a_server(
 #[tokio::test]
 async fn a_proxys_uptime_does_not_spare_an_empty_server_the_restart_delay() {
     let node = StandIn::start(&[Reports("uptime_in_seconds", "864000"), Omits("master_replid")]);
-    let redlock = Redlock::builder().node(node.url()).ttl(clients::TTL).build().await.expect("connected");
+    let redlock =
+        Redlock::builder().node(node.url()).ttl(clients::TTL).build().await.expect("connected");
 
     let refused = redlock.try_acquire("k").await;
 

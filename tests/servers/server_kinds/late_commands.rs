@@ -1,4 +1,5 @@
-//! Rule 7 without scripts: a giver's `SET IFEQ` that arrives after the resume does not shorten the taker's key.
+//! Rule 7 without scripts: a giver's `SET IFEQ` that arrives after the resume does not shorten the
+//! taker's key.
 
 use std::sync::{Arc, Condvar, Mutex};
 
@@ -35,8 +36,10 @@ impl Barrier {
     }
 
     async fn until_reached(&self) {
-        eventually(SOON, "the commands are in flight", || self.state.lock().unwrap().arrivals >= LATE_NODES)
-            .await;
+        eventually(SOON, "the commands are in flight", || {
+            self.state.lock().unwrap().arrivals >= LATE_NODES
+        })
+        .await;
     }
 
     fn open(&self) {

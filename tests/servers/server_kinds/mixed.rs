@@ -1,9 +1,9 @@
-//! One lock over servers of different versions, Redis and Valkey. A node may change its version while a
-//! client runs.
+//! One lock over servers of different versions, Redis and Valkey. A node may change its version
+//! while a client runs.
 //!
-//! The programs are those that `scripts/servers.sh matrix` installs in `target/servers`. With fewer than two
-//! versions there is nothing to mix, and the tests are skipped. With `REDQUORUM_MIXED=required`, as in
-//! `make test-matrix`, that is a failure.
+//! The programs are those that `scripts/servers.sh matrix` installs in `target/servers`. With fewer
+//! than two versions there is nothing to mix, and the tests are skipped. With
+//! `REDQUORUM_MIXED=required`, as in `make test-matrix`, that is a failure.
 
 use std::future::IntoFuture;
 use std::path::PathBuf;
@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clients::{SOON, TTL, all_vote, builder, client, connected, ms, quorum_value, soon, until_waiting};
+use clients::{
+    SOON, TTL, all_vote, builder, client, connected, ms, quorum_value, soon, until_waiting,
+};
 use harness::{Mode, Server, ServerSet, eventually};
 use redquorum::{AcquireError, Outcome, Redlock};
 
@@ -59,8 +61,8 @@ fn is_shown(holder: Option<&str>, value: &Option<String>) -> bool {
     })
 }
 
-/// Over nodes of all versions, a lock works as over nodes of one: acquired, refused with the holder's name, extended,
-/// renewed, fenced and released.
+/// Over nodes of all versions, a lock works as over nodes of one: acquired, refused with the
+/// holder's name, extended, renewed, fenced and released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_works_across_mixed_server_versions() {
     let Some(lines) = lines() else { return };
@@ -84,7 +86,10 @@ async fn a_lock_works_across_mixed_server_versions() {
 
     for refused in [refused, waited] {
         let error = refused.expect_err("it is held");
-        assert!(error.is_contention() && is_shown(error.holder(), &value), "{error}, not {value:?}");
+        assert!(
+            error.is_contention() && is_shown(error.holder(), &value),
+            "{error}, not {value:?}"
+        );
     }
 
     let mut last = None;
@@ -105,14 +110,16 @@ async fn a_lock_works_across_mixed_server_versions() {
     cluster.no_key("kept", SOON).await;
 }
 
-/// A node of any version can host the queue for a key. It wakes the waiters in the order in which they came.
+/// A node of any version can host the queue for a key. It wakes the waiters in the order in which
+/// they came.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_queue_works_on_every_server_version() {
     const WAITERS: usize = 4;
     harness::no_late_replies("hundreds of round trips in a row");
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, lines.len().max(5));
-    // With long timeouts: a client without a reply in time would wait at another node, or in no queue.
+    // With long timeouts: a client without a reply in time would wait at another node, or in no
+    // queue.
     let patient = async || connected(builder(cluster.urls()).reply_timeout(PATIENT)).await;
     let (holder, one, other) = tokio::join!(patient(), patient(), patient());
     let mut kept = vec![0; lines.len().max(5)];
@@ -122,7 +129,8 @@ async fn the_queue_works_on_every_server_version() {
         }
         let key = format!("k{number}");
         let guard = holder.try_acquire(&key).await.expect("free");
-        // If a node does not have the lock yet, the first waiter gets that node's vote, and does not wait in the queue.
+        // If a node does not have the lock yet, the first waiter gets that node's vote, and does
+        // not wait in the queue.
         cluster.key_on_all(&key, SOON).await;
         let mut waits = Vec::new();
         for (place, redlock) in [&one, &other, &one, &other].into_iter().enumerate() {
@@ -145,7 +153,11 @@ async fn the_queue_works_on_every_server_version() {
             guard.release().await.expect("released");
         }
         cluster.no_key(&key, SOON).await;
-        assert!(cluster[keeper].commandstats("publish") > wake_ups, "{}", lines[keeper % lines.len()].name);
+        assert!(
+            cluster[keeper].commandstats("publish") > wake_ups,
+            "{}",
+            lines[keeper % lines.len()].name
+        );
     }
     assert!(kept.iter().all(|keys| *keys >= 2), "{kept:?} lines of {WAITERS}");
 }
@@ -169,7 +181,9 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     let (mut untold, mut told) = (0, 0);
     for _ in 0..100 {
         let refused = other.try_acquire("k").await;
-        let Err(error @ AcquireError::Held { report, .. }) = &refused else { panic!("{refused:?}") };
+        let Err(error @ AcquireError::Held { report, .. }) = &refused else {
+            panic!("{refused:?}")
+        };
         assert!(is_shown(error.holder(), &value), "{error}");
         for (i, node) in report.nodes().iter().enumerate() {
             match &node.outcome {
@@ -190,35 +204,38 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A node may become an older or a newer server while a client runs. The client detects the server's
-/// capabilities again. A held lock stays held, no caller notices, and no key is left.
+/// A node may become an older or a newer server while a client runs. The client detects the
+/// server's capabilities again. A held lock stays held, no caller notices, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_may_change_version_under_a_running_client() {
     use clients::undelayed::builder;
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 3);
-    // One client releases by the servers' own command, if they have one. The other's releases hand the lock over.
+    // One client releases by the servers' own command, if they have one. The other's releases hand
+    // the lock over.
     let patient = || builder(cluster.urls()).reply_timeout(PATIENT);
     let plain = patient().without_wait_queue().build().await.expect("nodes");
     let in_queue = patient().build().await.expect("nodes");
     all_vote(&plain).await;
     all_vote(&in_queue).await;
     let stop = Arc::new(AtomicBool::new(false));
-    // Each client has a lock name of its own. Of two clients that contend, one may have the lock on only two nodes. If one
-    // of these goes, its release is unconfirmed.
-    let busy = [("busy plainly", plain.clone()), ("busy in line", in_queue.clone())].map(|(key, redlock)| {
-        let stop = stop.clone();
-        tokio::spawn(async move {
-            let mut rounds = 0;
-            while !stop.load(Ordering::Relaxed) {
-                let guard = redlock.lock(key).wait(SOON).await.expect("two nodes grant");
-                guard.release().await.expect("two nodes confirm");
-                rounds += 1;
-                tokio::time::sleep(ms(5)).await;
-            }
-            rounds
-        })
-    });
+    // Each client has a lock name of its own. Of two clients that contend, one may have the lock on
+    // only two nodes. If one of these goes, its release is unconfirmed.
+    let busy = [("busy plainly", plain.clone()), ("busy in line", in_queue.clone())].map(
+        |(key, redlock)| {
+            let stop = stop.clone();
+            tokio::spawn(async move {
+                let mut rounds = 0;
+                while !stop.load(Ordering::Relaxed) {
+                    let guard = redlock.lock(key).wait(SOON).await.expect("two nodes grant");
+                    guard.release().await.expect("two nodes confirm");
+                    rounds += 1;
+                    tokio::time::sleep(ms(5)).await;
+                }
+                rounds
+            })
+        },
+    );
 
     for line in lines.iter().chain(lines.iter().rev()) {
         let mut guards = Vec::new();
@@ -235,8 +252,8 @@ async fn a_node_may_change_version_under_a_running_client() {
         let known = format!("{maker} {}.{}.", version.major, version.minor);
         let told = plain.nodes()[0].version.clone().unwrap_or_default();
         assert!(told.starts_with(&known), "{}: {told}", line.name);
-        // Each new connection tests once whether it may run such a command. The busy client then keeps using
-        // it.
+        // Each new connection tests once whether it may run such a command. The busy client then
+        // keeps using it.
         let native = || cluster[0].commandstats("delifeq") + cluster[0].commandstats("delex");
         let before = native();
         if version.at_least((8, 4), (9, 0)) {
@@ -245,7 +262,12 @@ async fn a_node_may_change_version_under_a_running_client() {
         } else {
             assert_eq!(before, 0, "{} has no such command", line.name);
         }
-        assert_eq!(refusal_names(&plain, &in_queue, 0).await, line.names_holders(), "{}", line.name);
+        assert_eq!(
+            refusal_names(&plain, &in_queue, 0).await,
+            line.names_holders(),
+            "{}",
+            line.name
+        );
         for (key, mut guard) in guards {
             let healed = || cluster[0].exists(key);
             for _ in 0..500 {
@@ -282,7 +304,8 @@ async fn refusal_names(holder: &Redlock, other: &Redlock, index: usize) -> bool 
             if let Outcome::Held { holder, .. } = &report.nodes()[index].outcome {
                 return holder.is_some();
             }
-            // The round was decided before this node replied, or the node does not have the key yet.
+            // The round was decided before this node replied, or the node does not have the key
+            // yet.
             tokio::time::sleep(ms(2)).await;
         }
     };
@@ -291,8 +314,8 @@ async fn refusal_names(holder: &Redlock, other: &Redlock, index: usize) -> bool 
     named
 }
 
-/// A call of a script by its digest may arrive late, when the node has lost its scripts. On every version, the script
-/// is then sent again as text, and does its work.
+/// A call of a script by its digest may arrive late, when the node has lost its scripts. On every
+/// version, the script is then sent again as text, and does its work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     let Some(lines) = lines() else { return };

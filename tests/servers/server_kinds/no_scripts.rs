@@ -1,5 +1,5 @@
-//! Servers without scripts: the commands are renamed, forbidden, or refused by a proxy. The client then uses the server's
-//! own commands. If these are missing too, no lock is set.
+//! Servers without scripts: the commands are renamed, forbidden, or refused by a proxy. The client
+//! then uses the server's own commands. If these are missing too, no lock is set.
 
 use std::future::IntoFuture;
 use std::path::Path;
@@ -20,14 +20,17 @@ enum Refused {
     ByProxy,
 }
 
-const WAYS: [Refused; 4] = [Refused::Renamed, Refused::Forbidden, Refused::Unknown, Refused::ByProxy];
+const WAYS: [Refused; 4] =
+    [Refused::Renamed, Refused::Forbidden, Refused::Unknown, Refused::ByProxy];
 
 fn servers(program: &Path, way: Refused) -> ServerSet {
     ServerSet::start_with(3, |_| match way {
-        Refused::Renamed => Server::builder()
-            .binary(program)
-            .args(["EVAL", "EVALSHA", "SCRIPT"].iter().flat_map(|name| ["--rename-command", name, ""])),
-        Refused::Forbidden | Refused::Unknown | Refused::ByProxy => Server::builder().binary(program),
+        Refused::Renamed => Server::builder().binary(program).args(
+            ["EVAL", "EVALSHA", "SCRIPT"].iter().flat_map(|name| ["--rename-command", name, ""]),
+        ),
+        Refused::Forbidden | Refused::Unknown | Refused::ByProxy => {
+            Server::builder().binary(program)
+        }
     })
 }
 
@@ -36,8 +39,10 @@ fn urls(cluster: &ServerSet, way: Refused) -> Vec<String> {
         Refused::Renamed => server.url(),
         Refused::Forbidden | Refused::Unknown => {
             let digest = if way == Refused::Forbidden { "-evalsha" } else { "+evalsha" };
-            let rules =
-                ["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-eval", "-script", digest];
+            let rules = [
+                "ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-eval", "-script",
+                digest,
+            ];
             server.command(&rules);
             server.url_with(Some("app"), Some("pw"), 0)
         }
@@ -50,17 +55,20 @@ fn client(cluster: &ServerSet, way: Refused) -> RedlockBuilder {
     builder(urls(cluster, way))
 }
 
-/// Refuses scripts, like a proxy with a list of allowed ones. The server gives the refusal in its place, so
-/// that replies stay in order.
+/// Refuses scripts, like a proxy with a list of allowed ones. The server gives the refusal in its
+/// place, so that replies stay in order.
 fn refuse_scripts(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-    let is_script = words[0].eq_ignore_ascii_case(b"eval") || words[0].eq_ignore_ascii_case(b"evalsha");
-    let refusal = [&b"EVAL"[..], b"return redis.error_reply('ERR script is not on the list')", b"0"];
+    let is_script =
+        words[0].eq_ignore_ascii_case(b"eval") || words[0].eq_ignore_ascii_case(b"evalsha");
+    let refusal =
+        [&b"EVAL"[..], b"return redis.error_reply('ERR script is not on the list')", b"0"];
     if is_script { refusal.map(<[u8]>::to_vec).into() } else { words }
 }
 
 fn numbers() -> (usize, usize) {
-    let read =
-        |name: &str, usual| std::env::var(name).map_or(usual, |number| number.parse().expect("a number"));
+    let read = |name: &str, usual| {
+        std::env::var(name).map_or(usual, |number| number.parse().expect("a number"))
+    };
     (read("REDQUORUM_NO_SCRIPTS_CYCLES", 30), read("REDQUORUM_NO_SCRIPTS_KEPT", 20))
 }
 
@@ -73,8 +81,8 @@ async fn clean(cluster: &ServerSet) {
     eventually(SOON, "no key is left", none_left).await;
 }
 
-/// If a server has its own commands for it, locks work without scripts: they are taken, extended, renewed, waited for and
-/// released. Waiters are served in no order. No key is left.
+/// If a server has its own commands for it, locks work without scripts: they are taken, extended,
+/// renewed, waited for and released. Waiters are served in no order. No key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_scripts() {
     let (cycles, renewed) = numbers();
@@ -88,8 +96,8 @@ async fn locks_work_without_scripts() {
             assert_eq!(node.scripts, Some(Scripts::Replaced), "{way:?} {node}");
         }
 
-        let keep =
-            (0..renewed).map(|number| redlock.lock(format!("kept-{number}")).ttl(ms(5_000)).keep_alive());
+        let keep = (0..renewed)
+            .map(|number| redlock.lock(format!("kept-{number}")).ttl(ms(5_000)).keep_alive());
         let keep = join_all(keep.map(IntoFuture::into_future)).await;
         let keep: Vec<_> = keep.into_iter().map(|guard| guard.expect("free")).collect();
         let held = redlock.lock("contended").keep_alive().await.expect("free");
@@ -108,7 +116,10 @@ async fn locks_work_without_scripts() {
         for cycle in 0..cycles {
             // A server without a native compare-and-delete ends the key a millisecond later.
             let (mut guard, _) = clients::acquired(&redlock, "k", SOON).await;
-            guard.extend(clients::TTL).await.unwrap_or_else(|error| panic!("{way:?} {cycle}: {error}"));
+            guard
+                .extend(clients::TTL)
+                .await
+                .unwrap_or_else(|error| panic!("{way:?} {cycle}: {error}"));
             let seen = redlock.inspect("k").await.expect("a name");
             assert!(seen.to_string().contains("held"), "{seen}");
             guard.release().await.unwrap_or_else(|error| panic!("{way:?} {cycle}: {error}"));
@@ -116,7 +127,10 @@ async fn locks_work_without_scripts() {
         println!("{way:?}: {cycles} cycles in {:?}", started.elapsed());
         held.release().await.expect("released");
         for waiter in waiters {
-            clients::soon(waiter).await.expect("no panic").unwrap_or_else(|error| panic!("{way:?}: {error}"));
+            clients::soon(waiter)
+                .await
+                .expect("no panic")
+                .unwrap_or_else(|error| panic!("{way:?}: {error}"));
         }
         let extended = Duration::from_millis(5_500).saturating_sub(started.elapsed());
         tokio::time::sleep(extended).await;
@@ -126,7 +140,9 @@ async fn locks_work_without_scripts() {
         }
 
         let fenced = redlock.lock("fenced").fenced().without_waiting().await;
-        let Err(AcquireError::NoQuorum { report, .. }) = &fenced else { panic!("{way:?}: {fenced:?}") };
+        let Err(AcquireError::NoQuorum { report, .. }) = &fenced else {
+            panic!("{way:?}: {fenced:?}")
+        };
         assert!(report.to_string().contains("EVALSHA"), "{report}");
         clean(&cluster).await;
         eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
@@ -145,8 +161,8 @@ async fn refused_before_a_set(cluster: &ServerSet, redlock: &Redlock) {
     assert_eq!(before, after, "nothing was set");
 }
 
-/// If the server has no such commands, a lock is refused before the first SET, and the error names the
-/// missing ACL permission.
+/// If the server has no such commands, a lock is refused before the first SET, and the error names
+/// the missing ACL permission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_fails_before_set_if_the_server_cannot_release() {
     let Some(program) = server_where(|version| !has_set_ifeq(version)) else {
@@ -162,8 +178,8 @@ async fn acquire_fails_before_set_if_the_server_cannot_release() {
     }
 }
 
-/// One node without scripts takes part as far as it can. Its missing permissions change nothing for the other
-/// nodes.
+/// One node without scripts takes part as far as it can. Its missing permissions change nothing for
+/// the other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_without_scripts_does_not_affect_the_others() {
     let cluster = servers(&server_binary(), Refused::Forbidden);
@@ -185,7 +201,8 @@ async fn one_node_without_scripts_does_not_affect_the_others() {
     clean(&cluster).await;
 }
 
-/// `SET IFEQ` overwrites the TTL. So an extension that falls back to it must not be resent behind a later, longer one.
+/// `SET IFEQ` overwrites the TTL. So an extension that falls back to it must not be resent behind a
+/// later, longer one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resent_extension_does_not_shorten_a_later_one() {
     const ROUND_TRIP: Duration = ms(400);
@@ -200,11 +217,14 @@ async fn a_resent_extension_does_not_shorten_a_later_one() {
     server.command(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]);
     proxy.replies(harness::Mode::Delay(ROUND_TRIP));
 
-    // After two round trips, the first extension has shown that scripts are forbidden. The long one is then sent without
-    // a script, while the short one still waits for its second refusal.
+    // After two round trips, the first extension has shown that scripts are forbidden. The long one
+    // is then sent without a script, while the short one still waits for its second refusal.
     let sent = proxy.traffic().requests.received;
     let short_then_long = async {
-        eventually(SOON, "the first extension is sent", || proxy.traffic().requests.received > sent).await;
+        eventually(SOON, "the first extension is sent", || {
+            proxy.traffic().requests.received > sent
+        })
+        .await;
         tokio::time::sleep(ROUND_TRIP / 2).await;
         let _ = tokio::time::timeout(ROUND_TRIP * 7 / 4, guard.extend(SOON)).await;
         guard.extend(2 * clients::TTL).await
@@ -218,7 +238,8 @@ async fn a_resent_extension_does_not_shorten_a_later_one() {
     assert!(on_server >= guard.remaining(), "{on_server:?} for {guard:?}");
 }
 
-/// As a `SET IFEQ` that arrives after a resume with a longer TTL, a check would shorten the key's TTL.
+/// As a `SET IFEQ` that arrives after a resume with a longer TTL, a check would shorten the key's
+/// TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_sends_nothing_that_could_shorten_the_resumed_lock() {
     let Some(program) = server_where(has_set_ifeq) else {
@@ -231,7 +252,8 @@ async fn a_transfer_sends_nothing_that_could_shorten_the_resumed_lock() {
         let mut other = clients::held_on_all(giver, "other").await;
         cluster.command(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]);
         other.extend(clients::TTL).await.expect("extended");
-        let has_noticed = || giver.nodes().iter().all(|node| node.scripts == Some(Scripts::Replaced));
+        let has_noticed =
+            || giver.nodes().iter().all(|node| node.scripts == Some(Scripts::Replaced));
         eventually(SOON, "the open connections have lost their scripts", has_noticed).await;
     };
     transfer_with_late_requests(&cluster, forbid_scripts).await;

@@ -5,7 +5,8 @@ use futures::future::{join_all, join3};
 use harness::{ApplicationData, Server, ServerSet, server_binary, server_where};
 use redquorum::{LockGuard, Redlock};
 
-/// Runs the test with scripts, with the native commands of the newest servers, and with those commands alone.
+/// Runs the test with scripts, with the native commands of the newest servers, and with those
+/// commands alone.
 async fn on_each_kind_of_server(test: impl AsyncFn(&ServerSet, Redlock)) {
     let newest = [((8, 4), (u32::MAX, 0)), ((u32::MAX, 0), (9, 0))]
         .map(|(redis, valkey)| server_where(|version| version.at_least(redis, valkey)));
@@ -39,7 +40,8 @@ async fn use_name(redlock: &Redlock, name: &str) {
     drop(redlock.revoke(name, &"F".repeat(32)).await);
 }
 
-/// On all nodes the key refuses each request. On one, the request succeeds, and heals and releases around it.
+/// On all nodes the key refuses each request. On one, the request succeeds, and heals and releases
+/// around it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_for_an_applications_key_leave_it_unchanged() {
     harness::no_late_replies("hundreds of round trips in a row");
@@ -70,18 +72,20 @@ async fn a_holder_leaves_its_key_alone_once_the_application_has_overwritten_it()
     on_each_kind_of_server(async |servers, redlock| {
         let names = ApplicationData::fill(&[]).names().to_vec();
         let keys = names.iter().flat_map(|name| [name.clone(), format!("{name}:slot:0")]);
-        let mut guards: Vec<_> = join_all(keys.map(|key| redlock.lock(key).wait(SOON).into_future()))
-            .await
-            .into_iter()
-            .map(|guard| guard.expect("free"))
-            .collect();
+        let mut guards: Vec<_> =
+            join_all(keys.map(|key| redlock.lock(key).wait(SOON).into_future()))
+                .await
+                .into_iter()
+                .map(|guard| guard.expect("free"))
+                .collect();
         for guard in &guards {
             servers.key_on_all(&guard.key().to_string(), SOON).await;
             servers.command(&["DEL", &guard.key().to_string()]);
         }
         let data = ApplicationData::fill(servers);
 
-        let extensions = join_all(guards.iter_mut().step_by(3).map(|guard| guard.extend(TTL))).await;
+        let extensions =
+            join_all(guards.iter_mut().step_by(3).map(|guard| guard.extend(TTL))).await;
         let releases = join_all(guards.into_iter().map(LockGuard::release)).await;
         redlock.close(ms(1_000)).await;
 
@@ -101,6 +105,9 @@ async fn a_refusal_by_an_applications_key_has_a_hint() {
 
     for name in ["text", "hash"] {
         let error = redlock.lock(name).wait(ms(1_000)).await.expect_err("taken");
-        assert!(error.is_contention() && error.to_string().contains("if the key holds data"), "{error:#}");
+        assert!(
+            error.is_contention() && error.to_string().contains("if the key holds data"),
+            "{error:#}"
+        );
     }
 }

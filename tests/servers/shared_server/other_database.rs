@@ -1,4 +1,5 @@
-//! A server tells its tracking clients of every flush, also of a database that has none of their keys.
+//! A server tells its tracking clients of every flush, also of a database that has none of their
+//! keys.
 
 use clients::{SOON, builder, connected, ms};
 use futures::FutureExt;
@@ -15,8 +16,9 @@ async fn only_a_flush_of_the_locks_own_database_fails_a_try_in_flight() {
             connected(builder(proxies.iter().map(Proxy::url)).reply_timeout(SOON)).await
         };
         let try_beside_flush = async |key: String| {
-            // A flush causes up to two probes. If the second were still under way at the next flush, that one's probe would
-            // have to wait, and the try could use up its attempts first.
+            // A flush causes up to two probes. If the second were still under way at the next
+            // flush, that one's probe would have to wait, and the try could use up its attempts
+            // first.
             let redlock = new_client().await;
             proxies.iter().for_each(Proxy::black_hole);
             let mut tried = redlock.lock(key).without_waiting().into_future();
@@ -26,7 +28,8 @@ async fn only_a_flush_of_the_locks_own_database_fails_a_try_in_flight() {
                 redis::pipe().cmd("SELECT").arg(1).cmd("FLUSHDB").exec(&mut application).unwrap();
             }
             for proxy in &proxies {
-                // The delay lets the grant arrive well before the reply to the probe that the flush causes.
+                // The delay lets the grant arrive well before the reply to the probe that the flush
+                // causes.
                 proxy.requests(Mode::Delay(ms(100)));
                 proxy.replies(Mode::Pass);
             }

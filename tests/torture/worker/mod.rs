@@ -21,8 +21,9 @@ pub const TASKS: usize = 12;
 /// While this file exists, tasks start no new request.
 pub const REST: &str = "rest";
 
-/// If this file exists, tasks pause between requests and hold locks longer. Otherwise they take all processor time, and
-/// on a shared machine some server gets too little and hangs, which is a fault that the checker does not know of.
+/// If this file exists, tasks pause between requests and hold locks longer. Otherwise they take all
+/// processor time, and on a shared machine some server gets too little and hangs, which is a fault
+/// that the checker does not know of.
 pub const PACED: &str = "paced";
 
 /// The start of the remark of a task that has just lost a renewed lock.
@@ -48,20 +49,27 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .max_ttl(TTL)
         .reply_timeout(REPLY_TIMEOUT)
         .always_batch_sets();
-    // The restart delay is on, since nodes forget in a run. It can be switched off, to show that the checker then finds
-    // violations.
-    let builder = if super::settings::is_on("UNGUARDED") { builder.without_restart_delay() } else { builder };
+    // The restart delay is on, since nodes forget in a run. It can be switched off, to show that
+    // the checker then finds violations.
+    let builder =
+        if super::settings::is_on("UNGUARDED") { builder.without_restart_delay() } else { builder };
     let redlock = passwords::log_in(builder, folder).build_lazy().expect("a client");
     let time = Time::of(folder);
     let pen = Pen::new(folder, time.clone());
     watch_processor(pen.clone());
-    tracing::subscriber::set_global_default(queue_log::QueueLog(pen.clone())).expect("the only subscriber");
+    tracing::subscriber::set_global_default(queue_log::QueueLog(pen.clone()))
+        .expect("the only subscriber");
     let mut notebook = Notebook::new(folder, time.clone());
     let over = folder.join("over");
     let is_paced = folder.join(PACED).exists();
     let tasks = (0..TASKS).map(|task| {
-        let client =
-            Client { redlock: redlock.clone(), pen: pen.clone(), time: time.clone(), task, is_paced };
+        let client = Client {
+            redlock: redlock.clone(),
+            pen: pen.clone(),
+            time: time.clone(),
+            task,
+            is_paced,
+        };
         let (over, rest) = (over.clone(), folder.join(REST));
         tokio::spawn(async move {
             let mut round = 0;
@@ -79,7 +87,8 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
     });
     let mut tasks = tasks.collect::<Vec<_>>();
     if let Some(step) = step {
-        let place = std::env::var("REDQUORUM_CHILD_PLACE").expect("a place").parse().expect("a number");
+        let place =
+            std::env::var("REDQUORUM_CHILD_PLACE").expect("a place").parse().expect("a number");
         tasks.push(tokio::spawn(reconfiguration::follow(
             redlock.clone(),
             nodes,
@@ -103,7 +112,8 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
 /// A request for a free lock that takes longer is remarked.
 const LATE: Duration = ms(700);
 
-/// Remarks when this process had to wait for a processor. A thread that sleeps for 10 ms wakes much later then.
+/// Remarks when this process had to wait for a processor. A thread that sleeps for 10 ms wakes much
+/// later then.
 fn watch_processor(pen: Pen) {
     std::thread::spawn(move || {
         loop {
@@ -144,7 +154,8 @@ impl Client {
             }
             // A lock that is kept alive beyond its TTL.
             3 => {
-                if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await {
+                if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await
+                {
                     self.hold(guard, between(10, 5_000)).await;
                 }
             }
@@ -167,7 +178,8 @@ impl Client {
             }
             // A lock that is not kept alive, and is at times held for longer than its validity.
             6 => {
-                // Most tasks do not wait in the queue: they try all nodes again and again, and so find nodes that forgot.
+                // Most tasks do not wait in the queue: they try all nodes again and again, and so
+                // find nodes that forgot.
                 let waits = rand::random_bool(0.1);
                 let shape = |lock: LockRequest| if waits { lock.wait(3 * TTL) } else { lock };
                 if let Some(guard) = self.take("long", shape).await {
@@ -177,7 +189,8 @@ impl Client {
             }
             11 => self.lock_several().await,
             9 | READER => self.use_a_primitive().await,
-            // A new lock each time, which no other client wants. Only the nodes decide whether it is granted.
+            // A new lock each time, which no other client wants. Only the nodes decide whether it
+            // is granted.
             _ => {
                 let key = format!("free-{}-{}-{round}", std::process::id(), self.task);
                 if let Some(guard) = self.take(&key, |lock| lock.wait(TTL)).await {
@@ -188,14 +201,20 @@ impl Client {
         }
     }
 
-    async fn take(&self, key: &str, shape: impl FnOnce(LockRequest) -> LockRequest) -> Option<LockGuard> {
+    async fn take(
+        &self,
+        key: &str,
+        shape: impl FnOnce(LockRequest) -> LockRequest,
+    ) -> Option<LockGuard> {
         let lock = shape(self.redlock.lock(key));
         let asked = self.pen.asked(self.task, key);
         let granted = queue_log::TASK.scope(self.task, lock.into_future()).await;
         let took = Duration::from_nanos(self.time.now().saturating_sub(asked));
         if key.starts_with(LATE_FREE_LOCK) && took > LATE {
             match &granted {
-                Ok(guard) => self.pen.remark(&format!("{key} after {took:.1?}: {}", guard.report())),
+                Ok(guard) => {
+                    self.pen.remark(&format!("{key} after {took:.1?}: {}", guard.report()))
+                }
                 Err(error) => self.pen.remark(&format!("{key} after {took:.1?}: {error:#}")),
             }
         }
@@ -209,8 +228,8 @@ impl Client {
         }
     }
 
-    /// Notes that the lock is held. If the request was under way when the clock stood still, the lock may be over already,
-    /// and is not used.
+    /// Notes that the lock is held. If the request was under way when the clock stood still, the
+    /// lock may be over already, and is not used.
     fn granted(&self, guard: LockGuard, asked: Nanos) -> Option<LockGuard> {
         // The clock is read first, so that the noted end is never later than the promised one.
         let (at, left) = (self.time.now(), guard.remaining());
@@ -218,11 +237,17 @@ impl Client {
             self.pen.failed(self.task, "clock-stood-still");
             return None;
         }
-        self.pen.granted(self.task, at, left, guard.fencing_token().map_or(0, |token| token.as_u64()));
+        self.pen.granted(
+            self.task,
+            at,
+            left,
+            guard.fencing_token().map_or(0, |token| token.as_u64()),
+        );
         Some(guard)
     }
 
-    /// Notes that the lock is still held, unless the clock stood still and the client need not know it yet.
+    /// Notes that the lock is still held, unless the clock stood still and the client need not know
+    /// it yet.
     fn holds(&self, guard: &LockGuard) {
         let (at, left) = (self.time.now(), guard.remaining());
         if !left.is_zero() && !self.time.is_in_doubt() {
@@ -230,8 +255,8 @@ impl Client {
         }
     }
 
-    /// Works under the lock, and stops once it is lost. At times it then keeps the guard, so that the checker covers all
-    /// of the time that the guard had promised.
+    /// Works under the lock, and stops once it is lost. At times it then keeps the guard, so that
+    /// the checker covers all of the time that the guard had promised.
     async fn hold(&self, mut guard: LockGuard, length: Duration) {
         // This keeps a queue in front of the lock, in spite of the pauses.
         let length = if self.is_paced { length + ms(15) } else { length };
@@ -247,7 +272,8 @@ impl Client {
             self.holds(&guard);
         }
         if let Some(reason) = loss.filter(|_| *guard.key() == "kept") {
-            let (held, cause) = ((end - length).elapsed(), guard.extension_failure().unwrap_or_default());
+            let (held, cause) =
+                ((end - length).elapsed(), guard.extension_failure().unwrap_or_default());
             self.pen.remark(&format!(
                 "{RENEWED_LOCK_LOST} after {held:.1?}: {reason}: {cause}; {}",
                 guard.report()
@@ -260,7 +286,8 @@ impl Client {
             self.holds(&guard);
         }
         self.pen.releases(self.task);
-        // The guard is dropped, or released with a wait that is given up soon, or released with a wait to the end.
+        // The guard is dropped, or released with a wait that is given up soon, or released with a
+        // wait to the end.
         match rand::random_range(0..10) {
             0 => drop(guard),
             1 => drop(timeout(ms(1), guard.release()).await),

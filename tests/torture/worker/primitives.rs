@@ -22,17 +22,29 @@ impl Client {
         let lock = redlock.lock(key).wait(TTL);
         let feature = Feature::ALL[rand::random_range(0..Feature::ALL.len())];
         match feature {
-            Feature::Queue => self.work(feature, redlock.election(key).campaign("torture").wait(TTL)).await,
-            Feature::MultiKey => self.work(feature, redlock.lock_all(KEYS).fenced().wait(TTL)).await,
-            Feature::Semaphore => {
-                self.work(feature, redlock.semaphore(POOL, KEYS.len()).acquire().fenced().wait(TTL)).await
+            Feature::Queue => {
+                self.work(feature, redlock.election(key).campaign("torture").wait(TTL)).await
             }
-            Feature::ReadWrite => self.work(feature, redlock.rw_lock(key).write().fenced().wait(TTL)).await,
+            Feature::MultiKey => {
+                self.work(feature, redlock.lock_all(KEYS).fenced().wait(TTL)).await
+            }
+            Feature::Semaphore => {
+                self.work(feature, redlock.semaphore(POOL, KEYS.len()).acquire().fenced().wait(TTL))
+                    .await
+            }
+            Feature::ReadWrite => {
+                self.work(feature, redlock.rw_lock(key).write().fenced().wait(TTL)).await
+            }
             Feature::Fencing => self.work(feature, lock.fenced()).await,
             Feature::MinimumHold => self.work(feature, lock.hold_at_least(ms(50))).await,
             Feature::Transfer => {
                 let resumed = async {
-                    let parts = lock.fenced().await?.into_parts().await.map_err(|_| AcquireError::Closed)?;
+                    let parts = lock
+                        .fenced()
+                        .await?
+                        .into_parts()
+                        .await
+                        .map_err(|_| AcquireError::Closed)?;
                     sleep(between(0, 20)).await;
                     redlock.resume(parts).await.map_err(|_| AcquireError::Closed)
                 };
@@ -57,11 +69,14 @@ impl Client {
                 self.work(feature, due).await;
             }
             // These apply to all requests of a run, or to none.
-            Feature::NodeChange | Feature::ReplicatedGroup => self.work(Feature::NodeChange, lock).await,
+            Feature::NodeChange | Feature::ReplicatedGroup => {
+                self.work(Feature::NodeChange, lock).await
+            }
         }
     }
 
-    /// Locks four of sixteen keys at once. Servers with `MSETEX` get them as a batch, in which some key is often held.
+    /// Locks four of sixteen keys at once. Servers with `MSETEX` get them as a batch, in which some
+    /// key is often held.
     pub(super) async fn lock_several(&self) {
         sleep(between(10, 150)).await;
         let keys: Vec<_> =
@@ -75,7 +90,8 @@ impl Client {
         .await;
     }
 
-    /// Holds the guard for a while. The history has each of its keys as the hold of a separate task.
+    /// Holds the guard for a while. The history has each of its keys as the hold of a separate
+    /// task.
     async fn work<G: Guard>(
         &self,
         feature: Feature,

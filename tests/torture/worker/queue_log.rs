@@ -1,5 +1,5 @@
-//! Records which nodes queued a request, how batches of sets ended, and why connections did. The API does not tell, so this
-//! reads the library's trace events.
+//! Records which nodes queued a request, how batches of sets ended, and why connections did. The
+//! API does not tell, so this reads the library's trace events.
 
 use std::fmt::Debug;
 

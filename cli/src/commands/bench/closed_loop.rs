@@ -23,8 +23,8 @@ use crate::proxy::{Mode, Proxy};
 const DEFAULT_COUNT: u32 = 1000;
 const DEFAULT_PART_LIMIT: Duration = Duration::from_secs(15);
 
-/// The phase with a slowed node ends after this time, or after twice the duration of the first phase if that is longer.
-/// Without a limit it would take minutes if every quorum needs that node.
+/// The phase with a slowed node ends after this time, or after twice the duration of the first
+/// phase if that is longer. Without a limit it would take minutes if every quorum needs that node.
 const SLOW_PHASE_LIMIT: Duration = Duration::from_secs(5);
 
 /// The connect timeout is raised for the slowed node, by at most this much.
@@ -117,9 +117,12 @@ impl Parts<'_> {
     async fn contenders(&self, measured: &mut Measured) {
         self.bar.set_position(self.pace.count.into());
         self.bar.set_message(format!("{} contenders", self.args.contenders));
-        let Some(clients) = self.connect(&self.config.builder(), self.args.contenders).await else { return };
+        let Some(clients) = self.connect(&self.config.builder(), self.args.contenders).await else {
+            return;
+        };
 
-        measured.contended = measure::contended(&clients, self.key, self.pace, self.bar, self.monitor).await;
+        measured.contended =
+            measure::contended(&clients, self.key, self.pace, self.bar, self.monitor).await;
         measured.is_clean &= close(&clients).await;
     }
 
@@ -139,7 +142,8 @@ impl Parts<'_> {
 
         let limit = SLOW_PHASE_LIMIT.max(measured.uncontended.took * 2).min(self.pace.limit);
         let pace = Pace { limit, slowed_by: self.args.slow, ..self.pace };
-        let mut slowed = measure::uncontended(&clients[0], self.key, pace, self.bar, self.monitor).await;
+        let mut slowed =
+            measure::uncontended(&clients[0], self.key, pace, self.bar, self.monitor).await;
         measured.is_clean &= close(&clients).await;
 
         // Show the node's real address instead of the proxy's.
@@ -163,7 +167,9 @@ impl Parts<'_> {
             }
         }
 
-        self.monitor.until_stopped(join_all(clients.iter().map(until_connected_nodes_vote))).await?;
+        self.monitor
+            .until_stopped(join_all(clients.iter().map(until_connected_nodes_vote)))
+            .await?;
         Some(clients)
     }
 }
@@ -173,8 +179,8 @@ async fn close(clients: &[Redlock]) -> bool {
     !join_all(clients.iter().map(|client| client.close(CLOSE_TIMEOUT))).await.contains(&false)
 }
 
-/// Starts a delaying proxy for the first of `candidates` that uses plain TCP. Returns that node's index and a
-/// builder whose client connects through the proxy.
+/// Starts a delaying proxy for the first of `candidates` that uses plain TCP. Returns that node's
+/// index and a builder whose client connects through the proxy.
 async fn slow_down(
     config: &Config,
     args: &Args,
@@ -185,7 +191,8 @@ async fn slow_down(
         let ConnectionAddr::Tcp(host, port) = info.addr() else { return None };
         Some((*node, format!("{host}:{port}"), info))
     };
-    let Some((node, target, info)) = candidates.iter().find_map(over_tcp).filter(|_| config.nodes.len() > 1)
+    let Some((node, target, info)) =
+        candidates.iter().find_map(over_tcp).filter(|_| config.nodes.len() > 1)
     else {
         return Ok(None);
     };
@@ -196,5 +203,8 @@ async fn slow_down(
         // The proxy delays the handshake, too.
         settings = settings.connect_timeout(timeout + (args.slow * 10).min(MAX_EXTRA_CONNECT_TIME));
     }
-    Ok(Some((node, settings.nodes(&config.nodes[..node]).node(slow).nodes(&config.nodes[node + 1..]))))
+    Ok(Some((
+        node,
+        settings.nodes(&config.nodes[..node]).node(slow).nodes(&config.nodes[node + 1..]),
+    )))
 }

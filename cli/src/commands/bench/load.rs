@@ -23,20 +23,23 @@ const MAX_RATES: usize = 20;
 const DURATIONS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(86_400);
 
-/// The most requests in one run. This bounds memory use, since each request keeps a sample of about 500 bytes.
+/// The most requests in one run. This bounds memory use, since each request keeps a sample of about
+/// 500 bytes.
 const MAX_REQUESTS: u64 = 2_000_000;
 
 /// How often progress is printed if standard error is no terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-// The flags of `bench --rate`. This is not a doc comment, because clap would use that as the command's description.
+// The flags of `bench --rate`. This is not a doc comment, because clap would use that as the
+// command's description.
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Open-loop load")]
 pub struct LoadArgs {
     /// Starts this many requests a second; separate several rates by commas
     ///
-    /// The percentiles cover only granted requests. A rate is called sustained if every request was granted, and at least 95 % of
-    /// the rate was achieved. One run can make at most 2,000,000 requests, for which it needs up to 1 GB of memory.
+    /// The percentiles cover only granted requests. A rate is called sustained if every request was
+    /// granted, and at least 95 % of the rate was achieved. One run can make at most 2,000,000
+    /// requests, for which it needs up to 1 GB of memory.
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate, allow_negative_numbers = true, conflicts_with_all = ["count", "contenders", "slow"])]
     pub rate: Vec<u32>,
 
@@ -64,16 +67,24 @@ fn parse_length(text: &str) -> Result<Duration, String> {
 }
 
 impl LoadArgs {
-    /// Returns one schedule for each value of `--rate`, in ascending order. Empty if the flag was not given.
+    /// Returns one schedule for each value of `--rate`, in ascending order. Empty if the flag was
+    /// not given.
     pub fn schedules(&self) -> Result<Vec<Schedule>, Failure> {
         let mut rates = self.rate.clone();
         rates.sort_unstable();
         rates.dedup();
         if rates.len() > MAX_RATES {
-            return Err(Failure::usage(format!("{} rates are too many: at most {MAX_RATES}", rates.len())));
+            return Err(Failure::usage(format!(
+                "{} rates are too many: at most {MAX_RATES}",
+                rates.len()
+            )));
         }
-        let schedule =
-            |rate| Schedule { rate, duration: self.duration, max_in_flight: self.in_flight, wait: self.wait };
+        let schedule = |rate| Schedule {
+            rate,
+            duration: self.duration,
+            max_in_flight: self.in_flight,
+            wait: self.wait,
+        };
         let schedules: Vec<_> = rates.into_iter().map(schedule).collect();
         match schedules.iter().map(Schedule::requests).sum() {
             0..=MAX_REQUESTS => Ok(schedules),
@@ -118,14 +129,19 @@ pub async fn measure(
         let progress = |elapsed: Duration| {
             let done = before + elapsed.min(duration);
             bar.set_position(done.as_millis() as u64);
-            if done >= next_line && done < total && !output.json && !std::io::stderr().is_terminal() {
+            if done >= next_line && done < total && !output.json && !std::io::stderr().is_terminal()
+            {
                 stderr::enqueue(
-                    format!("redquorum: {rate} a second, {} of {}\n", time(done), time(total)).as_bytes(),
+                    format!("redquorum: {rate} a second, {} of {}\n", time(done), time(total))
+                        .as_bytes(),
                 );
                 next_line += PROGRESS_INTERVAL;
             }
         };
-        runs.push(open_loop::run(redlock, format!("{key}:{rate}"), *schedule, &MUST_END, progress).await?);
+        runs.push(
+            open_loop::run(redlock, format!("{key}:{rate}"), *schedule, &MUST_END, progress)
+                .await?,
+        );
     }
     bar.finish_and_clear();
     let nodes = redlock.nodes();
@@ -140,8 +156,8 @@ impl Load {
         self.steps.iter().rfind(|step| step.is_sustained())
     }
 
-    /// Returns the what-if analysis to show, and its rate. It is taken from the highest sustained rate, or from the
-    /// lowest rate if none was sustained.
+    /// Returns the what-if analysis to show, and its rate. It is taken from the highest sustained
+    /// rate, or from the lowest rate if none was sustained.
     pub fn what_if(&self) -> Option<(u32, &WhatIf)> {
         self.highest()
             .into_iter()
@@ -191,7 +207,10 @@ impl Load {
 
     pub fn value(&self) -> json::BenchRate {
         json::BenchRate {
-            nodes: (1..).zip(&self.nodes).map(|(number, node)| NodeProbe::of(node).value(number)).collect(),
+            nodes: (1..)
+                .zip(&self.nodes)
+                .map(|(number, node)| NodeProbe::of(node).value(number))
+                .collect(),
             needed: self.nodes.len() / 2 + 1,
             duration_ms: millis(self.duration),
             rates: self.steps.iter().map(Step::value).collect(),

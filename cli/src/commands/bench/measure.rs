@@ -1,4 +1,5 @@
-//! Closed-loop measurements: a single client, with or without a slow node, and several contending clients.
+//! Closed-loop measurements: a single client, with or without a slow node, and several contending
+//! clients.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use super::monitor::{Cause, Monitor};
 use super::sample::{GRANTED, INTERRUPTED, Sample, failure_kind, is_complete, votes};
 use super::series::Series;
 
-/// After a lock is acquired, how long to wait for the slower nodes' replies so that they are measured too. Any injected
-/// delay is added to this.
+/// After a lock is acquired, how long to wait for the slower nodes' replies so that they are
+/// measured too. Any injected delay is added to this.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The most locks that are kept held at once while waiting for the slower nodes' replies.
@@ -70,7 +71,8 @@ impl Contended {
         self.wait.len() as f64 / self.took.as_secs_f64().max(1e-9)
     }
 
-    /// Jain's fairness index: 1 if all contenders acquired equally often, 1/n if only one did, and 0 if none did.
+    /// Jain's fairness index: 1 if all contenders acquired equally often, 1/n if only one did, and
+    /// 0 if none did.
     pub fn fairness(&self) -> f64 {
         let sum: f64 = self.shares.iter().map(|share| *share as f64).sum();
         let squares: f64 = self.shares.iter().map(|share| (*share as f64).powi(2)).sum();
@@ -98,9 +100,9 @@ struct OpenLock {
 
 /// Measures sequential acquires by one client.
 ///
-/// Replies that arrive after the quorum are measured too, which needs the guard to stay alive. Waiting for
-/// them before each next acquire would take too long with a slow node, so several locks with different keys
-/// are held at once.
+/// Replies that arrive after the quorum are measured too, which needs the guard to stay alive.
+/// Waiting for them before each next acquire would take too long with a slow node, so several locks
+/// with different keys are held at once.
 pub async fn uncontended(
     redlock: &Redlock,
     key: &str,
@@ -109,7 +111,9 @@ pub async fn uncontended(
     monitor: &Monitor,
 ) -> Uncontended {
     let names = redlock.nodes().into_iter().enumerate();
-    let nodes = names.map(|(index, node)| Series::new(format!("n{} {}", index + 1, node.address))).collect();
+    let nodes = names
+        .map(|(index, node)| Series::new(format!("n{} {}", index + 1, node.address)))
+        .collect();
     let mut measured = Uncontended {
         nodes,
         quorum: Series::new("quorum"),
@@ -178,7 +182,8 @@ impl Uncontended {
     async fn end(&mut self, open: OpenLock, began: Instant, monitor: &Monitor) {
         while !open.has_all_replies() && Instant::now() < open.until {
             if monitor.is_stopped() {
-                // The slower nodes have not missed their time, so this round gives no node a figure.
+                // The slower nodes have not missed their time, so this round gives no node a
+                // figure.
                 return self.samples.push(open.sample);
             }
             tokio::time::sleep(Duration::from_micros(500)).await;
@@ -200,7 +205,8 @@ impl Uncontended {
     }
 }
 
-/// The timeline of one acquisition: when it was requested, when it was granted, and when its release began.
+/// The timeline of one acquisition: when it was requested, when it was granted, and when its
+/// release began.
 #[derive(Clone, Copy)]
 struct Hold {
     requested: Duration,
@@ -218,7 +224,8 @@ pub async fn contended(
 ) -> Contended {
     let began = Instant::now();
     let contenders = clients.len() as u32;
-    // All draw from one total, which they can share evenly. With a quota for each, the shares would be even in any order.
+    // All draw from one total, which they can share evenly. With a quota for each, the shares would
+    // be even in any order.
     let total = (pace.count / contenders).max(1) * contenders;
     let drawn = Arc::new(AtomicU32::new(0));
 
@@ -286,7 +293,8 @@ pub async fn contended(
 /// See [`Contended::max_overtakes`]. `holds` must be in the order of their grants.
 fn max_overtakes(holds: &[Hold]) -> usize {
     let overtakes = holds.iter().enumerate().map(|(index, hold)| {
-        let during_its_wait = holds[..index].iter().rev().take_while(|other| other.held > hold.requested);
+        let during_its_wait =
+            holds[..index].iter().rev().take_while(|other| other.held > hold.requested);
         during_its_wait.filter(|other| other.requested > hold.requested).count()
     });
     overtakes.max().unwrap_or(0)

@@ -36,7 +36,8 @@ use what_if::WhatIf;
 /// How long to wait at the end of a run for pending releases.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-const UNCONFIRMED_RELEASES: &str = "some nodes did not confirm every release: those keys end with their TTL";
+const UNCONFIRMED_RELEASES: &str =
+    "some nodes did not confirm every release: those keys end with their TTL";
 
 /// Measures locks on these nodes.
 ///
@@ -46,19 +47,24 @@ const UNCONFIRMED_RELEASES: &str = "some nodes did not confirm every release: th
 /// does not count as such an outage.
 ///
 /// With --rate, requests start on a schedule instead, and latency counts from the scheduled start.
-/// Use that to measure an outage or an overload, since a stall then delays every request that is due.
+/// Use that to measure an outage or an overload, since a stall then delays every request that is
+/// due.
 ///
 /// With several nodes, it also predicts the latency without each node, and gives a lower bound for
-/// the TTL. Ctrl-C or TERM ends it with a partial report. It uses keys of its own, and deletes them.
+/// the TTL. Ctrl-C or TERM ends it with a partial report. It uses keys of its own, and deletes
+/// them.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 --contenders 16 --html bench.html\n  redquorum bench --rate 200 --duration 1m --csv samples.csv\n  redquorum bench --rate 1000,2000,4000,8000 --html load.html\n  redquorum bench --json > bench.json"
-)]
+#[command(after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 \
+                        --contenders 16 --html bench.html\n  redquorum bench --rate 200 \
+                        --duration 1m --csv samples.csv\n  redquorum bench --rate \
+                        1000,2000,4000,8000 --html load.html\n  redquorum bench --json > \
+                        bench.json")]
 pub struct Args {
-    /// How many times a lock is acquired and released in each part [default: 1000, or as many as fit into 15 s]
+    /// How many times a lock is acquired and released in each part
+    /// [default: 1000, or as many as fit into 15 s]
     ///
-    /// The part with a slowed node may have fewer. It lasts at most twice as long as the first part,
-    /// or 5 s if that is longer.
+    /// The part with a slowed node may have fewer. It lasts at most twice as long as the first
+    /// part, or 5 s if that is longer.
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     pub count: Option<u32>,
 
@@ -77,9 +83,10 @@ pub struct Args {
     /// Writes every request, with each node's time, to this CSV file. Of the contenders' requests,
     /// it has only the granted ones
     ///
-    /// The columns are part, scheduled_ms, started_ms, latency_ms and outcome. Further columns (n1_ms, n2_ms, …) give the time
-    /// until each node granted the lock, or are empty if no grant was seen.
-    /// A run that has ended early adds the column partial, with the reason: interrupted or failed.
+    /// The columns are part, scheduled_ms, started_ms, latency_ms and outcome. Further columns
+    /// (n1_ms, n2_ms, …) give the time until each node granted the lock, or are empty if no grant
+    /// was seen. A run that has ended early adds the column partial, with the reason: interrupted
+    /// or failed.
     #[arg(long, value_name = "FILE")]
     pub csv: Option<PathBuf>,
 
@@ -93,8 +100,9 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
     let schedules = args.load.schedules()?;
     let config = Config::find(global)?;
-    let create =
-        |path: &Option<PathBuf>| path.as_deref().map(|path| AtomicFile::new(path, MODE_PUBLIC)).transpose();
+    let create = |path: &Option<PathBuf>| {
+        path.as_deref().map(|path| AtomicFile::new(path, MODE_PUBLIC)).transpose()
+    };
     let page = create(&args.html)?;
     let samples = create(&args.csv)?;
     let write = |file: Option<AtomicFile>, text: &dyn Fn() -> String| {
@@ -105,7 +113,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let redlock = config.builder().build().await?;
     try_all_nodes(&redlock).await;
     if let Some(remaining) = remaining_restart_delay(&redlock).filter(|_| !output.json) {
-        let notice = format!("redquorum: waiting {} for nodes in their restart delay\n", time(remaining));
+        let notice =
+            format!("redquorum: waiting {} for nodes in their restart delay\n", time(remaining));
         stderr::enqueue(notice.as_bytes());
     }
     // Warm up with one lock, which loads the scripts and surfaces configuration errors.
@@ -116,11 +125,17 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         let measured = closed_loop::measure(&redlock, &config, &key, args, output).await;
         write(page, &|| html::page(&measured))?;
         write(samples, &|| measured.csv())?;
-        if output.json { output.value(&report::value(&measured)) } else { report::show(output, &measured) }?;
+        if output.json {
+            output.value(&report::value(&measured))
+        } else {
+            report::show(output, &measured)
+        }?;
         failure = measured.partial.and_then(results::Partial::into_failure);
     } else {
         let load = load::measure(&redlock, &key, &schedules, output).await?;
-        let parts = || load.steps.iter().map(|step| (format!("rate_{}", step.rate()), &step.run.samples[..]));
+        let parts = || {
+            load.steps.iter().map(|step| (format!("rate_{}", step.rate()), &step.run.samples[..]))
+        };
         write(page, &|| html::load_page(&load))?;
         write(samples, &|| {
             sample::csv(load.nodes.len(), parts(), load.interrupted.then_some(sample::INTERRUPTED))
@@ -157,5 +172,7 @@ fn show_what_if(output: &Output, title: &str, what_if: &WhatIf) -> Result<(), Fa
 }
 
 fn show_wrapped(output: &Output, tone: Tone, text: &str) -> Result<(), Failure> {
-    wrap(text, usize::from(width())).iter().try_for_each(|line| output.line(output.paint(tone, line)))
+    wrap(text, usize::from(width()))
+        .iter()
+        .try_for_each(|line| output.line(output.paint(tone, line)))
 }

@@ -70,8 +70,8 @@ struct Shared {
     failed_releases: AtomicU64,
 }
 
-/// Runs a schedule to its end, or until `must_end` is set. Each request uses its own key, prefixed with
-/// `key`. `progress` is called with the elapsed time.
+/// Runs a schedule to its end, or until `must_end` is set. Each request uses its own key, prefixed
+/// with `key`. `progress` is called with the elapsed time.
 pub async fn run(
     redlock: &Redlock,
     key: String,
@@ -92,10 +92,11 @@ pub async fn run(
     let pacer = shared.clone();
     let runtime = Handle::current();
     let finished = async {
-        // Pace on a blocking thread, because the runtime's timers would add up to a millisecond to every
-        // latency.
+        // Pace on a blocking thread, because the runtime's timers would add up to a millisecond to
+        // every latency.
         let paced = tokio::task::spawn_blocking(move || pacer.pace(&runtime)).await;
-        // Acquiring all slots would make them look used, and the last requests would stop waiting for slow nodes.
+        // Acquiring all slots would make them look used, and the last requests would stop waiting
+        // for slow nodes.
         while shared.in_flight.available_permits() < schedule.max_in_flight as usize {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -112,24 +113,27 @@ pub async fn run(
             interrupted = Some(shared.began.elapsed());
         }
     };
-    let mut samples = std::mem::take(&mut *shared.samples.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut samples =
+        std::mem::take(&mut *shared.samples.lock().unwrap_or_else(PoisonError::into_inner));
     samples.sort_unstable_by_key(|sample| sample.scheduled);
     let failed_releases = shared.failed_releases.load(Ordering::Relaxed);
     Ok(Run { schedule, samples, lag, held_back, failed_releases, interrupted })
 }
 
 impl Shared {
-    /// Starts each request when it is due. Returns the start lags, and the number of requests delayed by the
-    /// in-flight limit.
+    /// Starts each request when it is due. Returns the start lags, and the number of requests
+    /// delayed by the in-flight limit.
     fn pace(self: &Arc<Self>, runtime: &Handle) -> (Series, u64) {
         let mut lag = Series::new("start lag");
         let mut held_back = 0;
-        // The time at which the in-flight limit last let a blocked request start. A request that was due before then is
-        // late because of that limit, not because the client is slow.
+        // The time at which the in-flight limit last let a blocked request start. A request that
+        // was due before then is late because of that limit, not because the client is slow.
         let mut unblocked = Duration::ZERO;
         for number in 0..self.schedule.requests() {
             let due = self.schedule.due(number);
-            while let Some(left) = due.checked_sub(self.began.elapsed()).filter(|_| !self.is_stopped()) {
+            while let Some(left) =
+                due.checked_sub(self.began.elapsed()).filter(|_| !self.is_stopped())
+            {
                 std::thread::sleep(left.min(TICK));
             }
             let mut permit = None;
@@ -147,9 +151,10 @@ impl Shared {
             }
             let now = self.began.elapsed();
             if self.is_stopped() {
-                // After an interruption, also record the requests that were due but had not started, so that their
-                // waiting time is reported.
-                let rest = (number..self.schedule.requests()).map(|number| self.schedule.due(number));
+                // After an interruption, also record the requests that were due but had not
+                // started, so that their waiting time is reported.
+                let rest =
+                    (number..self.schedule.requests()).map(|number| self.schedule.due(number));
                 for scheduled in rest.take_while(|due| *due < now) {
                     self.record(Sample { scheduled, ..Sample::new(now, now, INTERRUPTED) });
                 }
@@ -159,7 +164,9 @@ impl Shared {
             lag.add(due, now.saturating_sub(due.max(unblocked)));
             match permit {
                 Some(permit) => drop(runtime.spawn(self.clone().request(number, permit))),
-                None => self.record(Sample { scheduled: due, ..Sample::new(now, now, NOT_STARTED) }),
+                None => {
+                    self.record(Sample { scheduled: due, ..Sample::new(now, now, NOT_STARTED) })
+                }
             }
         }
         (lag, held_back)
@@ -177,10 +184,11 @@ impl Shared {
             () = async { drop(stop.wait_for(|stop| *stop).await) } => Err(INTERRUPTED),
         };
         let outcome = acquired.as_ref().map_or_else(|kind| *kind, |_| GRANTED);
-        let mut sample = Sample { scheduled, ..Sample::new(started, self.began.elapsed(), outcome) };
+        let mut sample =
+            Sample { scheduled, ..Sample::new(started, self.began.elapsed(), outcome) };
         if let Ok(guard) = acquired {
-            // Stop waiting for slow nodes once half of the in-flight slots are in use, so that new requests
-            // are not delayed.
+            // Stop waiting for slow nodes once half of the in-flight slots are in use, so that new
+            // requests are not delayed.
             let may_wait = || {
                 self.in_flight.available_permits() >= self.schedule.max_in_flight as usize / 2
                     && !self.is_stopped()
@@ -195,7 +203,8 @@ impl Shared {
             if is_complete(&report) || waited >= STRAGGLER_TIMEOUT {
                 sample.votes = votes(&report);
             }
-            self.failed_releases.fetch_add(u64::from(guard.release().await.is_err()), Ordering::Relaxed);
+            self.failed_releases
+                .fetch_add(u64::from(guard.release().await.is_err()), Ordering::Relaxed);
         }
         self.record(sample);
     }

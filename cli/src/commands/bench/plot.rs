@@ -1,7 +1,8 @@
 //! Latency plots as inline SVG.
 //!
-//! No plotting crate is used, because the colours must come from the page's CSS to follow its light or dark
-//! scheme. Each plot is rendered for a wide page and for a phone, where scaled-down text would be unreadable.
+//! No plotting crate is used, because the colours must come from the page's CSS to follow its light
+//! or dark scheme. Each plot is rendered for a wide page and for a phone, where scaled-down text
+//! would be unreadable.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -70,7 +71,8 @@ impl Axis {
             let y = self.at(tick);
             let _ = write!(
                 svg,
-                "<path class=\"grid\" d=\"M{left:.1} {y:.1}H{:.1}\"/><text class=\"tick side\" x=\"{:.1}\" y=\"{:.1}\">{}</text>",
+                "<path class=\"grid\" d=\"M{left:.1} {y:.1}H{:.1}\"/><text class=\"tick side\" \
+                 x=\"{:.1}\" y=\"{:.1}\">{}</text>",
                 size.width - RIGHT_MARGIN,
                 left - 8.0,
                 y + 4.0,
@@ -80,13 +82,17 @@ impl Axis {
         svg
     }
 
-    /// Ticks at 1, 2 and 5 in each decade, or only at 1 if they would be closer than `min_spacing` on
-    /// average.
+    /// Ticks at 1, 2 and 5 in each decade, or only at 1 if they would be closer than `min_spacing`
+    /// on average.
     fn ticks(&self, min_spacing: f64) -> Vec<f64> {
         let decades = (self.max - self.min) / std::f64::consts::LN_10;
-        let steps: &[f64] =
-            if decades * 3.0 * min_spacing < (self.to - self.from).abs() { &[1.0, 2.0, 5.0] } else { &[1.0] };
-        let powers = (-7..4).flat_map(|power| steps.iter().map(move |step| step * 10f64.powi(power)));
+        let steps: &[f64] = if decades * 3.0 * min_spacing < (self.to - self.from).abs() {
+            &[1.0, 2.0, 5.0]
+        } else {
+            &[1.0]
+        };
+        let powers =
+            (-7..4).flat_map(|power| steps.iter().map(move |step| step * 10f64.powi(power)));
         powers.filter(|tick| (self.min..=self.max).contains(&tick.ln())).collect()
     }
 }
@@ -123,7 +129,8 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
         let x = axis.at(tick);
         let _ = write!(
             svg,
-            "<path class=\"grid\" d=\"M{x:.1} 8V{bottom:.1}\"/><text class=\"tick\" x=\"{x:.1}\" y=\"{:.1}\">{}</text>",
+            "<path class=\"grid\" d=\"M{x:.1} 8V{bottom:.1}\"/><text class=\"tick\" x=\"{x:.1}\" \
+             y=\"{:.1}\">{}</text>",
             height - 8.0,
             label(tick)
         );
@@ -132,7 +139,8 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
     for (index, series) in series.iter().enumerate() {
         let base = row * (index as f64 + 1.0);
         let class = if series.name == marked { "marked" } else { "series" };
-        let (x, y) = if size.is_narrow { (size.name_margin, base - row + 22.0) } else { (0.0, base - 18.0) };
+        let (x, y) =
+            if size.is_narrow { (size.name_margin, base - row + 22.0) } else { (0.0, base - 18.0) };
         let _ = write!(
             svg,
             "<text class=\"name {class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>",
@@ -149,7 +157,8 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
             let p99 = time(series.percentile(99.0));
             let _ = write!(
                 svg,
-                "<text class=\"tick{side}\" x=\"{x:.1}\" y=\"{y:.1}\">p50 {median} · p99 {p99}</text>"
+                "<text class=\"tick{side}\" x=\"{x:.1}\" y=\"{y:.1}\">p50 {median} · p99 \
+                 {p99}</text>"
             );
         }
         if series.len() == 0 {
@@ -163,7 +172,8 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
         }
         let _ = write!(
             svg,
-            "<path class=\"base\" d=\"M{:.1} {base:.1}H{:.1}\"/><path class=\"ridge {class}\" d=\"{}\"/>",
+            "<path class=\"base\" d=\"M{:.1} {base:.1}H{:.1}\"/><path class=\"ridge {class}\" \
+             d=\"{}\"/>",
             size.name_margin,
             size.width - RIGHT_MARGIN,
             ridge(series, &axis, base, rise)
@@ -174,7 +184,8 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
             let x = axis.at(took.as_secs_f64());
             let _ = write!(
                 svg,
-                "<path class=\"mark {class} {name}\" d=\"M{x:.1} {:.1}V{:.1}\"><title>{} {name} {}</title></path>",
+                "<path class=\"mark {class} {name}\" d=\"M{x:.1} {:.1}V{:.1}\"><title>{} {name} \
+                 {}</title></path>",
                 base - 12.0,
                 base + 4.0,
                 escaped(&series.name),
@@ -220,7 +231,8 @@ fn ridge(series: &Series, axis: &Axis, base: f64, rise: f64) -> String {
     path
 }
 
-/// The smallest step in the sequence 1, 2, 5, 10, … that divides `length` into at most `parts` parts.
+/// The smallest step in the sequence 1, 2, 5, 10, … that divides `length` into at most `parts`
+/// parts.
 fn round_step(length: f64, parts: f64) -> f64 {
     let steps = (-2..9).flat_map(|power| [1.0, 2.0, 5.0].map(|step| step * 10f64.powi(power)));
     steps.into_iter().find(|step| length / step <= parts).unwrap_or(length)
@@ -288,11 +300,13 @@ pub fn against_load(steps: &[Step], size: Size) -> String {
     let left = size.axis_margin;
     let height = if size.is_narrow { 240.0 } else { 280.0 };
     let axis = Axis::new(steps.iter().map(|step| &step.latency), height - 28.0, 10.0);
-    let [lowest, highest] =
-        [steps.first(), steps.last()].map(|step| step.map_or(0.0, |step| f64::from(step.rate()).ln()));
+    let [lowest, highest] = [steps.first(), steps.last()]
+        .map(|step| step.map_or(0.0, |step| f64::from(step.rate()).ln()));
     let from = left + 24.0;
     let to = size.width - RIGHT_MARGIN - 24.0;
-    let x = |rate: u32| from + (f64::from(rate).ln() - lowest) / (highest - lowest).max(1e-9) * (to - from);
+    let x = |rate: u32| {
+        from + (f64::from(rate).ln() - lowest) / (highest - lowest).max(1e-9) * (to - from)
+    };
 
     let mut svg = open(size, height, "latency against load") + &axis.grid(left, size);
     let mut labelled = f64::MIN;
@@ -319,7 +333,8 @@ pub fn against_load(steps: &[Step], size: Size) -> String {
             let _ = write!(line, "{x:.1},{y:.1} ");
             let _ = write!(
                 points,
-                "<circle class=\"point{hollow}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"4\"><title>{rate}/s: {name} {}</title></circle>",
+                "<circle class=\"point{hollow}\" cx=\"{x:.1}\" cy=\"{y:.1}\" \
+                 r=\"4\"><title>{rate}/s: {name} {}</title></circle>",
                 time(took)
             );
         }
@@ -338,12 +353,17 @@ pub fn shares(shares: &[u64], size: Size) -> String {
     let mut svg = open(size, height, "how often each contender had the lock");
     for (index, share) in shares.iter().enumerate() {
         let y = row * index as f64 + 4.0;
-        let name = if size.is_narrow { format!("{}", index + 1) } else { format!("contender {}", index + 1) };
+        let name = if size.is_narrow {
+            format!("{}", index + 1)
+        } else {
+            format!("contender {}", index + 1)
+        };
         let width = *share as f64 / max * (size.width - left - 70.0);
         let _ = write!(
             svg,
-            "<text class=\"name\" x=\"0\" y=\"{:.1}\">{name}</text><rect class=\"bar\" x=\"{left:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" \
-             height=\"16\" rx=\"3\"/><text class=\"value\" x=\"{:.1}\" y=\"{:.1}\">{share}</text>",
+            "<text class=\"name\" x=\"0\" y=\"{:.1}\">{name}</text><rect class=\"bar\" \
+             x=\"{left:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"16\" rx=\"3\"/><text \
+             class=\"value\" x=\"{:.1}\" y=\"{:.1}\">{share}</text>",
             y + 13.0,
             left + width + 8.0,
             y + 13.0

@@ -21,11 +21,16 @@ pub fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     if quorum.len() > 0 {
         let [median, most] = [50.0, 99.0].map(|percentile| time(quorum.percentile(percentile)));
         let share = if quorum.has(99.0) { "99 %" } else { "all" };
-        let answer = format!("An acquire takes {median} at the median, and {share} take at most {most}.");
+        let answer =
+            format!("An acquire takes {median} at the median, and {share} take at most {most}.");
         output.line(output.paint(Tone::Strong, &answer))?;
     }
     let nodes = count(measured.nodes.len(), "node");
-    show_wrapped(output, Tone::Plain, &format!("{nodes}, quorum {needed}; {}", measured.locks_per_part()))?;
+    show_wrapped(
+        output,
+        Tone::Plain,
+        &format!("{nodes}, quorum {needed}; {}", measured.locks_per_part()),
+    )?;
     output.line("")?;
 
     show_uncontended(output, "one client", &measured.uncontended)?;
@@ -57,7 +62,11 @@ fn show_contended(output: &Output, measured: &Measured) -> Result<(), Failure> {
     let title = format!("{} contenders", measured.contenders);
     show_percentiles(output, &title, &[&contended.wait, &contended.gaps], "hand-over")?;
 
-    output.line(format!("{:.0} locks a second, each held at least {}", contended.rate(), time(HOLD)))?;
+    output.line(format!(
+        "{:.0} locks a second, each held at least {}",
+        contended.rate(),
+        time(HOLD)
+    ))?;
     output.line(format!(
         "fairness {:.3} (1 is even); a request was overtaken by at most {}",
         contended.fairness(),
@@ -65,7 +74,12 @@ fn show_contended(output: &Output, measured: &Measured) -> Result<(), Failure> {
     ))
 }
 
-fn show_percentiles(output: &Output, title: &str, rows: &[&Series], highlight: &str) -> Result<(), Failure> {
+fn show_percentiles(
+    output: &Output,
+    title: &str,
+    rows: &[&Series],
+    highlight: &str,
+) -> Result<(), Failure> {
     let mut head = vec![title];
     head.extend(PERCENTILES.iter().map(|(name, _)| *name));
     head.push("max");
@@ -91,7 +105,10 @@ pub fn value(measured: &Measured) -> json::Bench {
     };
     let contended = &measured.contended;
     json::Bench {
-        nodes: (1..).zip(&measured.nodes).map(|(number, node)| NodeProbe::of(node).value(number)).collect(),
+        nodes: (1..)
+            .zip(&measured.nodes)
+            .map(|(number, node)| NodeProbe::of(node).value(number))
+            .collect(),
         needed: measured.nodes.len() / 2 + 1,
         one_client: uncontended(&measured.uncontended),
         one_node_slowed: measured.slowed.as_ref().map(uncontended),

@@ -130,19 +130,23 @@ impl Measured {
     }
 }
 
-/// Describes where a phase fell short: fewer locks than requested, failed acquires, or missing votes.
+/// Describes where a phase fell short: fewer locks than requested, failed acquires, or missing
+/// votes.
 pub fn shortfalls(measured: &Measured) -> Vec<String> {
     let mut notes = Vec::new();
     let slowed_by = time(measured.slowed_by);
     let slow = format!("n{} slowed by {slowed_by}", measured.slowed_node);
     let parts = [("one client", Some(&measured.uncontended)), (&slow, measured.slowed.as_ref())];
-    for (part, uncontended) in parts.into_iter().filter_map(|(part, uncontended)| Some((part, uncontended?)))
+    for (part, uncontended) in
+        parts.into_iter().filter_map(|(part, uncontended)| Some((part, uncontended?)))
     {
         let locks = uncontended.locks();
         if let Some(asked) = measured.count.filter(|asked| locks < u64::from(*asked)) {
             notes.push(format!("{part}: {locks} locks in {}, not {asked}", time(uncontended.took)));
         }
-        for (index, node) in uncontended.nodes.iter().enumerate().filter(|(_, node)| node.missing > 0) {
+        for (index, node) in
+            uncontended.nodes.iter().enumerate().filter(|(_, node)| node.missing > 0)
+        {
             let voted = node.len();
             let held = voted as u64 + node.missing;
             notes.push(format!("{part}: n{} voted in time for {voted} of {held} locks", index + 1));

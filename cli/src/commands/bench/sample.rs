@@ -20,7 +20,8 @@ pub struct Sample {
     pub ended: Duration,
     /// [`GRANTED`], or the kind of failure.
     pub outcome: &'static str,
-    /// For each node, the time from the start of the successful round to its grant. Empty if that was not measured.
+    /// For each node, the time from the start of the successful round to its grant. Empty if that
+    /// was not measured.
     pub votes: Box<[Option<Duration>]>,
 }
 
@@ -30,8 +31,8 @@ impl Sample {
         Self { scheduled: started, started, ended, outcome, votes: Box::default() }
     }
 
-    /// The time from the request's scheduled start to its end. Counting from the schedule makes a stall show in every
-    /// request that it delayed.
+    /// The time from the request's scheduled start to its end. Counting from the schedule makes a
+    /// stall show in every request that it delayed.
     pub fn latency(&self) -> Duration {
         self.ended.saturating_sub(self.scheduled)
     }
@@ -39,7 +40,11 @@ impl Sample {
 
 /// Each node's time to grant, or `None` if it did not grant.
 pub fn votes(report: &Report) -> Box<[Option<Duration>]> {
-    report.nodes().iter().map(|node| (node.outcome == Outcome::Granted).then_some(node.elapsed)).collect()
+    report
+        .nodes()
+        .iter()
+        .map(|node| (node.outcome == Outcome::Granted).then_some(node.elapsed))
+        .collect()
 }
 
 /// Whether every node has replied or timed out.
@@ -61,7 +66,8 @@ pub fn failure_kind(error: &AcquireError) -> &'static str {
 
 /// Formats a header and one row per sample of each named phase. Times are in milliseconds.
 ///
-/// `partial` is the reason why the run has ended early. It gets a column, since CSV has no comments.
+/// `partial` is the reason why the run has ended early. It gets a column, since CSV has no
+/// comments.
 pub fn csv<'a>(
     nodes: usize,
     parts: impl IntoIterator<Item = (String, &'a [Sample])>,

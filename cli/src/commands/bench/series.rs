@@ -6,7 +6,8 @@ use crate::output::format::{millis, time};
 use crate::output::json;
 
 /// The percentiles shown in tables.
-pub const PERCENTILES: [(&str, f64); 4] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
+pub const PERCENTILES: [(&str, f64); 4] =
+    [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
 
 /// Latency samples in the order of measurement.
 #[derive(Clone, Debug)]
@@ -38,8 +39,8 @@ impl Series {
         *took.select_nth_unstable(self.rank(percentile).min(last)).1
     }
 
-    /// The zero-based index of a percentile in the sorted samples. It is computed in integer thousandths to
-    /// avoid floating-point rounding.
+    /// The zero-based index of a percentile in the sorted samples. It is computed in integer
+    /// thousandths to avoid floating-point rounding.
     fn rank(&self, percentile: f64) -> usize {
         (self.len() * (percentile * 10.0).round() as usize).div_ceil(1_000).saturating_sub(1)
     }
@@ -59,12 +60,16 @@ impl Series {
 
     fn mean(&self) -> Duration {
         let all: Duration = self.points.iter().map(|(_, took)| *took).sum();
-        u32::try_from(self.len()).ok().filter(|count| *count > 0).map_or(Duration::ZERO, |count| all / count)
+        u32::try_from(self.len())
+            .ok()
+            .filter(|count| *count > 0)
+            .map_or(Duration::ZERO, |count| all / count)
     }
 
     pub fn value(&self) -> json::Series {
-        let [p50_ms, p90_ms, p99_ms, p99_9_ms] = PERCENTILES
-            .map(|(_, percentile)| self.has(percentile).then(|| millis(self.percentile(percentile))));
+        let [p50_ms, p90_ms, p99_ms, p99_9_ms] = PERCENTILES.map(|(_, percentile)| {
+            self.has(percentile).then(|| millis(self.percentile(percentile)))
+        });
         json::Series {
             name: self.name.clone(),
             count: self.len(),
@@ -93,7 +98,9 @@ mod tests {
     #[test]
     fn percentiles_need_enough_samples() {
         let mut series = Series::new("any");
-        (1..=1_000).rev().for_each(|millis| series.add(Duration::ZERO, Duration::from_millis(millis)));
+        (1..=1_000)
+            .rev()
+            .for_each(|millis| series.add(Duration::ZERO, Duration::from_millis(millis)));
         for (percentile, millis) in [(50.0, 500), (99.0, 990), (99.9, 999), (100.0, 1_000)] {
             assert_eq!(series.percentile(percentile), Duration::from_millis(millis));
         }

@@ -12,11 +12,12 @@ use super::what_if::WhatIf;
 use crate::output::format::{millis, time};
 use crate::output::json;
 
-/// A rate counts as sustained if no request failed and the achieved rate is at least this fraction of it.
+/// A rate counts as sustained if no request failed and the achieved rate is at least this fraction
+/// of it.
 const MIN_ACHIEVED_SHARE: f64 = 0.95;
 
-/// The client is reported as the bottleneck if more than 1 % of the requests start later than this. Waiting for the
-/// in-flight limit does not count.
+/// The client is reported as the bottleneck if more than 1 % of the requests start later than this.
+/// Waiting for the in-flight limit does not count.
 const MAX_LAG: Duration = Duration::from_millis(10);
 
 /// The most intervals of a timeline in JSON.
@@ -24,7 +25,8 @@ const MAX_INTERVALS: usize = 100;
 
 pub struct Step {
     pub run: Run,
-    /// The latencies of granted requests. Interrupted requests are included with the time that they had waited.
+    /// The latencies of granted requests. Interrupted requests are included with the time that they
+    /// had waited.
     pub latency: Series,
     /// How long the failed requests took to fail.
     pub failed: Series,
@@ -47,13 +49,17 @@ impl Step {
                 *failures.entry(sample.outcome).or_default() += 1;
             }
         }
-        // Measure the duration up to the last grant, so that a backlog lowers the achieved rate. Subtract the minimum
-        // latency, which is not backlog.
+        // Measure the duration up to the last grant, so that a backlog lowers the achieved rate.
+        // Subtract the minimum latency, which is not backlog.
         let last = latency.points.iter().map(|(at, took)| *at + *took).max().unwrap_or_default();
-        let planned = run.interrupted.map_or(run.schedule.duration, |at| at.min(run.schedule.duration));
-        // Count a full interval for every request, even if the run ends partway through the last one.
-        let planned = planned.max(Duration::from_secs(run.samples.len() as u64) / run.schedule.rate.max(1));
-        let achieved = latency.len() as f64 / planned.max(last.saturating_sub(latency.min())).as_secs_f64();
+        let planned =
+            run.interrupted.map_or(run.schedule.duration, |at| at.min(run.schedule.duration));
+        // Count a full interval for every request, even if the run ends partway through the last
+        // one.
+        let planned =
+            planned.max(Duration::from_secs(run.samples.len() as u64) / run.schedule.rate.max(1));
+        let achieved =
+            latency.len() as f64 / planned.max(last.saturating_sub(latency.min())).as_secs_f64();
         for sample in run.samples.iter().filter(|sample| sample.outcome == INTERRUPTED) {
             latency.add(sample.scheduled, sample.latency());
         }
@@ -101,17 +107,22 @@ impl Step {
     /// Notes that supplement the row: kinds of failure, and anything that limited the load.
     pub fn notes(&self) -> Vec<String> {
         let Run { schedule, held_back, failed_releases, interrupted, lag, .. } = &self.run;
-        let kinds: Vec<_> = self.failures.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+        let kinds: Vec<_> =
+            self.failures.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
         let notes = [
             interrupted.map(|at| format!("interrupted after {}", time(at))),
             (!kinds.is_empty()).then(|| format!("not granted: {}", kinds.join(", "))),
             self.failures.contains_key(INTERRUPTED).then(|| {
-                "interrupted requests count with their wait so far, so the latencies are lower bounds"
+                "interrupted requests count with their wait so far, so the latencies are lower \
+                 bounds"
                     .to_owned()
             }),
             (*failed_releases > 0).then(|| format!("{failed_releases} releases failed")),
             (*held_back > 0).then(|| {
-                format!("{held_back} requests were delayed by --in-flight {}", schedule.max_in_flight)
+                format!(
+                    "{held_back} requests were delayed by --in-flight {}",
+                    schedule.max_in_flight
+                )
             }),
             self.is_client_behind().then(|| {
                 format!(
@@ -129,7 +140,8 @@ impl Step {
             for sample in samples.iter().filter(|sample| sample.outcome == GRANTED) {
                 granted.add(sample.scheduled, sample.latency());
             }
-            let figure = |percentile| (granted.len() > 0).then(|| millis(granted.percentile(percentile)));
+            let figure =
+                |percentile| (granted.len() > 0).then(|| millis(granted.percentile(percentile)));
             json::Interval {
                 start_ms: samples.first().map_or(0.0, |sample| millis(sample.scheduled)),
                 granted: granted.len(),
@@ -149,7 +161,10 @@ impl Step {
             held_back: self.run.held_back,
             start_lag: self.run.lag.value(),
             client_behind: self.is_client_behind(),
-            timeline: samples.chunks(samples.len().div_ceil(MAX_INTERVALS).max(1)).map(interval).collect(),
+            timeline: samples
+                .chunks(samples.len().div_ceil(MAX_INTERVALS).max(1))
+                .map(interval)
+                .collect(),
             what_if: self.what_if.as_ref().map(WhatIf::value),
         }
     }
@@ -165,10 +180,11 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Simulates one second at 100 requests per second. `request` returns the latency, start lag and outcome
-    /// of each.
+    /// Simulates one second at 100 requests per second. `request` returns the latency, start lag
+    /// and outcome of each.
     fn step(request: impl Fn(u64) -> (u64, u64, &'static str)) -> Step {
-        let schedule = Schedule { rate: 100, duration: ms(1_000), max_in_flight: 1_000, wait: Wait::No };
+        let schedule =
+            Schedule { rate: 100, duration: ms(1_000), max_in_flight: 1_000, wait: Wait::No };
         let mut samples = Vec::new();
         let mut lag = Series::new("");
         for number in 0..schedule.requests() {
@@ -180,7 +196,10 @@ mod tests {
             });
             lag.add(scheduled, ms(late));
         }
-        Step::of(Run { schedule, samples, lag, held_back: 0, failed_releases: 0, interrupted: None }, &[])
+        Step::of(
+            Run { schedule, samples, lag, held_back: 0, failed_releases: 0, interrupted: None },
+            &[],
+        )
     }
 
     #[test]
@@ -189,7 +208,11 @@ mod tests {
         assert!(distant.is_sustained() && distant.achieved == 100.0 && distant.notes().is_empty());
 
         let backlog = step(|number| (10 * number, 0, GRANTED));
-        assert!(!backlog.is_sustained() && (50.0..51.0).contains(&backlog.achieved), "{}", backlog.achieved);
+        assert!(
+            !backlog.is_sustained() && (50.0..51.0).contains(&backlog.achieved),
+            "{}",
+            backlog.achieved
+        );
 
         let failing = step(|number| (1, 0, if number == 7 { "no_quorum" } else { GRANTED }));
         assert!(!failing.is_sustained());

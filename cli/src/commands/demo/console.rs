@@ -93,7 +93,8 @@ impl Console {
 
     /// The result of a check.
     pub fn verdict(&self, passed: bool, text: impl fmt::Display) {
-        let mark = if passed { self.paint(Colour::Green, "ok") } else { self.paint(Colour::Red, "NO") };
+        let mark =
+            if passed { self.paint(Colour::Green, "ok") } else { self.paint(Colour::Red, "NO") };
         for (index, line) in wrap(&text.to_string(), WIDTH - 6).into_iter().enumerate() {
             show!("   {} {line}", if index == 0 { mark.as_str() } else { "  " });
         }

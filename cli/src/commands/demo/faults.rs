@@ -36,7 +36,10 @@ pub async fn lost_replies(demo @ Demo { console, nodes, a, .. }: &Demo) -> Resul
     let expiry = Instant::now() + guard.remaining();
     demo.check(
         eventually(async || Ok(nodes.count(&key).await? == nodes.len())).await?,
-        format!("all nodes grant \"payment\", but worker-a hears nothing from {} of them", lossy.len()),
+        format!(
+            "all nodes grant \"payment\", but worker-a hears nothing from {} of them",
+            lossy.len()
+        ),
     )?;
 
     disconnect(a, lossy).await?;
@@ -46,7 +49,10 @@ pub async fn lost_replies(demo @ Demo { console, nodes, a, .. }: &Demo) -> Resul
             Ok(a.pending_cleanups() >= lossy.len() && nodes.count(&key).await? == lossy.len())
         })
         .await?,
-        format!("the network fails, so the release leaves the key on {}", count(lossy.len(), "node")),
+        format!(
+            "the network fails, so the release leaves the key on {}",
+            count(lossy.len(), "node")
+        ),
     )?;
 
     let healed = Instant::now();
@@ -74,7 +80,8 @@ pub async fn no_quorum(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
     release(guard).await
 }
 
-/// Returns the median acquire time, and whether any acquire returned before the last node had replied or timed out.
+/// Returns the median acquire time, and whether any acquire returned before the last node had
+/// replied or timed out.
 async fn sample(client: &Redlock) -> Result<(Duration, bool)> {
     let mut times = [Duration::ZERO; SAMPLES];
     let mut skipped = false;
@@ -82,7 +89,8 @@ async fn sample(client: &Redlock) -> Result<(Duration, bool)> {
         let began = Instant::now();
         let guard = client.acquire("order").await?;
         *took = began.elapsed();
-        skipped |= guard.report().nodes().last().is_some_and(|node| node.outcome == Outcome::Pending);
+        skipped |=
+            guard.report().nodes().last().is_some_and(|node| node.outcome == Outcome::Pending);
         release(guard).await?;
     }
     times.sort();
@@ -92,7 +100,8 @@ async fn sample(client: &Redlock) -> Result<(Duration, bool)> {
 /// Takes nodes down, and waits until the client has noticed.
 async fn disconnect(client: &Redlock, nodes: &[Node]) -> Result {
     nodes.iter().for_each(Node::go_down);
-    let down = || client.nodes().iter().filter(|node| matches!(node.health, Health::Down(_))).count();
+    let down =
+        || client.nodes().iter().filter(|node| matches!(node.health, Health::Down(_))).count();
     let noticed = eventually(async || Ok(down() >= nodes.len())).await?;
     if noticed { Ok(()) } else { Err("the client did not notice the outage".into()) }
 }

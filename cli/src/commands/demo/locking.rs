@@ -30,8 +30,8 @@ pub async fn uncontended(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result
 pub async fn contended(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("Contention");
     let guard = a.acquire("report").await?;
-    // Let worker-a's lock reach all nodes first. If worker-b arrived at the queue node before it, worker-b would get a
-    // reservation there instead of being queued.
+    // Let worker-a's lock reach all nodes first. If worker-b arrived at the queue node before it,
+    // worker-b would get a reservation there instead of being queued.
     demo.settle().await?;
     demo.check_refused(
         b.try_acquire("report").await,
@@ -65,12 +65,14 @@ pub async fn expiry(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
         "worker-b gets the lock only after worker-a's guard has expired",
     )?;
 
-    // If this process is paused, the release can fail with a timeout instead of reporting the lost lock.
+    // If this process is paused, the release can fail with a timeout instead of reporting the lost
+    // lock.
     let late = stale.release().await.err();
     demo.check(late.is_some(), "worker-a's late release fails")?;
     late.iter().for_each(|error| console.quote(error));
     let is_kept =
-        eventually(async || Ok(a.inspect("export").await?.value() == next.value().as_deref())).await?;
+        eventually(async || Ok(a.inspect("export").await?.value() == next.value().as_deref()))
+            .await?;
     demo.check(is_kept && next.is_valid(), "worker-b still holds the lock")?;
     release(next).await
 }

@@ -1,7 +1,7 @@
 //! `redquorum demo`: a tour of the library that checks what it shows.
 //!
-//! No step may depend on the machine's speed. Each has its own keys, so that late requests cannot disturb the next one,
-//! and waits for conditions instead of sleeping.
+//! No step may depend on the machine's speed. Each has its own keys, so that late requests cannot
+//! disturb the next one, and waits for conditions instead of sleeping.
 
 mod console;
 mod faults;
@@ -24,7 +24,8 @@ use steps::{Demo, Result, TIMEOUT};
 /// How long servers that are still starting may take.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the demo, on in-memory nodes if no address is given. Returns 0, 1 if a check failed, or 2 if it could not start.
+/// Runs the demo, on in-memory nodes if no address is given. Returns 0, 1 if a check failed, or 2
+/// if it could not start.
 pub async fn play(addresses: &[Endpoint]) -> u8 {
     let began = Instant::now();
     let prefix = if addresses.is_empty() {
@@ -77,7 +78,10 @@ async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
         _ => Nodes::real(addresses).await?,
     };
     let console = Console::new();
-    show!("{}", console.paint(Colour::Bold, "redquorum: a lock held by a majority of independent nodes"));
+    show!(
+        "{}",
+        console.paint(Colour::Bold, "redquorum: a lock held by a majority of independent nodes")
+    );
     console.say(format!(
         "Two clients, worker-a and worker-b, use {} nodes with a quorum of {}.",
         nodes.len(),
@@ -87,12 +91,12 @@ async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
         console.say(format!("n{number} {}", endpoint.name));
     }
     console.remark(match addresses {
-        [] => "The nodes are in memory, with 1 ms of latency. For real servers, use `redquorum demo --real` or \
-               `make demo NODES=…`."
+        [] => "The nodes are in memory, with 1 ms of latency. For real servers, use `redquorum \
+               demo --real` or `make demo NODES=…`."
             .to_owned(),
         _ => format!(
-            "Local proxies inject the faults, so other users of the servers are not affected. All keys start with \
-             \"{prefix}\", and the restart delay is off."
+            "Local proxies inject the faults, so other users of the servers are not affected. All \
+             keys start with \"{prefix}\", and the restart delay is off."
         ),
     });
     let builder = nodes.builder().prefix(prefix);
@@ -109,8 +113,10 @@ async fn connect(console: &Console, builder: &RedlockBuilder) -> Result<Redlock>
         match builder.clone().build().await {
             Err(error @ BuildError::NotConnected { .. }) if began.elapsed() < STARTUP_TIMEOUT => {
                 if !std::mem::replace(&mut announced, true) {
-                    console
-                        .remark(format!("Waiting up to {} for the nodes: {error:#}", time(STARTUP_TIMEOUT)));
+                    console.remark(format!(
+                        "Waiting up to {} for the nodes: {error:#}",
+                        time(STARTUP_TIMEOUT)
+                    ));
                 }
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
@@ -127,5 +133,9 @@ async fn clean_up(Demo { nodes, a, b, .. }: &Demo, prefix: &str) -> Result {
     for key in markers.into_iter().chain(primitives::records(prefix)) {
         nodes.remove(&key).await;
     }
-    if closed == (true, true) { Ok(()) } else { Err("cleanups were still pending at the end".into()) }
+    if closed == (true, true) {
+        Ok(())
+    } else {
+        Err("cleanups were still pending at the end".into())
+    }
 }

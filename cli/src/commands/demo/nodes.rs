@@ -18,11 +18,13 @@ use crate::proxy::{Mode, Proxy};
 /// The simulated latency of an in-memory node.
 const LATENCY: Duration = Duration::from_millis(1);
 
-/// The timeout for direct queries to a server. The `redis` crate's default is too short for a busy machine.
+/// The timeout for direct queries to a server. The `redis` crate's default is too short for a busy
+/// machine.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The clients' connect timeout. A proxy does not respond while it checks which user has connected, which can take
-/// seconds. With the default of 2 s, a client would reconnect and start another such check.
+/// The clients' connect timeout. A proxy does not respond while it checks which user has connected,
+/// which can take seconds. With the default of 2 s, a client would reconnect and start another such
+/// check.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All nodes of the demo.
@@ -42,8 +44,8 @@ pub enum Node {
 pub struct Server {
     info: ConnectionInfo,
     proxy: Proxy,
-    /// The connection for direct queries. It is reused because closed connections linger in the kernel's socket table,
-    /// which slows down the proxies' peer checks.
+    /// The connection for direct queries. It is reused because closed connections linger in the
+    /// kernel's socket table, which slows down the proxies' peer checks.
     direct: Cell<Option<MultiplexedConnection>>,
 }
 
@@ -74,8 +76,10 @@ impl Nodes {
         if let Some(cluster) = &self.cluster {
             return cluster.builder();
         }
-        let builder =
-            Redlock::builder().on_current_runtime().without_restart_delay().connect_timeout(CONNECT_TIMEOUT);
+        let builder = Redlock::builder()
+            .on_current_runtime()
+            .without_restart_delay()
+            .connect_timeout(CONNECT_TIMEOUT);
         self.nodes.iter().fold(builder, |builder, node| match node {
             Node::Real(server) => builder.node(server.proxied()),
             Node::Memory(_) => builder,

@@ -27,10 +27,16 @@ pub async fn multi_key(demo @ Demo { console, nodes, a, b }: &Demo) -> Result {
     let guard = a.lock_all(["account:1", "account:2"]).await?;
     let expiry = Instant::now() + guard.remaining();
     let overlapping = b.lock_all(["account:2", "account:3"]).without_waiting().await;
-    demo.check_refused(overlapping, "worker-a holds accounts 1 and 2, so worker-b cannot lock 2 and 3")?;
+    demo.check_refused(
+        overlapping,
+        "worker-a holds accounts 1 and 2, so worker-b cannot lock 2 and 3",
+    )?;
 
     let key = a.inspect("account:3").await?.key().clone();
-    demo.check(before(expiry, async || Ok(nodes.count(&key).await? == 0)).await?, "account 3 stays free")?;
+    demo.check(
+        before(expiry, async || Ok(nodes.count(&key).await? == 0)).await?,
+        "account 3 stays free",
+    )?;
     release(guard).await
 }
 
@@ -56,7 +62,10 @@ pub async fn rw_lock(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     let [a, b] = [a, b].map(|client| client.rw_lock("catalog"));
     let first = a.read().await?;
     let second = b.read().await?;
-    demo.check(first.is_valid() && second.is_valid(), "both workers read \"catalog\" at the same time")?;
+    demo.check(
+        first.is_valid() && second.is_valid(),
+        "both workers read \"catalog\" at the same time",
+    )?;
     release(second).await?;
     demo.check_refused(b.try_write().await, "worker-b cannot write while worker-a still reads")?;
 
@@ -75,9 +84,10 @@ pub async fn election(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     let first = a.campaign("worker-a").await?;
     let term = first.term();
     let standby = tokio::spawn(b.campaign("worker-b").into_future());
-    let is_seen =
-        eventually(async || Ok(matches!(b.leader().await, Ok(Some(leader)) if leader.value == "worker-a")))
-            .await?;
+    let is_seen = eventually(async || {
+        Ok(matches!(b.leader().await, Ok(Some(leader)) if leader.value == "worker-a"))
+    })
+    .await?;
     demo.check(
         is_seen && !standby.is_finished(),
         format!("worker-a leads in term {term}, and worker-b stands by"),
@@ -96,11 +106,18 @@ pub async fn once(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("Run once per period");
     let retention = Duration::from_secs(3_600);
     let run = async |client: &Redlock| {
-        client.lock(JOB).once_per(PERIOD, retention).run(async |_| Ok::<_, redquorum::Error>(())).await
+        client
+            .lock(JOB)
+            .once_per(PERIOD, retention)
+            .run(async |_| Ok::<_, redquorum::Error>(()))
+            .await
     };
     demo.check(
         matches!(run(a).await?, Once::Ran { recorded: true, .. }),
         format!("worker-a runs \"{JOB}\" for {PERIOD}, and the nodes record that"),
     )?;
-    demo.check(run(b).await? == Once::AlreadyDone, "worker-b finds the period done, and skips the job")
+    demo.check(
+        run(b).await? == Once::AlreadyDone,
+        "worker-b finds the period done, and skips the job",
+    )
 }

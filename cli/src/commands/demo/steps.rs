@@ -8,7 +8,8 @@ use redquorum::{AcquireError, Guard, Redlock, ReleaseError, Scripts};
 use super::console::Console;
 use super::nodes::Nodes;
 
-/// The timeout of every wait in the demo. It must outlast a pending cleanup, which can take a whole TTL.
+/// The timeout of every wait in the demo. It must outlast a pending cleanup, which can take a whole
+/// TTL.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -22,8 +23,8 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Removes all injected faults, and waits until every node has replied to both clients. The nodes have then
-    /// executed all earlier commands.
+    /// Removes all injected faults, and waits until every node has replied to both clients. The
+    /// nodes have then executed all earlier commands.
     pub async fn settle(&self) -> Result {
         self.nodes.heal();
         for client in [&self.a, &self.b] {
@@ -31,13 +32,17 @@ impl Demo {
             let all_reply = async || {
                 failures = (1..)
                     .zip(client.inspect("order").await?.nodes())
-                    .filter_map(|(number, node)| Some(format!("n{number}: {}", node.state.as_ref().err()?)))
+                    .filter_map(|(number, node)| {
+                        Some(format!("n{number}: {}", node.state.as_ref().err()?))
+                    })
                     .collect();
                 Ok(failures.is_empty())
             };
             if !eventually(all_reply).await? {
                 let failures = failures.join("; ");
-                return Err(format!("a node does not reply ({failures}); run `redquorum doctor`").into());
+                return Err(
+                    format!("a node does not reply ({failures}); run `redquorum doctor`").into()
+                );
             }
         }
         Ok(())
@@ -48,8 +53,10 @@ impl Demo {
         let refuses = |scripts| scripts != Scripts::Allowed;
         let refusing = self.a.nodes().iter().position(|node| node.scripts.is_some_and(refuses));
         if let Some(index) = refusing {
-            self.console
-                .remark(format!("Skipped: {part} needs scripts, which n{} does not allow.", index + 1));
+            self.console.remark(format!(
+                "Skipped: {part} needs scripts, which n{} does not allow.",
+                index + 1
+            ));
         }
         refusing.is_none()
     }
@@ -85,12 +92,14 @@ pub async fn eventually(mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<
     Ok(true)
 }
 
-/// Like [`eventually`], for a condition that a key's expiry would also bring about. It must hold before `expiry`.
+/// Like [`eventually`], for a condition that a key's expiry would also bring about. It must hold
+/// before `expiry`.
 pub async fn before(expiry: Instant, holds: impl AsyncFnMut() -> Result<bool>) -> Result<bool> {
     Ok(eventually(holds).await? && Instant::now() < expiry)
 }
 
-/// Releases a lock. If slow nodes do not confirm that in time, the client completes it in the background.
+/// Releases a lock. If slow nodes do not confirm that in time, the client completes it in the
+/// background.
 pub async fn release(guard: impl Guard) -> Result {
     match guard.release().await {
         Ok(()) | Err(ReleaseError::Unconfirmed { .. }) => Ok(()),

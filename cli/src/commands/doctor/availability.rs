@@ -1,7 +1,7 @@
 //! `--only availability`: the findings that keep a node from granting locks.
 //!
-//! No outage can be missing here, because `refuses-locks` reports each node that does not vote and has no known
-//! cause.
+//! No outage can be missing here, because `refuses-locks` reports each node that does not vote and
+//! has no known cause.
 
 use super::model::{Availability, Check, Finding, Survey};
 
@@ -20,7 +20,8 @@ pub fn is_affected(survey: &Survey, check: &Check, finding: &Finding) -> bool {
         }
         // A restart delay alone ends by itself, so `too-young` only warns of it.
         Availability::NoQuorum => survey.probes.iter().any(|node| node.outage().is_some()),
-        // If a server hides its age, the delay is that of the doctor's own connection. Running clients get locks.
+        // If a server hides its age, the delay is that of the doctor's own connection. Running
+        // clients get locks.
         Availability::Delayed => {
             let server = finding.node.and_then(|index| survey.servers.get(index));
             server.is_none_or(|server| !server.hides_age())

@@ -1,4 +1,5 @@
-//! The table of all checks: name, severity, effect on availability, required information, implementation and explanation.
+//! The table of all checks: name, severity, effect on availability, required information,
+//! implementation and explanation.
 
 use super::model::{Availability, Check, Finding, Level, Needs, Survey};
 use super::{client_checks, failover_checks, group_checks, node_checks, quorum_checks};
@@ -48,7 +49,8 @@ pub const CHECKS: &[Check] = &[
         Cause,
         Needs::Nothing,
         group_checks::unconfirmed,
-        "a primary that no majority of its group follows may have been replaced, so its grants do not count"
+        "a primary that no majority of its group follows may have been replaced, so its grants do \
+         not count"
     ),
     check!(
         "seeds-disagree",
@@ -56,7 +58,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         group_checks::seeds_disagree,
-        "a client that reaches only some of the seeds may use another group, where the same lock is free"
+        "a client that reaches only some of the seeds may use another group, where the same lock \
+         is free"
     ),
     check!(
         "too-many-replicas",
@@ -72,7 +75,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         group_checks::chained_replica,
-        "the primary does not see such a server, which could confirm a second primary after a failover"
+        "the primary does not see such a server, which could confirm a second primary after a \
+         failover"
     ),
     check!(
         "no-restart-delay",
@@ -96,7 +100,8 @@ pub const CHECKS: &[Check] = &[
         Cause,
         Needs::Connection,
         quorum_checks::copied_data,
-        "a node that was started from another's data carries its marker: the two count as one, with one vote"
+        "a node that was started from another's data carries its marker: the two count as one, \
+         with one vote"
     ),
     check!(
         "several-servers",
@@ -128,7 +133,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         node_checks::eviction,
-        "eviction may delete a held lock or a job's record; another client then gets the lock, or the job runs again"
+        "eviction may delete a held lock or a job's record; another client then gets the lock, or \
+         the job runs again"
     ),
     check!(
         "memory-full",
@@ -176,7 +182,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::ClockRate,
         quorum_checks::clock_rate,
-        "clocks that run at different rates use up the allowance for drift (1 %): a key may end before its holder expects it"
+        "clocks that run at different rates use up the allowance for drift (1 %): a key may end \
+         before its holder expects it"
     ),
     check!(
         "fencing-clocks",
@@ -184,7 +191,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Time,
         quorum_checks::fencing_clocks,
-        "clients that know only nodes with such clocks draw smaller fencing tokens; if nodes lose counters, a token may be smaller than the last"
+        "clients that know only nodes with such clocks draw smaller fencing tokens; if nodes lose \
+         counters, a token may be smaller than the last"
     ),
     check!(
         "refuses-locks",
@@ -224,7 +232,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Time,
         quorum_checks::clock_offset,
-        "such a clock will be corrected some day; keys then end early or late, and the node does not vote for a time"
+        "such a clock will be corrected some day; keys then end early or late, and the node does \
+         not vote for a time"
     ),
     check!(
         "client-clock",
@@ -232,7 +241,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Time,
         quorum_checks::client_clock,
-        "fencing tokens follow the clock of the client: a clock that is behind costs a second round trip, one that is far ahead is held back"
+        "fencing tokens follow the clock of the client: a clock that is behind costs a second \
+         round trip, one that is far ahead is held back"
     ),
     check!(
         "slow",
@@ -240,7 +250,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Connection,
         quorum_checks::slow,
-        "each round trip is taken from the validity of a lock; a TTL should be at least ten of them"
+        "each round trip is taken from the validity of a lock; a TTL should be at least ten of \
+         them"
     ),
     check!(
         "no-append-only-file",
@@ -248,7 +259,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("aof_enabled"),
         node_checks::no_append_only_file,
-        "a node that forgets its keys does not vote after a restart, for the longest TTL; if a majority restarts, no lock is granted"
+        "a node that forgets its keys does not vote after a restart, for the longest TTL; if a \
+         majority restarts, no lock is granted"
     ),
     check!(
         "fsync",
@@ -272,7 +284,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::aof_load_truncated,
-        "a file that was cut is loaded without its end: the node forgets what it confirmed, and votes as if it had not"
+        "a file that was cut is loaded without its end: the node forgets what it confirmed, and \
+         votes as if it had not"
     ),
     check!(
         "failed-replay",
@@ -280,7 +293,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("aof_enabled"),
         node_checks::failed_replay,
-        "the node may have lost locks, fencing counters and job records, so each restart costs a restart delay"
+        "the node may have lost locks, fencing counters and job records, so each restart costs a \
+         restart delay"
     ),
     check!(
         "io-threads",
@@ -288,7 +302,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::io_threads,
-        "Redis 8 with several I/O threads may forget what it confirmed if it crashes, and votes as if it had not"
+        "Redis 8 with several I/O threads may forget what it confirmed if it crashes, and votes \
+         as if it had not"
     ),
     check!(
         "eviction-armed",
@@ -304,7 +319,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("role"),
         node_checks::has_replicas,
-        "after a failover the old primary may go on renewing a lock that its successor grants again"
+        "after a failover the old primary may go on renewing a lock that its successor grants \
+         again"
     ),
     check!(
         "no-failover",
@@ -328,7 +344,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         group_checks::seed_failed,
-        "clients need the seeds to follow a failover, and a majority of them to outvote one that is out of date"
+        "clients need the seeds to follow a failover, and a majority of them to outvote one that \
+         is out of date"
     ),
     check!(
         "replica-unchecked",
@@ -352,7 +369,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Connection,
         node_checks::queue_command_refused,
-        "locks work without this command, but lack their queue, wake-ups, fencing tokens or detection of data loss"
+        "locks work without this command, but lack their queue, wake-ups, fencing tokens or \
+         detection of data loss"
     ),
     check!(
         "no-scripts",
@@ -368,7 +386,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Connection,
         node_checks::no_tracking,
-        "a node that cannot report a flush is checked every five seconds; until then it may grant a held lock"
+        "a node that cannot report a flush is checked every five seconds; until then it may grant \
+         a held lock"
     ),
     check!(
         "no-wake-up",
@@ -384,7 +403,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::reveals_password,
-        "a user that may read the settings reads the password of the default user, who may do everything"
+        "a user that may read the settings reads the password of the default user, who may do \
+         everything"
     ),
     check!(
         "fencing-counter",
@@ -432,7 +452,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::ClientList,
         client_checks::other_prefix,
-        "a change of nodes concerns each prefix on them, but step-open and step-skipped see only this command's"
+        "a change of nodes concerns each prefix on them, but step-open and step-skipped see only \
+         this command's"
     ),
     check!(
         "even",
@@ -440,7 +461,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         quorum_checks::even,
-        "an even number of nodes survives no more losses than one node less, and has one more to lose"
+        "an even number of nodes survives no more losses than one node less, and has one more to \
+         lose"
     ),
     check!(
         "one-node",
@@ -464,7 +486,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::ClientList,
         client_checks::unused_prefix,
-        "clients with different prefixes do not exclude each other, even if a lock has the same name"
+        "clients with different prefixes do not exclude each other, even if a lock has the same \
+         name"
     ),
     check!(
         "group",
@@ -480,7 +503,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         failover_checks::failover_ttl,
-        "a held lock cannot be renewed until the failure is detected, a successor is elected and a replica confirms it"
+        "a held lock cannot be renewed until the failure is detected, a successor is elected and \
+         a replica confirms it"
     ),
     check!(
         "full-coverage",
@@ -504,7 +528,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         group_checks::hidden_replica,
-        "a replica's settings apply once it is the primary; hosted services keep their replicas private"
+        "a replica's settings apply once it is the primary; hosted services keep their replicas \
+         private"
     ),
     check!(
         "group-permission",
@@ -520,7 +545,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("role"),
         node_checks::promoted,
-        "a promoted replica may not know a lock that its primary granted; clients let it vote again after the restart delay"
+        "a promoted replica may not know a lock that its primary granted; clients let it vote \
+         again after the restart delay"
     ),
     check!(
         "versions-differ",
@@ -528,7 +554,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("redis_version"),
         quorum_checks::versions_differ,
-        "nodes of different versions are correct, but behave a little differently; an upgrade may have been forgotten"
+        "nodes of different versions are correct, but behave a little differently; an upgrade may \
+         have been forgotten"
     ),
 ];
 
@@ -590,21 +617,30 @@ mod tests {
     }
 
     fn with_info(fields: &[(&str, &str)]) -> ServerInfo {
-        let info = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let info =
+            fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         ServerInfo { info, speaks_resp3: true, ..ServerInfo::default() }
     }
 
     fn names(survey: &Survey) -> Vec<&'static str> {
-        CHECKS.iter().filter(|fault| !(fault.find)(survey).is_empty()).map(|fault| fault.name).collect()
+        CHECKS
+            .iter()
+            .filter(|fault| !(fault.find)(survey).is_empty())
+            .map(|fault| fault.name)
+            .collect()
     }
 
     /// The node-list fingerprints in a client's name show which step of a reconfiguration it is at.
     #[test]
     fn reports_clients_at_other_reconfiguration_steps() {
         let with = |next: Option<&str>, names: &[&str]| {
-            let clients = names.iter().map(|name| ((*name).to_owned(), "10.0.0.7".to_owned())).collect();
-            let server =
-                vec![ServerInfo { clients: Some(clients), ..with_info(&[]) }, with_info(&[]), with_info(&[])];
+            let clients =
+                names.iter().map(|name| ((*name).to_owned(), "10.0.0.7".to_owned())).collect();
+            let server = vec![
+                ServerInfo { clients: Some(clients), ..with_info(&[]) },
+                with_info(&[]),
+                with_info(&[]),
+            ];
             let lists = ("aa".to_owned(), next.map(str::to_owned));
             Survey { lists, is_changing_nodes: next.is_some(), ..survey(server) }
         };
@@ -642,8 +678,8 @@ mod tests {
         assert_eq!(names(&survey(vec![new(), new(), new()])), [""; 0]);
     }
 
-    /// Invariant: no suggested command exposes the default user's password, allows more memory than the
-    /// machine has, or makes a server restart without its data.
+    /// Invariant: no suggested command exposes the default user's password, allows more memory than
+    /// the machine has, or makes a server restart without its data.
     #[test]
     fn suggested_commands_are_safe() {
         let refuses = |why: &str| {
@@ -653,12 +689,16 @@ mod tests {
             survey(vec![ServerInfo { refused, ..with_info(&[("aof_enabled", "0")]) }])
         };
         let fix = |findings: Vec<Finding>| findings.into_iter().next().expect("a fault").fix;
-        let forbidden = refuses("NOPERM User app has no permissions to run the 'config|get' command");
+        let forbidden =
+            refuses("NOPERM User app has no permissions to run the 'config|get' command");
         assert_eq!(node_checks::queue_command_refused(&forbidden), []);
 
         let renamed = refuses("ERR unknown command 'CONFIG'");
         let durable = fix(node_checks::no_append_only_file(&renamed));
-        assert!(durable.commands.is_empty() && durable.advice.contains("new, empty server"), "{durable:?}");
+        assert!(
+            durable.commands.is_empty() && durable.advice.contains("new, empty server"),
+            "{durable:?}"
+        );
 
         let full = |machine: &str| {
             let info = [
@@ -698,14 +738,26 @@ mod tests {
             names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 100.0, 0.001)])),
             ["clock-rate", "clock-offset"]
         );
-        assert_eq!(names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 2e6, 0.02)])), [""; 0]);
-        // Fencing tokens are at risk if a quorum of the nodes' clocks is behind another node's. If all are equally far
-        // behind the client's, only the client is reported.
+        assert_eq!(
+            names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 2e6, 0.02)])),
+            [""; 0]
+        );
+        // Fencing tokens are at risk if a quorum of the nodes' clocks is behind another node's. If
+        // all are equally far behind the client's, only the client is reported.
         let behind = |uncertainty| clock(-11e6, 0.0, uncertainty, 0.001);
         let found = names(&survey(vec![accurate(), behind(100.0), behind(100.0)]));
         assert_eq!(found, ["fencing-clocks", "clock-offset", "client-clock"]);
-        assert!(!names(&survey(vec![accurate(), behind(100.0), behind(2e6)])).contains(&"fencing-clocks"));
-        assert!(!names(&survey(vec![accurate(), accurate(), behind(100.0)])).contains(&"fencing-clocks"));
-        assert_eq!(names(&survey(vec![behind(100.0), behind(100.0), behind(100.0)])), ["client-clock"]);
+        assert!(
+            !names(&survey(vec![accurate(), behind(100.0), behind(2e6)]))
+                .contains(&"fencing-clocks")
+        );
+        assert!(
+            !names(&survey(vec![accurate(), accurate(), behind(100.0)]))
+                .contains(&"fencing-clocks")
+        );
+        assert_eq!(
+            names(&survey(vec![behind(100.0), behind(100.0), behind(100.0)])),
+            ["client-clock"]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Checks that compare the node lists and the prefixes of the connected clients with this command's.
+//! Checks that compare the node lists and the prefixes of the connected clients with this
+//! command's.
 
 use super::model::{Finding, Survey};
 use super::quorum_checks::quorum_finding;
@@ -32,7 +33,8 @@ impl Lists {
 /// Connected clients, each as `name at host`, with its lists.
 pub struct Clients(Vec<(String, Lists)>);
 
-/// Splits a client name of the form `name@lists/prefix`. The lists and the optional prefix are fingerprints.
+/// Splits a client name of the form `name@lists/prefix`. The lists and the optional prefix are
+/// fingerprints.
 pub fn parse_client_name(name: &str) -> Option<(&str, &str, &str)> {
     let (name, lists) = name.rsplit_once('@')?;
     let (lists, prefix) = lists.split_once('/').unwrap_or((lists, ""));
@@ -55,7 +57,8 @@ impl Clients {
         clients.sort();
         clients.dedup();
         let clients = clients.into_iter().filter_map(|(name, host)| {
-            let (name, lists, _) = parse_client_name(name).filter(|(.., prefix)| has_prefix(prefix))?;
+            let (name, lists, _) =
+                parse_client_name(name).filter(|(.., prefix)| has_prefix(prefix))?;
             let has = |wanted: &String| lists.split('+').any(|list| list == wanted);
             let lists = match (has(present), next.as_ref().map(has), lists.contains('+')) {
                 (true, Some(true), _) | (true, None, false) => Lists::Same,
@@ -75,17 +78,23 @@ impl Clients {
 
     /// Counts and names the clients with these lists. `None` if there are none.
     fn describe(&self, lists: Lists) -> Option<String> {
-        let names: Vec<_> =
-            self.0.iter().filter(|client| client.1 == lists).map(|(name, _)| name.clone()).collect();
+        let names: Vec<_> = self
+            .0
+            .iter()
+            .filter(|client| client.1 == lists)
+            .map(|(name, _)| name.clone())
+            .collect();
         let has = if names.len() == 1 { "has" } else { "have" };
         (!names.is_empty()).then(|| enumerate(&names, &format!("{has} {}", lists.label())))
     }
 
     /// Describes the clients that are not at this command's step. `None` if there are none.
     fn at_other_steps(&self, survey: &Survey) -> Option<String> {
-        // A client that seems unrelated may still have the old list: in another spelling, or at the last step.
+        // A client that seems unrelated may still have the old list: in another spelling, or at the
+        // last step.
         let unrelated = survey.is_changing_nodes.then_some(Lists::Unrelated);
-        let steps = [Lists::PresentOnly, Lists::NextOnly, Lists::AnotherToo].into_iter().chain(unrelated);
+        let steps =
+            [Lists::PresentOnly, Lists::NextOnly, Lists::AnotherToo].into_iter().chain(unrelated);
         let description: Vec<_> = steps.filter_map(|lists| self.describe(lists)).collect();
         (!description.is_empty()).then(|| description.join(", "))
     }
@@ -113,14 +122,15 @@ pub fn step_skipped(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn step_open(survey: &Survey) -> Vec<Finding> {
-    let fix = "wait until all clients have the lists that this command has, written in the same way, then check again";
+    let fix = "wait until all clients have the lists that this command has, written in the same \
+               way, then check again";
     let description = Clients::with_this_prefix(survey).at_other_steps(survey);
     description.map_or_else(Vec::new, |description| quorum_finding(description, fix))
 }
 
 pub fn other_prefix(survey: &Survey) -> Vec<Finding> {
-    let fix =
-        "check again with their --prefix; if this change does not concern them, add --ignore other-prefix";
+    let fix = "check again with their --prefix; if this change does not concern them, add \
+               --ignore other-prefix";
     let description = Clients::with_another_prefix(survey).at_other_steps(survey);
     description.map_or_else(Vec::new, |description| {
         quorum_finding(format!("with another prefix, {description}"), fix)
@@ -146,7 +156,11 @@ pub fn unused_prefix(survey: &Survey) -> Vec<Finding> {
         prefix => format!("this command has the prefix {prefix:?}"),
     };
     quorum_finding(
-        format!("{own}, unlike every connected client: {}", enumerate(&others, "with another prefix")),
-        "to share their locks, give every command their --prefix; if they only share the servers, do nothing",
+        format!(
+            "{own}, unlike every connected client: {}",
+            enumerate(&others, "with another prefix")
+        ),
+        "to share their locks, give every command their --prefix; if they only share the servers, \
+         do nothing",
     )
 }

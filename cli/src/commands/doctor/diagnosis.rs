@@ -27,12 +27,13 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
         only.is_empty() || is_named(only, check) || (checks_a_step && check.name == "other-prefix")
     };
     let checks_availability = only.iter().any(|name| name == availability::NAME);
-    for check in CHECKS
-        .iter()
-        .filter(|check| is_selected(check) || (checks_availability && availability::includes(check)))
-    {
+    for check in CHECKS.iter().filter(|check| {
+        is_selected(check) || (checks_availability && availability::includes(check))
+    }) {
         let mut found = (check.find)(survey);
-        found.retain(|finding| is_selected(check) || availability::is_affected(survey, check, finding));
+        found.retain(|finding| {
+            is_selected(check) || availability::is_affected(survey, check, finding)
+        });
         findings.extend(found.into_iter().map(|finding| (check, finding)));
         if is_named(ignore, check) {
             continue;
@@ -55,8 +56,8 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
                 _ => false,
             };
         let is_reachable = survey.reachable().any(|(index, ..)| lacking.contains(&index));
-        // Report the check as incomplete, unless only unreachable nodes lack the information. Those are already
-        // reported by `unreachable` or `denied`, except under `--only`.
+        // Report the check as incomplete, unless only unreachable nodes lack the information. Those
+        // are already reported by `unreachable` or `denied`, except under `--only`.
         if is_reachable || is_requested {
             let needs = if is_reachable { check.needs } else { Needs::Connection };
             let servers = lacking.iter().filter_map(|index| survey.servers.get(*index));
@@ -66,7 +67,8 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     }
     for ((is_optional, (missing, advice), nodes), checks) in gaps {
         let nodes: Vec<_> = nodes.iter().map(|index| format!("n{}", index + 1)).collect();
-        let what = format!("could not check {}: {missing} on {}", checks.join(", "), nodes.join(", "));
+        let what =
+            format!("could not check {}: {missing} on {}", checks.join(", "), nodes.join(", "));
         let check = if is_optional { &LIMITED_ACCESS } else { &UNCHECKED };
         findings.push((check, Finding { node: None, what, fix: Fix::advice(advice) }));
     }
@@ -81,8 +83,8 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
         Needs::Nothing => true,
         Needs::Connection => server.error.is_none(),
         Needs::Info(name) | Needs::Setting(name) => setting(server, name).is_some(),
-        // Require precise clock readings only if this check was selected with `--only`. Over a slow link, getting them
-        // takes minutes.
+        // Require precise clock readings only if this check was selected with `--only`. Over a slow
+        // link, getting them takes minutes.
         Needs::ClockRate if is_requested => {
             server.clock.is_some_and(|clock| clock.rate_uncertainty <= MAX_DRIFT / 2.0)
         }
@@ -94,19 +96,24 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
     let servers = survey.servers.iter().enumerate();
     // Clocks, clients and counters are checked on primaries only.
     let concerns_replicas = matches!(needs, Needs::Info(_) | Needs::Setting(_));
-    let has_lacking_replica =
-        |index| concerns_replicas && survey.replicas_of(index).any(|(_, replica)| !provides(replica));
-    let lacking = servers.filter(|(index, server)| !provides(server) || has_lacking_replica(*index));
+    let has_lacking_replica = |index| {
+        concerns_replicas && survey.replicas_of(index).any(|(_, replica)| !provides(replica))
+    };
+    let lacking =
+        servers.filter(|(index, server)| !provides(server) || has_lacking_replica(*index));
     let lacking: Vec<_> = lacking.map(|(index, _)| index).collect();
-    // Every working client is connected to a majority of its nodes. So all clients are still seen if only a minority
-    // denies `CLIENT LIST`.
+    // Every working client is connected to a majority of its nodes. So all clients are still seen
+    // if only a minority denies `CLIENT LIST`.
     let is_minority = lists(survey.probes.iter().enumerate(), |(_, node)| node.status.list)
         .iter()
-        .all(|(_, list)| 2 * list.iter().filter(|(index, _)| lacking.contains(index)).count() < list.len());
+        .all(|(_, list)| {
+            2 * list.iter().filter(|(index, _)| lacking.contains(index)).count() < list.len()
+        });
     if needs == Needs::ClientList && is_minority { Vec::new() } else { lacking }
 }
 
-/// Returns a description of the information that a check could not get, and advice on what to do instead.
+/// Returns a description of the information that a check could not get, and advice on what to do
+/// instead.
 fn explain<'a>(
     needs: Needs,
     mut servers: impl Iterator<Item = &'a ServerInfo>,
@@ -127,7 +134,8 @@ fn explain<'a>(
         ),
         Needs::ClientList => (
             "CLIENT LIST is not available",
-            "use a user with +client|list and +client|setname, or confirm in your deployment which nodes each client has",
+            "use a user with +client|list and +client|setname, or confirm in your deployment \
+             which nodes each client has",
         ),
         Needs::Samples => (
             "no further connection has shown a marker or a replication ID",

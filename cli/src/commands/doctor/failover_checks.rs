@@ -1,5 +1,5 @@
-//! Checks of the settings that determine how long a replicated group's failover takes, or that prevent a failover or
-//! stop locks.
+//! Checks of the settings that determine how long a replicated group's failover takes, or that
+//! prevent a failover or stop locks.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use super::node_checks::{setting, setting_number};
 /// The estimated time that the Sentinels or the cluster need to elect a new primary.
 const ELECTION: Duration = Duration::from_secs(1);
 
-/// How long after a failover the new primary's extensions start to count, if the address has `confirm`.
+/// How long after a failover the new primary's extensions start to count, if the address has
+/// `confirm`.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
 /// The assumed speed of a full synchronisation, in bytes of the primary's memory per second.
@@ -18,16 +19,16 @@ const SYNC_RATE: u64 = 50_000_000;
 
 /// A lock survives an outage if its TTL is at least this multiple of the outage's length.
 ///
-/// `run` stops its command 0.74 TTL after the last renewal. That renewal may be 0.1 TTL old when the outage begins, and
-/// the first retry after the outage may come 0.05 TTL late.
+/// `run` stops its command 0.74 TTL after the last renewal. That renewal may be 0.1 TTL old when
+/// the outage begins, and the first retry after the outage may come 0.05 TTL late.
 const TTL_PER_OUTAGE: f64 = 1.8;
 
-/// Like [`TTL_PER_OUTAGE`], for an address without `confirm`. Locks are then renewed after a third of the TTL instead
-/// of a tenth.
+/// Like [`TTL_PER_OUTAGE`], for an address without `confirm`. Locks are then renewed after a third
+/// of the TTL instead of a tenth.
 const TTL_PER_OUTAGE_UNCONFIRMED: f64 = 2.9;
 
-/// Reports the TTL that a held lock needs to survive a failover. Applies to a single node only: with several,
-/// the others keep the lock valid.
+/// Reports the TTL that a held lock needs to survive a failover. Applies to a single node only:
+/// with several, the others keep the lock valid.
 pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
     if survey.endpoints.len() > 1 {
         return Vec::new();
@@ -42,13 +43,17 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
         }
         if group.confirm > Some(0) {
             let delay = sync_delay(survey, index);
-            outage = outage.saturating_add(PREDECESSOR_WAIT).saturating_add(Duration::from_secs(delay));
+            outage =
+                outage.saturating_add(PREDECESSOR_WAIT).saturating_add(Duration::from_secs(delay));
             causes.extend((delay > 0).then(|| format!("repl-diskless-sync-delay {delay}")));
             let copy = copy_time(survey, index);
             outage = outage.saturating_add(Duration::from_secs(copy));
-            causes.extend((copy > 0).then(|| format!("an estimated {copy} s to copy the data to a replica")));
+            causes.extend(
+                (copy > 0).then(|| format!("an estimated {copy} s to copy the data to a replica")),
+            );
         }
-        let factor = if group.confirm > Some(0) { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
+        let factor =
+            if group.confirm > Some(0) { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
         let ttl = (outage.as_secs_f64() * factor).ceil();
         let causes = causes.join(" and ");
         let what = match (&detection, causes.is_empty()) {
@@ -56,47 +61,65 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
                 format!("needs a TTL of {ttl}s for held locks to outlast a failover, with {causes}")
             }
             (None, is_empty) => format!(
-                "needs a TTL of {ttl}s{}, plus {factor} times the time to detect a failure, for held locks to outlast a \
-                 failover. That time could not be read",
+                "needs a TTL of {ttl}s{}, plus {factor} times the time to detect a failure, for \
+                 held locks to outlast a failover. That time could not be read",
                 if is_empty { String::new() } else { format!(" with {causes}") }
             ),
         };
         let advice = match detection {
-            Some(_) if survey.ttl.as_secs_f64() >= ttl => format!("nothing: the TTL of {:?} is enough", survey.ttl),
+            Some(_) if survey.ttl.as_secs_f64() >= ttl => {
+                format!("nothing: the TTL of {:?} is enough", survey.ttl)
+            }
             Some(_) => format!(
-                "give every client --restart-delay {ttl}s, and then use --ttl {ttl}s; or lower these settings on all \
-                 servers. With the TTL of {:?}, a failover may end held locks",
+                "give every client --restart-delay {ttl}s, and then use --ttl {ttl}s; or lower \
+                 these settings on all servers. With the TTL of {:?}, a failover may end held \
+                 locks",
                 survey.ttl
             ),
-            None => "look up down-after-milliseconds, cluster-node-timeout or your provider's failover time. Every \
-                     client's --restart-delay must cover the TTL"
+            None => "look up down-after-milliseconds, cluster-node-timeout or your provider's \
+                     failover time. Every client's --restart-delay must cover the TTL"
                 .to_owned(),
         };
         Some((what, Fix::advice(advice)))
     })
 }
 
-/// Returns how long it takes to detect a crash of the primary, and the name and value of the setting responsible.
+/// Returns how long it takes to detect a crash of the primary, and the name and value of the
+/// setting responsible.
 fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
-    if let Some(time) = survey.members.get(index)?.seeds.iter().filter_map(|seed| seed.down_after).max() {
+    if let Some(time) =
+        survey.members.get(index)?.seeds.iter().filter_map(|seed| seed.down_after).max()
+    {
         return Some((time, format!("down-after-milliseconds {}", time.as_millis())));
     }
-    let in_cluster =
-        survey.servers_of(index).filter(|(_, server)| setting(server, "cluster-enabled") == Some("1"));
-    let millis = in_cluster.filter_map(|(_, server)| setting_number(server, "cluster-node-timeout")).max()?;
+    let in_cluster = survey
+        .servers_of(index)
+        .filter(|(_, server)| setting(server, "cluster-enabled") == Some("1"));
+    let millis = in_cluster
+        .filter_map(|(_, server)| setting_number(server, "cluster-node-timeout"))
+        .max()?;
     // Add half the timeout, which the cluster's nodes may need to exchange their failure reports.
-    Some((Duration::from_millis(millis.saturating_add(millis / 2)), format!("cluster-node-timeout {millis}")))
+    Some((
+        Duration::from_millis(millis.saturating_add(millis / 2)),
+        format!("cluster-node-timeout {millis}"),
+    ))
 }
 
-/// The longest delay, in seconds, before a new primary starts the full synchronisation of its first replica.
+/// The longest delay, in seconds, before a new primary starts the full synchronisation of its first
+/// replica.
 fn sync_delay(survey: &Survey, index: usize) -> u64 {
-    let diskless =
-        survey.servers_of(index).filter(|(_, server)| setting(server, "repl-diskless-sync") == Some("yes"));
-    diskless.filter_map(|(_, server)| setting_number(server, "repl-diskless-sync-delay")).max().unwrap_or(0)
+    let diskless = survey
+        .servers_of(index)
+        .filter(|(_, server)| setting(server, "repl-diskless-sync") == Some("yes"));
+    diskless
+        .filter_map(|(_, server)| setting_number(server, "repl-diskless-sync-delay"))
+        .max()
+        .unwrap_or(0)
 }
 
-/// Estimates the seconds that a full synchronisation takes once it has begun, from the size of the data and from the duration
-/// of the last snapshot. A snapshot is written and then loaded, so that duration counts twice, less a second for its rounding.
+/// Estimates the seconds that a full synchronisation takes once it has begun, from the size of the
+/// data and from the duration of the last snapshot. A snapshot is written and then loaded, so that
+/// duration counts twice, less a second for its rounding.
 fn copy_time(survey: &Survey, index: usize) -> u64 {
     let estimates = survey.servers_of(index).map(|(_, server)| {
         let number = |field| setting_number(server, field).unwrap_or(0);
@@ -111,7 +134,8 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |index, _| {
         let seeds = &survey.members.get(index).filter(|members| !members.seeds.is_empty())?.seeds;
         let all_replicas_have = |name, value| {
-            let mut settings = survey.replicas_of(index).map(|(_, server)| setting(server, name)).peekable();
+            let mut settings =
+                survey.replicas_of(index).map(|(_, server)| setting(server, name)).peekable();
             settings.peek().is_some() && settings.all(|setting| setting == Some(value))
         };
         let quorums: Vec<_> = seeds.iter().filter_map(|seed| seed.quorum).collect();
@@ -138,10 +162,13 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
 pub fn full_coverage(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |index, _| {
         let mut shards = survey.servers_of(index).filter(|(_, server)| server.has_other_shards);
-        shards.find(|(_, server)| setting(server, "cluster-require-full-coverage") == Some("yes"))?;
+        shards
+            .find(|(_, server)| setting(server, "cluster-require-full-coverage") == Some("yes"))?;
         Some((
             "stops all locks while any shard is down: cluster-require-full-coverage yes".to_owned(),
-            Fix::advice("set it to no on every node of the cluster, if your other applications allow that"),
+            Fix::advice(
+                "set it to no on every node of the cluster, if your other applications allow that",
+            ),
         ))
     })
 }

@@ -1,4 +1,5 @@
-//! Examines the seeds and replicas of a replicated group. The primary is examined like any other node.
+//! Examines the seeds and replicas of a replicated group. The primary is examined like any other
+//! node.
 
 use std::time::Duration;
 
@@ -31,12 +32,17 @@ impl Members {
                 replica.name = endpoint.sanitize(&replica.name);
             } else if is_unrelated(&server, primary) {
                 let why = "this address leads to a server outside the group".to_owned();
-                server = ServerInfo { error: Some(ProbeError::Unreachable(why)), ..ServerInfo::default() };
+                server = ServerInfo {
+                    error: Some(ProbeError::Unreachable(why)),
+                    ..ServerInfo::default()
+                };
             }
             (replica, server)
         });
-        let (seeds, replicas) =
-            tokio::join!(builder.diagnose_seeds(&endpoint.node, &endpoint.info, timeout), join_all(replicas));
+        let (seeds, replicas) = tokio::join!(
+            builder.diagnose_seeds(&endpoint.node, &endpoint.info, timeout),
+            join_all(replicas)
+        );
         Self { seeds, replicas }
     }
 
@@ -47,11 +53,12 @@ impl Members {
     }
 }
 
-/// Whether a replica's announced address leads to a server outside the group, as can happen behind NAT or a
-/// tunnel. The replication ID is compared only after the initial synchronisation, before which it differs
-/// anyway.
+/// Whether a replica's announced address leads to a server outside the group, as can happen behind
+/// NAT or a tunnel. The replication ID is compared only after the initial synchronisation, before
+/// which it differs anyway.
 fn is_unrelated(replica: &ServerInfo, primary: &ServerInfo) -> bool {
     let field = |name: &str| replica.info.get(name).map(String::as_str);
     let has_other_history = replica.info.get("master_replid") != primary.info.get("master_replid");
-    field("role") == Some("master") || (field("master_link_status") == Some("up") && has_other_history)
+    field("role") == Some("master")
+        || (field("master_link_status") == Some("up") && has_other_history)
 }

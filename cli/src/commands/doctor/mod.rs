@@ -21,7 +21,9 @@ use futures::future::join_all;
 use redquorum::{BuildError, Health, NodeFault};
 
 use crate::client::data_ages::DataAges;
-use crate::client::nodes::{NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes};
+use crate::client::nodes::{
+    NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes,
+};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
 use crate::config::endpoint::Endpoint;
@@ -37,8 +39,8 @@ use report::{list, show, value};
 
 /// Finds what is wrong with the nodes, why it matters, and how to fix it.
 ///
-/// It prints commands that fix the faults, for you to paste. It writes only what any client writes, and test locks that
-/// it releases again.
+/// It prints commands that fix the faults, for you to paste. It writes only what any client writes,
+/// and test locks that it releases again.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks are in danger")]
 pub struct Args {
@@ -99,8 +101,8 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     // The restart delay defaults to the TTL, so the client must be built with the TTL under test.
     let config = &Config { ttl: Some(ttl), ..config.clone() };
     let probing = async {
-        // A configuration that the library rejects is an error here too, except for a duplicate node, which
-        // `same-server` reports.
+        // A configuration that the library rejects is an error here too, except for a duplicate
+        // node, which `same-server` reports.
         let redlock = match connect_observer(config).await {
             Err(BuildError::DuplicateNode { .. }) => return Ok(Default::default()),
             Err(error) => return Err(Failure::from(error)),
@@ -119,27 +121,31 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     let endpoints = config.all_nodes().filter_map(|node| config.endpoint(node)).enumerate();
     let endpoints: Vec<_> =
         endpoints.map(|(index, endpoint)| at_primary(endpoint, probes.get(index))).collect();
-    let mut servers =
-        join_all(endpoints.iter().map(|endpoint| probe::probe_with_timeout(endpoint, config, args.clocks)))
-            .await;
+    let mut servers = join_all(
+        endpoints.iter().map(|endpoint| probe::probe_with_timeout(endpoint, config, args.clocks)),
+    )
+    .await;
     for ((server, node), address) in servers.iter_mut().zip(&probes).zip(config.all_nodes()) {
-        // If no primary was found, the probe has reached a seed or a Sentinel. Discard its results, since they do not
-        // describe the node.
+        // If no primary was found, the probe has reached a seed or a Sentinel. Discard its results,
+        // since they do not describe the node.
         let is_sentinel = ["redis_mode", "server_mode"]
             .iter()
             .any(|field| server.info.get(*field).is_some_and(|mode| mode == "sentinel"));
-        if let (Health::Down(why), true) = (&node.status.health, address.is_group() || is_sentinel) {
+        if let (Health::Down(why), true) = (&node.status.health, address.is_group() || is_sentinel)
+        {
             let is_denied = node.status.fault == Some(NodeFault::LoginRefused);
             let error = if is_denied { ProbeError::Denied } else { ProbeError::NoPrimary };
             *server = ServerInfo { error: Some(error(why.clone())), ..ServerInfo::default() };
         }
     }
-    let members =
-        endpoints.iter().zip(&servers).map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
+    let members = endpoints
+        .iter()
+        .zip(&servers)
+        .map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
     let members = join_all(members).await;
     let topology_error = topology_error(config, &probes).await;
-    // The default reply timeout adapts to the round trip. Accept up to a quarter of the TTL, so that a lock can still
-    // be renewed in time.
+    // The default reply timeout adapts to the round trip. Accept up to a quarter of the TTL, so
+    // that a lock can still be renewed in time.
     let max_adaptive_timeout = ttl / 4;
     Ok(Survey {
         ages: DataAges::of(config, probes.iter().map(|node| &node.status)),
@@ -158,10 +164,14 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     })
 }
 
-/// The server that holds a node's locks: for a Sentinel or cluster address, the primary that the client found.
+/// The server that holds a node's locks: for a Sentinel or cluster address, the primary that the
+/// client found.
 fn at_primary(endpoint: Endpoint, node: Option<&NodeProbe>) -> Endpoint {
-    let primary = node.and_then(|node| node.status.group.as_ref()?.primary.as_ref()?.rsplit_once(':'));
+    let primary =
+        node.and_then(|node| node.status.group.as_ref()?.primary.as_ref()?.rsplit_once(':'));
     primary
-        .and_then(|(host, port)| Some(endpoint.at(host.trim_matches(['[', ']']), port.parse().ok()?)))
+        .and_then(|(host, port)| {
+            Some(endpoint.at(host.trim_matches(['[', ']']), port.parse().ok()?))
+        })
         .unwrap_or(endpoint)
 }

@@ -1,4 +1,5 @@
-//! The doctor's data types: the information collected from the nodes, the checks, and their findings.
+//! The doctor's data types: the information collected from the nodes, the checks, and their
+//! findings.
 
 use std::time::Duration;
 
@@ -106,13 +107,15 @@ pub struct Survey {
     /// One entry per node. For a replicated group, it describes the primary.
     pub servers: Vec<ServerInfo>,
     pub members: Vec<Members>,
-    /// Why a client refuses to start, if the nodes are Sentinels, replicas or a misconfigured group.
+    /// Why a client refuses to start, if the nodes are Sentinels, replicas or a misconfigured
+    /// group.
     pub topology_error: Option<String>,
     /// The library's view of each node. Empty if it rejected the list because of a duplicate.
     pub probes: Vec<NodeProbe>,
     /// Fingerprints of the current and the next node list, as they appear in client names.
     pub lists: (String, Option<String>),
-    /// Whether a change of nodes is under way: this command has a next list, or selects the check of a step.
+    /// Whether a change of nodes is under way: this command has a next list, or selects the check
+    /// of a step.
     pub is_changing_nodes: bool,
     /// Fingerprint of the key prefix. Clients with a different prefix share no locks with this one.
     pub prefix_fingerprint: String,
@@ -124,19 +127,21 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// The status of the node's replicated group, if its address uses discovery or a `confirm` of at least 1.
+    /// The status of the node's replicated group, if its address uses discovery or a `confirm` of
+    /// at least 1.
     pub fn group(&self, index: usize) -> Option<&GroupStatus> {
         let group = self.probes.get(index)?.status.group.as_ref()?;
         (group.primary.is_some() || group.confirm > Some(0)).then_some(group)
     }
 
-    /// The `confirm` option of the node's address. `None` if it has no such option, or is not a replicated group.
+    /// The `confirm` option of the node's address. `None` if it has no such option, or is not a
+    /// replicated group.
     pub fn confirm(&self, index: usize) -> Option<u8> {
         self.probes.get(index)?.status.group.as_ref()?.confirm
     }
 
-    /// Whether any node's address has `confirm` of at least 1. Such a node is safe across failovers only with the
-    /// restart delay.
+    /// Whether any node's address has `confirm` of at least 1. Such a node is safe across failovers
+    /// only with the restart delay.
     pub fn has_confirmed_group(&self) -> bool {
         (0..self.probes.len()).any(|index| self.confirm(index) > Some(0))
     }
@@ -148,7 +153,11 @@ impl Survey {
 
     /// The node's primary, followed by the replicas that could be examined.
     pub fn servers_of(&self, index: usize) -> impl Iterator<Item = (&Endpoint, &ServerInfo)> {
-        self.endpoints.get(index).zip(self.servers.get(index)).into_iter().chain(self.replicas_of(index))
+        self.endpoints
+            .get(index)
+            .zip(self.servers.get(index))
+            .into_iter()
+            .chain(self.replicas_of(index))
     }
 
     /// The reachable nodes without duplicates, so that each server's faults are reported once.
@@ -175,7 +184,8 @@ impl Survey {
     }
 }
 
-/// The information that a check requires from a server. Without it, the check cannot count as passed.
+/// The information that a check requires from a server. Without it, the check cannot count as
+/// passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
     Nothing,

@@ -19,14 +19,21 @@ const LOCK_COMMANDS: [&str; 7] = ["SET", "GET", "DEL", "PEXPIRE", "PTTL", "EVAL"
 /// Those of [`LOCK_COMMANDS`] that are needed only by scripts.
 const SCRIPT_COMMANDS: [&str; 6] = ["GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA"];
 
-/// The library's default probe interval, and therefore the longest time that a connection stays idle.
+/// The library's default probe interval, and therefore the longest time that a connection stays
+/// idle.
 const PROBE_INTERVAL_SECS: u64 = 5;
 
-/// It offers no way to skip the delay, because a node that has lost a held lock looks exactly like a new one.
-pub const WAIT_FOR_RESTART_DELAY: &str = "wait until any forgotten lock has expired. If a node was neither just set up nor restarted, find out why it lost its data";
+/// It offers no way to skip the delay, because a node that has lost a held lock looks exactly like
+/// a new one.
+pub const WAIT_FOR_RESTART_DELAY: &str = "wait until any forgotten lock has expired. If a node \
+                                          was neither just set up nor restarted, find out why it \
+                                          lost its data";
 
 /// Runs `check` on each distinct reachable node.
-fn each(survey: &Survey, check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>) -> Vec<Finding> {
+fn each(
+    survey: &Survey,
+    check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>,
+) -> Vec<Finding> {
     let found = survey.distinct().filter_map(|(index, endpoint, server)| {
         let (what, fix) = check(endpoint, server)?;
         Some(Finding { node: Some(index), what, fix })
@@ -60,7 +67,8 @@ pub fn each_replica(
     check: impl Fn(usize, &Endpoint, &ServerInfo) -> Option<(String, Fix)>,
 ) -> Vec<Finding> {
     let nodes = survey.distinct().map(|(index, ..)| index);
-    let replicas = nodes.flat_map(|index| survey.replicas_of(index).map(move |replica| (index, replica)));
+    let replicas =
+        nodes.flat_map(|index| survey.replicas_of(index).map(move |replica| (index, replica)));
     let found = replicas.filter_map(|(index, (endpoint, server))| {
         let (what, fix) = check(index, endpoint, server)?;
         Some(Finding {
@@ -77,7 +85,9 @@ fn each_plain(
     survey: &Survey,
     check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>,
 ) -> Vec<Finding> {
-    unless(each(survey, check), |index| survey.group(index).is_some() || survey.topology_error.is_some())
+    unless(each(survey, check), |index| {
+        survey.group(index).is_some() || survey.topology_error.is_some()
+    })
 }
 
 fn unless(mut findings: Vec<Finding>, is_exempt: impl Fn(usize) -> bool) -> Vec<Finding> {
@@ -107,36 +117,46 @@ fn admin(endpoint: &Endpoint, server: &ServerInfo) -> String {
 
 /// Advises an edit of the server's own configuration, to make a command last.
 ///
-/// No hint offers `CONFIG REWRITE`. It fails on a mounted file, and a flag overrides its result. It also copies `--loadmodule` flags
-/// into the file, so that Redis 8's official image no longer starts (redis/redis#14178).
+/// No hint offers `CONFIG REWRITE`. It fails on a mounted file, and a flag overrides its result. It
+/// also copies `--loadmodule` flags into the file, so that Redis 8's official image no longer
+/// starts (redis/redis#14178).
 fn persist(edit: &str) -> String {
     format!(
-        "also {edit} the server's configuration file or flags, or the next restart undoes this. Avoid CONFIG REWRITE, \
-         after which a server with modules may not start"
+        "also {edit} the server's configuration file or flags, or the next restart undoes this. \
+         Avoid CONFIG REWRITE, after which a server with modules may not start"
     )
 }
 
 /// Suggests how to apply `settings` now, and keep them across restarts.
 fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]) -> Fix {
-    let lines =
-        || settings.iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join("\", \"");
+    let lines = || {
+        settings
+            .iter()
+            .map(|(name, value)| format!("{name} {value}"))
+            .collect::<Vec<_>>()
+            .join("\", \"")
+    };
     if server.refused.iter().any(|(name, why)| *name == "CONFIG GET" && is_unknown(why)) {
-        // A server that restarts with `appendonly` newly enabled loads the empty AOF instead of its snapshot.
+        // A server that restarts with `appendonly` newly enabled loads the empty AOF instead of its
+        // snapshot.
         let (first, then) = match settings.iter().any(|(name, _)| *name == "appendonly") {
             true => (
                 "change its parameters at your provider, or replace it by a new, empty server with",
-                "in its configuration: without CONFIG, a restart with these settings would lose all data",
+                "in its configuration: without CONFIG, a restart with these settings would lose \
+                 all data",
             ),
             false => (
                 "put",
-                "into your provider's parameters, or into the server's configuration and restart it: it has no CONFIG",
+                "into your provider's parameters, or into the server's configuration and restart \
+                 it: it has no CONFIG",
             ),
         };
         return Fix::advice(format!("{first} \"{}\" {then}", lines())).and(RESTART);
     }
     let cli = admin(endpoint, server);
-    let commands =
-        settings.iter().map(|(name, value)| format!("{cli} CONFIG SET {name} {}", shell_quote(value)));
+    let commands = settings
+        .iter()
+        .map(|(name, value)| format!("{cli} CONFIG SET {name} {}", shell_quote(value)));
     Fix::command(commands.collect::<Vec<_>>().join(" && "))
         .and(&persist(&format!("put \"{}\" into", lines())))
 }
@@ -145,7 +165,8 @@ fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]
 fn allow(endpoint: &Endpoint, server: &ServerInfo, permissions: &[String]) -> Fix {
     let cli = admin(endpoint, server);
     let quoted: Vec<_> = permissions.iter().map(|permission| shell_quote(permission)).collect();
-    let command = format!("{cli} ACL SETUSER {} {}", shell_quote(endpoint.user()), quoted.join(" "));
+    let command =
+        format!("{cli} ACL SETUSER {} {}", shell_quote(endpoint.user()), quoted.join(" "));
     let edit = format!("add \"{}\" to this user's rule in", permissions.join(" "));
     match setting(server, "aclfile") {
         Some(file) if !file.is_empty() => Fix::command(format!("{command} && {cli} ACL SAVE"))
@@ -178,12 +199,17 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
             ProbeError::Unreachable(why) => (why, NodeFault::Other),
             ProbeError::Rejected(why, fault) => (why, *fault),
             ProbeError::Stalled(what) => {
-                return Some(Finding { node: Some(index), what: what.clone(), fix: Fix::advice(STALLED) });
+                return Some(Finding {
+                    node: Some(index),
+                    what: what.clone(),
+                    fix: Fix::advice(STALLED),
+                });
             }
             ProbeError::Denied(_) | ProbeError::NoPrimary(_) => return None,
         };
         let has_replied = matches!(error, ProbeError::Rejected(..));
-        // Without a reply, prefer the library's error, which is more specific for some failures such as TLS.
+        // Without a reply, prefer the library's error, which is more specific for some failures
+        // such as TLS.
         if !has_replied
             && let Some(node) = survey.probes.get(index)
             && let Health::Down(trouble) = &node.status.health
@@ -193,10 +219,15 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
         }
         if has_replied || rejects_connections(fault) {
             let fix = Fix::advice(advice_on_refusal(fault));
-            return Some(Finding { node: Some(index), what: format!("rejects connections: {why}"), fix });
+            return Some(Finding {
+                node: Some(index),
+                what: format!("rejects connections: {why}"),
+                fix,
+            });
         }
         let fix = Fix::advice(
-            advice_on_connection(fault).unwrap_or("start the server, or check the firewall and the route"),
+            advice_on_connection(fault)
+                .unwrap_or("start the server, or check the firewall and the route"),
         );
         Some(Finding { node: Some(index), what: format!("cannot be reached: {why}"), fix })
     });
@@ -207,15 +238,17 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
     each_error(survey, |endpoint, error| match error {
         ProbeError::Denied(why) => Some((
             format!("refuses \"{}\": {why}", endpoint.user()),
-            Fix::advice("correct the user and the password in the address: redis://user:password@host"),
+            Fix::advice(
+                "correct the user and the password in the address: redis://user:password@host",
+            ),
         )),
         _ => None,
     })
 }
 
 pub fn replica(survey: &Survey) -> Vec<Finding> {
-    // If the configured nodes are members of one replicated group, `REPLICAOF NO ONE` would be the wrong advice.
-    // Another check suggests the group's address.
+    // If the configured nodes are members of one replicated group, `REPLICAOF NO ONE` would be the
+    // wrong advice. Another check suggests the group's address.
     if survey.topology_error.is_some() {
         return Vec::new();
     }
@@ -223,14 +256,17 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
         let primary = is_replica(server).then(|| info(server, "master_host").unwrap_or("?"))?;
         let port = info(server, "master_port").unwrap_or("?");
         let cli = admin(endpoint, server);
-        let caution = "do not run this if any client takes these locks on the primary instead, as after a failover: a lock \
-                       could then have two holders. In that case, name the primary in this node's place";
+        let caution = "do not run this if any client takes these locks on the primary instead, as \
+                       after a failover: a lock could then have two holders. In that case, name \
+                       the primary in this node's place";
         // A replica is read-only, so its marker can be deleted only after promotion.
         let marker = endpoint.delete(format!("{}redquorum:node", survey.prefix).as_bytes());
         Some((
             format!("is a replica of {primary}, port {port}"),
-            Fix::command(format!("{cli} REPLICAOF NO ONE && {marker}"))
-                .and(&format!("{caution}. If you run it, {}", persist("remove any replicaof from"))),
+            Fix::command(format!("{cli} REPLICAOF NO ONE && {marker}")).and(&format!(
+                "{caution}. If you run it, {}",
+                persist("remove any replicaof from")
+            )),
         ))
     })
 }
@@ -256,9 +292,11 @@ pub fn several_servers(survey: &Survey) -> Vec<Finding> {
 /// A non-zero secondary replication ID shows that this primary was once a replica.
 pub fn promoted(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |_, server| {
-        let former = info(server, "master_replid2").filter(|id| id.bytes().any(|byte| byte != b'0'))?;
+        let former =
+            info(server, "master_replid2").filter(|id| id.bytes().any(|byte| byte != b'0'))?;
         (info(server, "role") == Some("master") && !former.is_empty()).then(|| {
-            let fix = "nothing is to be done once it has been a primary for longer than the longest TTL";
+            let fix =
+                "nothing is to be done once it has been a primary for longer than the longest TTL";
             ("was a replica and has been promoted".to_owned(), Fix::advice(fix))
         })
     })
@@ -271,8 +309,8 @@ fn syncs_every_write(server: &ServerInfo) -> bool {
         && setting(server, "no-appendfsync-on-rewrite") != Some("yes")
 }
 
-/// With I/O threads, Redis 8 (8.2.3 to 8.8.0) replies before the write is in the AOF. Older versions and
-/// Valkey do not.
+/// With I/O threads, Redis 8 (8.2.3 to 8.8.0) replies before the write is in the AOF. Older
+/// versions and Valkey do not.
 pub fn io_threads(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, server| {
         let threads = setting_number(server, "io-threads").filter(|threads| *threads > 1)?;
@@ -290,21 +328,27 @@ pub fn io_threads(survey: &Survey) -> Vec<Finding> {
 
 pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        (syncs_every_write(server) && setting(server, "aof-load-truncated") == Some("yes")).then(|| {
-            let what = "starts with an append-only file whose end is missing".to_owned();
-            (what, configure(endpoint, server, &[("aof-load-truncated", "no")]))
-        })
+        (syncs_every_write(server) && setting(server, "aof-load-truncated") == Some("yes")).then(
+            || {
+                let what = "starts with an append-only file whose end is missing".to_owned();
+                (what, configure(endpoint, server, &[("aof-load-truncated", "no")]))
+            },
+        )
     })
 }
 
-/// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that user may not write.
+/// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that
+/// user may not write.
 pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, server| {
-        let errors = info_number(server, "unexpected_error_replies").filter(|errors| *errors > 0)?;
+        let errors =
+            info_number(server, "unexpected_error_replies").filter(|errors| *errors > 0)?;
         (info(server, "aof_enabled") == Some("1")).then(|| {
-            let what = format!("has failed to replay some writes (unexpected_error_replies:{errors})");
+            let what =
+                format!("has failed to replay some writes (unexpected_error_replies:{errors})");
             let fix = "if its default user is off, that user must keep its permissions: configure \
-                       \"user default off ~* &* +@all\" and restart the server. Otherwise, see the errors in its log";
+                       \"user default off ~* &* +@all\" and restart the server. Otherwise, see \
+                       the errors in its log";
             (what, Fix::advice(fix).and(RESTART))
         })
     })
@@ -318,12 +362,19 @@ fn uses_native_commands(survey: &Survey, index: usize) -> bool {
 pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
     let without = survey.distinct().filter(|(index, ..)| uses_native_commands(survey, *index));
     let finding = |(index, endpoint, server): (usize, &Endpoint, &ServerInfo)| {
-        let scripted: Vec<_> =
-            refused(server).into_iter().filter(|(name, _)| SCRIPT_COMMANDS.contains(name)).collect();
-        let (what, fix) = refusals(&survey.prefix, endpoint, &scripted, server).unwrap_or_else(|| {
-            let fix = format!("let {} run EVALSHA and EVAL for \"{}\"", endpoint.name, endpoint.user());
-            ("does not run scripts".to_owned(), Fix::advice(fix))
-        });
+        let scripted: Vec<_> = refused(server)
+            .into_iter()
+            .filter(|(name, _)| SCRIPT_COMMANDS.contains(name))
+            .collect();
+        let (what, fix) =
+            refusals(&survey.prefix, endpoint, &scripted, server).unwrap_or_else(|| {
+                let fix = format!(
+                    "let {} run EVALSHA and EVAL for \"{}\"",
+                    endpoint.name,
+                    endpoint.user()
+                );
+                ("does not run scripts".to_owned(), Fix::advice(fix))
+            });
         Finding { node: Some(index), what, fix }
     };
     without.map(finding).collect()
@@ -334,15 +385,22 @@ pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
         let why = server.tracking_error.as_ref().filter(|_| server.speaks_resp3)?;
         if let Some(("Kvrocks", _)) = server.product() {
-            let fix = Fix::advice("never flush it while locks are held, and pass --ignore no-tracking");
-            return Some(("does not report a flush: Kvrocks lacks CLIENT TRACKING".to_owned(), fix));
+            let fix =
+                Fix::advice("never flush it while locks are held, and pass --ignore no-tracking");
+            return Some((
+                "does not report a flush: Kvrocks lacks CLIENT TRACKING".to_owned(),
+                fix,
+            ));
         }
         let fix = match is_unknown(why) {
             true => Fix::advice(
-                "take CLIENT out of the renamed commands of the server's configuration, and restart it",
+                "take CLIENT out of the renamed commands of the server's configuration, and \
+                 restart it",
             )
             .and(RESTART),
-            false => allow(endpoint, server, &["+client|tracking", "+client|caching"].map(str::to_owned)),
+            false => {
+                allow(endpoint, server, &["+client|tracking", "+client|caching"].map(str::to_owned))
+            }
         };
         Some((format!("does not report a flush: {why}"), fix))
     })
@@ -365,8 +423,8 @@ pub fn old_version(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Returns the eviction policy, unless it is `noeviction`, and whether the memory may be limited. A hosted
-/// service can hide its limit.
+/// Returns the eviction policy, unless it is `noeviction`, and whether the memory may be limited. A
+/// hosted service can hide its limit.
 fn eviction_policy(server: &ServerInfo) -> Option<(&str, bool)> {
     let policy = setting(server, "maxmemory-policy").filter(|policy| *policy != "noeviction")?;
     Some((policy, setting_number(server, "maxmemory") != Some(0)))
@@ -398,7 +456,8 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
         let limit = setting_number(server, "maxmemory")?;
         (limit > 0 && used * 10 >= limit * 9).then(|| {
             let what = format!("has used {} % of its memory", used * 100 / limit);
-            // Leave half of the machine's memory to other processes and to the fork that rewrites the AOF.
+            // Leave half of the machine's memory to other processes and to the fork that rewrites
+            // the AOF.
             let room = info_number(server, "total_system_memory").map_or(u64::MAX, |all| all / 2);
             let wanted = format!("{}mb", (used * 2).div_ceil(1024 * 1024));
             let fix = match used * 2 <= room {
@@ -414,7 +473,8 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Advice on the fencing counters, of which each fenced name leaves one. Empty if the server is known to have none.
+/// Advice on the fencing counters, of which each fenced name leaves one. Empty if the server is
+/// known to have none.
 fn fencing_counters(server: &ServerInfo) -> String {
     let found = match (server.counters.len(), server.has_all_counters) {
         (0, true) => return String::new(),
@@ -423,8 +483,8 @@ fn fencing_counters(server: &ServerInfo) -> String {
         (number, false) => format!("it has at least {}", count(number, "fencing counter")),
     };
     format!(
-        "{found} (*:redquorum:fence): each fenced name keeps one of about 200 bytes for 7 days, unless its client sets a \
-         shorter fencing_retention"
+        "{found} (*:redquorum:fence): each fenced name keeps one of about 200 bytes for 7 days, \
+         unless its client sets a shorter fencing_retention"
     )
 }
 
@@ -441,19 +501,23 @@ pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
         let dir = setting(server, "dir").filter(|dir| !dir.is_empty()).unwrap_or("its directory");
         Some((
             what.to_owned(),
-            Fix::advice(format!("make room in {dir} on {}, or let the server write there", endpoint.name)),
+            Fix::advice(format!(
+                "make room in {dir} on {}, or let the server write there",
+                endpoint.name
+            )),
         ))
     })
 }
 
 pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |endpoint, server| {
-        let wanted = setting_number(server, "min-replicas-to-write").filter(|wanted| *wanted > 0)?;
+        let wanted =
+            setting_number(server, "min-replicas-to-write").filter(|wanted| *wanted > 0)?;
         Some((
             format!("wants {wanted} replicas before it writes"),
             configure(endpoint, server, &[("min-replicas-to-write", "0")]).and(
-                "if a failover can replace this server, add confirm to its address instead: without either, a primary that \
-                 is cut off can give a lock two holders",
+                "if a failover can replace this server, add confirm to its address instead: \
+                 without either, a primary that is cut off can give a lock two holders",
             ),
         ))
     })
@@ -470,19 +534,22 @@ fn refusals(
     let names: Vec<_> = refused.iter().map(|(name, _)| *name).collect();
     let fix = if is_unknown(why) {
         Fix::advice(
-            "take the rename-command lines for these out of the server's configuration, and restart it",
+            "take the rename-command lines for these out of the server's configuration, and \
+             restart it",
         )
         .and(RESTART)
     } else {
-        // If the error is about a key or channel pattern, suggest allowing the pattern. The command itself may already
-        // be permitted.
-        let (patterns, commands): (Vec<_>, Vec<_>) = refused
-            .iter()
-            .copied()
-            .partition(|(_, why)| matches!(why.fault(), NodeFault::Denied(Denial::Key | Denial::Channel)));
+        // If the error is about a key or channel pattern, suggest allowing the pattern. The command
+        // itself may already be permitted.
+        let (patterns, commands): (Vec<_>, Vec<_>) =
+            refused.iter().copied().partition(|(_, why)| {
+                matches!(why.fault(), NodeFault::Denied(Denial::Key | Denial::Channel))
+            });
 
-        let mut permissions: Vec<_> =
-            commands.iter().map(|(name, _)| format!("+{}", name.to_lowercase().replace(' ', "|"))).collect();
+        let mut permissions: Vec<_> = commands
+            .iter()
+            .map(|(name, _)| format!("+{}", name.to_lowercase().replace(' ', "|")))
+            .collect();
         if patterns.iter().any(|(_, why)| why.fault() == NodeFault::Denied(Denial::Key)) {
             permissions.push(format!("~{prefix}*"));
         }
@@ -496,25 +563,36 @@ fn refusals(
 
 /// The rejected commands, except for transient errors and `CONFIG GET`, which locks do not need.
 fn refused(server: &ServerInfo) -> Vec<&(&'static str, ServerMessage)> {
-    server.refused.iter().filter(|(name, why)| *name != "CONFIG GET" && !stops_writes(why)).collect()
+    server
+        .refused
+        .iter()
+        .filter(|(name, why)| *name != "CONFIG GET" && !stops_writes(why))
+        .collect()
 }
 
-/// Whether the server rejects a command that locks need. Commands used only by scripts do not count if native
-/// commands replace the scripts.
+/// Whether the server rejects a command that locks need. Commands used only by scripts do not count
+/// if native commands replace the scripts.
 fn refuses_locks(survey: &Survey, index: usize, server: &ServerInfo) -> bool {
     let replaced = uses_native_commands(survey, index);
-    let needed = |name: &str| LOCK_COMMANDS.contains(&name) && !(replaced && SCRIPT_COMMANDS.contains(&name));
+    let needed = |name: &str| {
+        LOCK_COMMANDS.contains(&name) && !(replaced && SCRIPT_COMMANDS.contains(&name))
+    };
     refused(server).iter().any(|(name, _)| needed(name))
 }
 
-/// Reports all rejected commands in one finding, since a single missing permission may explain them.
+/// Reports all rejected commands in one finding, since a single missing permission may explain
+/// them.
 pub fn lock_command_refused(survey: &Survey) -> Vec<Finding> {
     let check = |index: usize, endpoint: &Endpoint, server: &ServerInfo| {
-        // A replica always rejects `WAIT`, but checks the ACL permission first, so a permission error is meaningful
-        // there too.
-        let wait = server.wait_error.clone().filter(|why| is_denial(why) && survey.confirm(index) > Some(0));
+        // A replica always rejects `WAIT`, but checks the ACL permission first, so a permission
+        // error is meaningful there too.
+        let wait = server
+            .wait_error
+            .clone()
+            .filter(|why| is_denial(why) && survey.confirm(index) > Some(0));
         let wait = wait.map(|why| ("WAIT", why));
-        let mut all = if refuses_locks(survey, index, server) { refused(server) } else { Vec::new() };
+        let mut all =
+            if refuses_locks(survey, index, server) { refused(server) } else { Vec::new() };
         all.extend(&wait);
         refusals(&survey.prefix, endpoint, &all, server)
     };
@@ -540,10 +618,12 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
             time(took),
             time(survey.reply_timeout)
         );
-        let wanted =
-            Duration::from_millis(u64::try_from(took.as_millis()).unwrap_or(u64::MAX).saturating_mul(3) + 1);
+        let wanted = Duration::from_millis(
+            u64::try_from(took.as_millis()).unwrap_or(u64::MAX).saturating_mul(3) + 1,
+        );
         let fix = format!(
-            "set the reply timeout to {wanted:?}, and the TTL to {:?} or more; or use a nearer node",
+            "set the reply timeout to {wanted:?}, and the TTL to {:?} or more; or use a nearer \
+             node",
             wanted * 10
         );
         Some((what, Fix::advice(fix).and(RAISE_TTL)))
@@ -552,7 +632,8 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
 
 pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        // It is harmless that the default user can read `requirepass`, since that is its own password.
+        // It is harmless that the default user can read `requirepass`, since that is its own
+        // password.
         (server.reveals_password && endpoint.user() != "default").then(|| {
             let what = format!(
                 "tells \"{}\" the password of its default user: CONFIG GET requirepass",
@@ -568,7 +649,8 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |endpoint, server| {
         (info(server, "aof_enabled") == Some("0")).then(|| {
             let what = "keeps no append-only file: a restart forgets its keys".to_owned();
-            let wanted = [("appendonly", "yes"), ("appendfsync", "always"), ("aof-load-truncated", "no")];
+            let wanted =
+                [("appendonly", "yes"), ("appendfsync", "always"), ("aof-load-truncated", "no")];
             (what, configure(endpoint, server, &wanted))
         })
     })
@@ -577,7 +659,8 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
 pub fn fsync(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |endpoint, server| {
         let enabled = info(server, "aof_enabled") == Some("1");
-        let policy = setting(server, "appendfsync").filter(|policy| enabled && *policy != "always")?;
+        let policy =
+            setting(server, "appendfsync").filter(|policy| enabled && *policy != "always")?;
         let wanted = [("appendfsync", "always"), ("aof-load-truncated", "no")];
         Some((format!("writes to disk {policy}, not always"), configure(endpoint, server, &wanted)))
     })
@@ -601,22 +684,26 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Reports primaries that have or hide replicas, but no `confirm` option. Replicas that are themselves configured as nodes are
-/// reported by [`replica`] instead.
+/// Reports primaries that have or hide replicas, but no `confirm` option. Replicas that are
+/// themselves configured as nodes are reported by [`replica`] instead.
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
     let found = each(survey, |endpoint, server| {
         let replication_id = info(server, "master_replid");
-        // A replica that has not synchronised yet has a different replication ID, so also match by address.
+        // A replica that has not synchronised yet has a different replication ID, so also match by
+        // address.
         let follows = |other: &ServerInfo| {
             let primary = info(other, "master_host").zip(info(other, "master_port"));
             let named = primary.map(|(host, port)| format!("{host}:{port}"));
-            info(other, "master_replid") == replication_id || named.as_deref() == Some(&endpoint.name)
+            info(other, "master_replid") == replication_id
+                || named.as_deref() == Some(&endpoint.name)
         };
         let listed = survey.distinct().filter(|(.., other)| is_replica(other) && follows(other));
         let Some(all) = info_number(server, "connected_slaves") else {
-            let what = "may have replicas, which its INFO hides, and its address has no confirm".to_owned();
-            let fix = "ask your provider whether it can fail over. If so, use independent servers, or use fencing. \
-                       Then confirm=0 in the query of this address accepts that a failover can give a lock two holders";
+            let what = "may have replicas, which its INFO hides, and its address has no confirm"
+                .to_owned();
+            let fix = "ask your provider whether it can fail over. If so, use independent \
+                       servers, or use fencing. Then confirm=0 in the query of this address \
+                       accepts that a failover can give a lock two holders";
             let is_primary = info(server, "role") == Some("master");
             return (is_primary && !endpoint.node.has_confirm()).then(|| (what, Fix::advice(fix)));
         };
@@ -625,18 +712,21 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
         let noun = if count == 1 { "replica" } else { "replicas" };
         let fix = if server.supports_confirm() {
             format!(
-                "add confirm={} to the query of this address in every client, or use a redis+sentinel:// or \
-                 redis+cluster:// address with it. Use confirm=0 only if no replica is ever promoted: a failover can then \
-                 give a lock two holders. If nothing needs the replicas, shut them down",
+                "add confirm={} to the query of this address in every client, or use a \
+                 redis+sentinel:// or redis+cluster:// address with it. Use confirm=0 only if no \
+                 replica is ever promoted: a failover can then give a lock two holders. If \
+                 nothing needs the replicas, shut them down",
                 all.div_ceil(2)
             )
         } else {
-            "this server lacks WAIT or the replication fields of INFO, so its primary cannot be confirmed. Use \
-             independent servers, or use fencing. Then confirm=0 in the query of this address accepts that a failover \
-             can give a lock two holders"
+            "this server lacks WAIT or the replication fields of INFO, so its primary cannot be \
+             confirmed. Use independent servers, or use fencing. Then confirm=0 in the query of \
+             this address accepts that a failover can give a lock two holders"
                 .to_owned()
         };
-        (count > 0).then(|| (format!("has {count} {noun}, but its address has no confirm"), Fix::advice(fix)))
+        (count > 0).then(|| {
+            (format!("has {count} {noun}, but its address has no confirm"), Fix::advice(fix))
+        })
     });
     unless(found, |index| survey.confirm(index).is_some())
 }
@@ -644,7 +734,8 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
 pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |_, server| {
         let fix = Fix::advice(
-            "give the cluster as one redis+cluster://host:port?confirm=1 node, with a prefix such as {locks}:",
+            "give the cluster as one redis+cluster://host:port?confirm=1 node, with a prefix such \
+             as {locks}:",
         );
         server.is_shard.then(|| ("is one shard of a Redis Cluster".to_owned(), fix))
     })
@@ -653,8 +744,9 @@ pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
 pub fn cluster(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |_, server| {
         (info(server, "cluster_enabled") == Some("1") && !server.is_shard).then(|| {
-            let fix = "use a redis+cluster:// address with a prefix such as {locks}:, or a server with cluster-enabled no. \
-                       Stop all clients first: those with different prefixes or servers can hold the same lock";
+            let fix = "use a redis+cluster:// address with a prefix such as {locks}:, or a server \
+                       with cluster-enabled no. Stop all clients first: those with different \
+                       prefixes or servers can hold the same lock";
             ("is in cluster mode".to_owned(), Fix::advice(fix))
         })
     })
@@ -663,9 +755,12 @@ pub fn cluster(survey: &Survey) -> Vec<Finding> {
 pub fn no_wake_up(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, server| {
         (!server.speaks_resp3).then(|| {
-            let fix = "take HELLO out of the renamed commands of the server's configuration, or connect without the proxy \
-                        that does not know it";
-            ("does not support HELLO, so clients use RESP2".to_owned(), Fix::advice(fix).and(RESTART))
+            let fix = "take HELLO out of the renamed commands of the server's configuration, or \
+                       connect without the proxy that does not know it";
+            (
+                "does not support HELLO, so clients use RESP2".to_owned(),
+                Fix::advice(fix).and(RESTART),
+            )
         })
     })
 }
@@ -676,9 +771,10 @@ pub fn few_clients_left(survey: &Survey) -> Vec<Finding> {
         let max_clients = setting_number(server, "maxclients")?;
         (now * 10 >= max_clients * 8).then(|| {
             // Only double the limit, since a larger one may exceed the server's open-file limit.
-            let fix = configure(endpoint, server, &[("maxclients", &(max_clients * 2).to_string())]);
-            let limit =
-                "if the server refuses, raise the limit of its open files (LimitNOFILE) and restart it";
+            let fix =
+                configure(endpoint, server, &[("maxclients", &(max_clients * 2).to_string())]);
+            let limit = "if the server refuses, raise the limit of its open files (LimitNOFILE) \
+                         and restart it";
             (format!("has {now} clients, {max_clients} at most"), fix.and(limit).and(RESTART))
         })
     })
@@ -708,27 +804,31 @@ pub fn too_young_alike(survey: &Survey) -> Vec<Finding> {
 }
 
 fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec<Finding> {
-    let young =
-        survey.distinct().filter_map(|(index, _, server)| match survey.probes.get(index)?.status.vote {
+    let young = survey.distinct().filter_map(|(index, _, server)| {
+        match survey.probes.get(index)?.status.vote {
             NodeVote::TooYoung { .. } if server.hides_uptime() => Some(Finding {
                 node: Some(index),
-                what: "reports no uptime, so every new connection waits out the restart delay".to_owned(),
+                what: "reports no uptime, so every new connection waits out the restart delay"
+                    .to_owned(),
                 fix: Fix::advice(
-                    "allow INFO (ACL +info); if the service has no uptime, use a --wait longer than the TTL",
+                    "allow INFO (ACL +info); if the service has no uptime, use a --wait longer \
+                     than the TTL",
                 ),
             }),
             NodeVote::TooYoung { .. } if server.refuses_time => Some(Finding {
                 node: Some(index),
-                what:
-                    "does not vote yet, and refuses TIME, so every new client may wait out the restart delay"
-                        .to_owned(),
+                what: "does not vote yet, and refuses TIME, so every new client may wait out the \
+                       restart delay"
+                    .to_owned(),
                 fix: Fix::advice("allow TIME (ACL +time)"),
             }),
             NodeVote::TooYoung { remaining } => {
-                let left = remaining.map_or("until a client has written its marker".to_owned(), &how_long);
+                let left =
+                    remaining.map_or("until a client has written its marker".to_owned(), &how_long);
                 if survey.group(index).is_some() {
-                    let what =
-                        format!("does not vote {left}: the group is newly used, failed over or lost data");
+                    let what = format!(
+                        "does not vote {left}: the group is newly used, failed over or lost data"
+                    );
                     return Some(Finding {
                         node: Some(index),
                         what,
@@ -739,6 +839,7 @@ fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec
                 Some(Finding { node: Some(index), what, fix: Fix::advice(WAIT_FOR_RESTART_DELAY) })
             }
             _ => None,
-        });
+        }
+    });
     young.collect()
 }

@@ -1,7 +1,8 @@
-//! Collects settings, permissions, clients and clock readings from one server, for the checks to evaluate.
+//! Collects settings, permissions, clients and clock readings from one server, for the checks to
+//! evaluate.
 //!
-//! The library opens the connection, but the commands are sent from here, because a normal client needs none
-//! of this information.
+//! The library opens the connection, but the commands are sent from here, because a normal client
+//! needs none of this information.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -21,17 +22,19 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The list of a busy server's connections has many megabytes.
 const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout for connecting. It is generous, because TCP, TLS and the login take up to five round trips.
+/// The timeout for connecting. It is generous, because TCP, TLS and the login take up to five round
+/// trips.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number of clock samples taken at the start and again at the end of the clock comparison. Each time, the one with
-/// the shortest round trip is used.
+/// The number of clock samples taken at the start and again at the end of the clock comparison.
+/// Each time, the one with the shortest round trip is used.
 const CLOCK_READINGS: usize = 5;
 
 /// Round-trip samples, of which the median is used.
 const PINGS: usize = 5;
 
-/// The search for fencing counters stops after this many `SCAN` calls, or once it has found [`MAX_COUNTERS`].
+/// The search for fencing counters stops after this many `SCAN` calls, or once it has found
+/// [`MAX_COUNTERS`].
 const MAX_SCAN_CALLS: usize = 100;
 const MAX_COUNTERS: usize = 1_000;
 
@@ -87,7 +90,8 @@ pub struct ServerInfo {
     /// Whether an ACL, the server or a proxy withholds `TIME`, in any wording.
     pub refuses_time: bool,
     pub administrator: Administrator,
-    /// Name and host of each connected redquorum client. `None` if `CLIENT LIST` is denied or incomplete.
+    /// Name and host of each connected redquorum client. `None` if `CLIENT LIST` is denied or
+    /// incomplete.
     pub clients: Option<Vec<(String, String)>>,
     /// Whether the reply to `CLIENT LIST` exceeded the library's limit, and was cut short.
     pub has_too_many_clients: bool,
@@ -97,8 +101,8 @@ pub struct ServerInfo {
     pub has_all_counters: bool,
     /// Whether the server belongs to a cluster with several shards.
     pub is_shard: bool,
-    /// Whether the server's cluster reports more than one shard. Unlike `is_shard`, this ignores redirects, because a
-    /// replica redirects even in a cluster of one shard.
+    /// Whether the server's cluster reports more than one shard. Unlike `is_shard`, this ignores
+    /// redirects, because a replica redirects even in a cluster of one shard.
     pub has_other_shards: bool,
     /// The error that `WAIT` returned, if any.
     pub wait_error: Option<ServerMessage>,
@@ -127,9 +131,12 @@ impl ServerInfo {
         lines.filter(is_backup).count() as u64
     }
 
-    /// Whether the `confirm` option could work on this primary, provided that the ACL permits its commands.
+    /// Whether the `confirm` option could work on this primary, provided that the ACL permits its
+    /// commands.
     pub fn supports_confirm(&self) -> bool {
-        ["master_replid", "sync_full", "sync_partial_ok"].iter().all(|field| self.info.contains_key(*field))
+        ["master_replid", "sync_full", "sync_partial_ok"]
+            .iter()
+            .all(|field| self.info.contains_key(*field))
             && self.wait_error.as_ref().is_none_or(is_denial)
     }
 
@@ -137,15 +144,20 @@ impl ServerInfo {
         !self.info.contains_key("uptime_in_seconds")
     }
 
-    /// Whether a new client cannot tell how old the data is, and so may wait out a restart delay of its own.
+    /// Whether a new client cannot tell how old the data is, and so may wait out a restart delay of
+    /// its own.
     pub fn hides_age(&self) -> bool {
         self.hides_uptime() || self.refuses_time
     }
 
-    /// The product's name and version. Compatible servers also report a Redis version that is not their own.
+    /// The product's name and version. Compatible servers also report a Redis version that is not
+    /// their own.
     pub fn product(&self) -> Option<(&'static str, &str)> {
-        let fields =
-            [("Valkey", "valkey_version"), ("Kvrocks", "kvrocks_version"), ("Redis", "redis_version")];
+        let fields = [
+            ("Valkey", "valkey_version"),
+            ("Kvrocks", "kvrocks_version"),
+            ("Redis", "redis_version"),
+        ];
         fields.into_iter().find_map(|(name, field)| Some((name, self.info.get(field)?.as_str())))
     }
 }
@@ -164,7 +176,8 @@ pub enum Administrator {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeError {
     Unreachable(String),
-    /// The server or a proxy has answered a new connection with an error that does not concern the login.
+    /// The server or a proxy has answered a new connection with an error that does not concern the
+    /// login.
     Rejected(String, NodeFault),
     /// The server has replied to short commands, but not to one with a long reply.
     Stalled(String),
@@ -201,9 +214,13 @@ pub struct Clock {
     pub rate_uncertainty: f64,
 }
 
-/// Probes one server. Takes a little longer than `clocks`, the interval over which its clock rate is
-/// measured.
-async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Result<ServerInfo, ProbeError> {
+/// Probes one server. Takes a little longer than `clocks`, the interval over which its clock rate
+/// is measured.
+async fn probe(
+    endpoint: &Endpoint,
+    config: &Config,
+    clocks: Duration,
+) -> Result<ServerInfo, ProbeError> {
     let mut server = ServerInfo::default();
     let mut connection = usable_connection(endpoint, config).await?;
     let began = Instant::now();
@@ -218,20 +235,27 @@ async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Result
     server.info = info.as_deref().map(fields).unwrap_or_default();
     let settings = SETTINGS.map(|name| ["CONFIG", "GET", name]);
     for found in
-        pipeline::<HashMap<String, String>>(&connection, settings.iter().map(|words| &words[..])).await
+        pipeline::<HashMap<String, String>>(&connection, settings.iter().map(|words| &words[..]))
+            .await
     {
         let found = found.unwrap_or_default().into_iter();
-        server.settings.extend(found.map(|(name, value)| (sanitize(&name), endpoint.sanitize(&value))));
+        server
+            .settings
+            .extend(found.map(|(name, value)| (sanitize(&name), endpoint.sanitize(&value))));
     }
     // The reply contains the password in plain text, so only record whether there is one.
-    let password = query::<HashMap<String, String>>(&mut connection, &["CONFIG", "GET", "requirepass"]).await;
-    server.reveals_password = password.is_ok_and(|found| found.values().any(|value| !value.is_empty()));
+    let password =
+        query::<HashMap<String, String>>(&mut connection, &["CONFIG", "GET", "requirepass"]).await;
+    server.reveals_password =
+        password.is_ok_and(|found| found.values().any(|value| !value.is_empty()));
     let marker = format!("{}redquorum:node", config.prefix);
     let stored = query(&mut connection, &["GET", &marker]).await;
     let is_redirected = stored.as_ref().is_err_and(|error| error.code() == Some("MOVED"));
     server.marker = stored.ok().flatten();
-    let cluster = fields(&query::<String>(&mut connection, &["CLUSTER", "INFO"]).await.unwrap_or_default());
-    server.has_other_shards = cluster.get("cluster_size").and_then(|size| size.parse().ok()) > Some(1_u32);
+    let cluster =
+        fields(&query::<String>(&mut connection, &["CLUSTER", "INFO"]).await.unwrap_or_default());
+    server.has_other_shards =
+        cluster.get("cluster_size").and_then(|size| size.parse().ok()) > Some(1_u32);
     server.is_shard = is_redirected || server.has_other_shards;
     server.round_trip = round_trip(&mut connection, &marker).await;
     server.refused = refused(&connection, endpoint, &config.settings(), &config.prefix).await;
@@ -246,10 +270,13 @@ async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Result
     server.wait_error = wait.err().map(|error| endpoint.redacted(&error));
     server.hides_replica_connections =
         query::<Value>(&mut connection, &["CLIENT", "LIST", "TYPE", "replica"]).await.is_err();
-    let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
-    let resp3 = connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await;
+    let settings =
+        endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
+    let resp3 =
+        connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await;
     // This probe may itself have taken the last connection that the server allows.
-    let is_rejected = resp3.as_ref().is_err_and(|error| rejects_connections(NodeFault::of_error(error)));
+    let is_rejected =
+        resp3.as_ref().is_err_and(|error| rejects_connections(NodeFault::of_error(error)));
     server.speaks_resp3 = resp3.is_ok() || is_rejected;
     server.tracking_error = match resp3 {
         Ok(mut resp3) => tracking(&mut resp3).await.err().map(|error| endpoint.redacted(&error)),
@@ -262,20 +289,26 @@ async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Result
     let list = query::<String>(&mut patient, &["CLIENT", "LIST"]).await;
     server.has_too_many_clients =
         list.as_ref().is_ok_and(|list| list.starts_with("id=") && !list.contains('\n'));
-    // Discard the client list if it omits connections or their names, as it does behind some proxies.
-    server.clients =
-        list.ok().filter(|list| list.contains(&format!("name={CLIENT_NAME}"))).map(|list| clients(&list));
+    // Discard the client list if it omits connections or their names, as it does behind some
+    // proxies.
+    server.clients = list
+        .ok()
+        .filter(|list| list.contains(&format!("name={CLIENT_NAME}")))
+        .map(|list| clients(&list));
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
     let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
-    server.is_one_of_several =
-        config.settings().leads_to_several_servers(&endpoint.node, &endpoint.info, &connection, within).await;
+    server.is_one_of_several = config
+        .settings()
+        .leads_to_several_servers(&endpoint.node, &endpoint.info, &connection, within)
+        .await;
     tokio::time::sleep(clocks.saturating_sub(began.elapsed())).await;
     let second = clock(&mut connection, began).await;
     server.clock = first.zip(second).map(|(first, second)| compare(first, second));
     Ok(server)
 }
 
-/// Fails unless the connection is usable. A server that is loading, or forbids `PING`, can still be examined.
+/// Fails unless the connection is usable. A server that is loading, or forbids `PING`, can still be
+/// examined.
 async fn ping(connection: &mut MultiplexedConnection) -> Result<(), RedisError> {
     let Err(error) = query::<String>(connection, &["PING"]).await else { return Ok(()) };
     let fault = NodeFault::of_error(&error);
@@ -306,8 +339,9 @@ async fn connect(
     info: &ConnectionInfo,
     config: &Config,
 ) -> Result<MultiplexedConnection, RedisError> {
-    let options =
-        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(Some(REPLY_TIMEOUT));
+    let options = AsyncConnectionConfig::new()
+        .set_connection_timeout(None)
+        .set_response_timeout(Some(REPLY_TIMEOUT));
     let builder = config.settings();
     let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
     let late = |_| RedisError::from(std::io::Error::from(std::io::ErrorKind::TimedOut));
@@ -316,8 +350,8 @@ async fn connect(
         .map_err(late)?
 }
 
-/// Determines whether the address's user may change settings and ACLs. If not, or if that cannot be tested,
-/// falls back to `default`.
+/// Determines whether the address's user may change settings and ACLs. If not, or if that cannot be
+/// tested, falls back to `default`.
 async fn administrator(
     connection: &mut MultiplexedConnection,
     endpoint: &Endpoint,
@@ -325,10 +359,13 @@ async fn administrator(
 ) -> Administrator {
     let mut is_client = true;
     for words in [&["CONFIG", "SET", "timeout", "0"][..], &["ACL", "SETUSER", "nobody"]] {
-        let reply = query::<String>(connection, &[&["ACL", "DRYRUN", endpoint.user()], words].concat()).await;
+        let reply =
+            query::<String>(connection, &[&["ACL", "DRYRUN", endpoint.user()], words].concat())
+                .await;
         is_client &= match reply {
             Ok(reply) => reply == "OK",
-            // Redis 6.2 has no `ACL DRYRUN`. A user who may run `ACL LIST` is usually an administrator.
+            // Redis 6.2 has no `ACL DRYRUN`. A user who may run `ACL LIST` is usually an
+            // administrator.
             Err(error) if lacks_subcommand(&error) || is_unknown(&endpoint.redacted(&error)) => {
                 query::<Vec<String>>(connection, &["ACL", "LIST"]).await.is_ok()
             }
@@ -339,14 +376,17 @@ async fn administrator(
         return Administrator::Client;
     }
     let settings = redis::RedisConnectionInfo::default();
-    let open = match connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await {
+    let open = match connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config)
+        .await
+    {
         Ok(mut open) => query::<String>(&mut open, &["PING"]).await.is_ok(),
         Err(_) => false,
     };
     Administrator::Default { has_password: !open }
 }
 
-/// Extracts the distinct redquorum clients from a `CLIENT LIST` reply, ignoring read-only observers.
+/// Extracts the distinct redquorum clients from a `CLIENT LIST` reply, ignoring read-only
+/// observers.
 fn clients(list: &str) -> Vec<(String, String)> {
     let clients = list.lines().filter_map(|line| {
         let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));
@@ -361,7 +401,8 @@ fn clients(list: &str) -> Vec<(String, String)> {
     clients
 }
 
-/// Whether a connection's name ends like a redquorum client's. An application's may have a host name after the `@`.
+/// Whether a connection's name ends like a redquorum client's. An application's may have a host
+/// name after the `@`.
 fn has_fingerprints(name: &str) -> bool {
     let Some((_, fingerprints)) = name.rsplit_once('@') else { return false };
     fingerprints
@@ -381,7 +422,9 @@ async fn counters(
     for _ in 0..MAX_SCAN_CALLS {
         let mut scan = redis::cmd("SCAN");
         scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000);
-        let Ok((next, names)) = scan.query_async::<(u64, Vec<Vec<u8>>)>(connection).await else { break };
+        let Ok((next, names)) = scan.query_async::<(u64, Vec<Vec<u8>>)>(connection).await else {
+            break;
+        };
         // Pipeline the reads, since the server may be far away.
         let requests = names.into_iter().map(|name| {
             let mut connection = connection.clone();
@@ -396,40 +439,49 @@ async fn counters(
     (found, false)
 }
 
-/// Reads a fencing counter, stored either as a sorted set or, by the first release, as a string. Returns `None` if the
-/// key holds other data.
-async fn counter(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Option<u64>, RedisError> {
+/// Reads a fencing counter, stored either as a sorted set or, by the first release, as a string.
+/// Returns `None` if the key holds other data.
+async fn counter(
+    connection: &mut impl ConnectionLike,
+    name: &[u8],
+) -> Result<Option<u64>, RedisError> {
     if let Some(number) = score(connection, name).await? {
         return Ok(Some(number));
     }
-    let text: Vec<u8> = match redis::cmd("GETRANGE").arg(name).arg(0).arg(63).query_async(connection).await {
-        Err(error) if error.code() == Some("WRONGTYPE") => Vec::new(),
-        text => text?,
-    };
+    let text: Vec<u8> =
+        match redis::cmd("GETRANGE").arg(name).arg(0).arg(63).query_async(connection).await {
+            Err(error) if error.code() == Some("WRONGTYPE") => Vec::new(),
+            text => text?,
+        };
     let text = String::from_utf8_lossy(&text);
-    let is_owner = |owner: &str| !owner.is_empty() && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_owner =
+        |owner: &str| !owner.is_empty() && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
     match text
         .split_once(' ')
         .filter(|(_, owner)| is_owner(owner))
         .and_then(|(number, _)| number.parse().ok())
     {
         Some(number) => Ok(Some(number)),
-        // A client may have converted the counter to a sorted set between the two reads, or it may have expired. Read
-        // it again.
+        // A client may have converted the counter to a sorted set between the two reads, or it may
+        // have expired. Read it again.
         None => score(connection, name).await,
     }
 }
 
-/// Reads a counter in the current format, a sorted set. Returns 0 if it is absent, and `None` if the key has
-/// another type.
-async fn score(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Option<u64>, RedisError> {
+/// Reads a counter in the current format, a sorted set. Returns 0 if it is absent, and `None` if
+/// the key has another type.
+async fn score(
+    connection: &mut impl ConnectionLike,
+    name: &[u8],
+) -> Result<Option<u64>, RedisError> {
     match redis::cmd("ZSCORE").arg(name).arg("n").query_async::<Option<f64>>(connection).await {
         Err(error) if error.code() == Some("WRONGTYPE") => Ok(None),
         score => Ok(Some(score?.unwrap_or_default() as u64)),
     }
 }
 
-/// Sends all commands without waiting for replies in between, which saves round trips to a distant server.
+/// Sends all commands without waiting for replies in between, which saves round trips to a distant
+/// server.
 async fn pipeline<'a, T: redis::FromRedisValue>(
     connection: &MultiplexedConnection,
     commands: impl Iterator<Item = &'a [&'a str]>,
@@ -453,11 +505,13 @@ async fn query<T: redis::FromRedisValue>(
 fn fields(text: &str) -> HashMap<String, String> {
     let pairs = text.lines().filter_map(|line| line.trim().split_once(':'));
     // Some hosted services give every server the run ID 0.
-    let pairs = pairs.filter(|(name, value)| *name != "run_id" || value.bytes().any(|byte| byte != b'0'));
+    let pairs =
+        pairs.filter(|(name, value)| *name != "run_id" || value.bytes().any(|byte| byte != b'0'));
     pairs.map(|(name, value)| (sanitize(name), sanitize(value))).collect()
 }
 
-/// Measures the median round trip with `GET` on the marker key, which every client is permitted to read.
+/// Measures the median round trip with `GET` on the marker key, which every client is permitted to
+/// read.
 async fn round_trip(connection: &mut MultiplexedConnection, marker: &str) -> Option<Duration> {
     let mut took = Vec::with_capacity(PINGS);
     for _ in 0..PINGS {
@@ -469,8 +523,8 @@ async fn round_trip(connection: &mut MultiplexedConnection, marker: &str) -> Opt
     took.get(PINGS / 2).copied()
 }
 
-/// One `TIME` sample, in microseconds: the server's time, the local monotonic and wall-clock times at the
-/// midpoint of the request, and half of the round trip as the error bound.
+/// One `TIME` sample, in microseconds: the server's time, the local monotonic and wall-clock times
+/// at the midpoint of the request, and half of the round trip as the error bound.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     node: f64,
@@ -517,17 +571,21 @@ async fn refused(
     builder: &RedlockBuilder,
     prefix: &str,
 ) -> Vec<(&'static str, ServerMessage)> {
-    let probes =
-        builder.permission_probes(CLIENT_NAME).into_iter().map(|(name, command)| {
-            let mut connection = connection.clone();
-            async move {
-                Some((name, endpoint.redacted(&command.query_async::<Value>(&mut connection).await.err()?)))
-            }
-        });
-    let mut refused: Vec<_> = futures::future::join_all(probes).await.into_iter().flatten().collect();
-    // A real `SUBSCRIBE` would change the connection's mode. If `ACL DRYRUN` is denied, this permission stays
-    // untested.
-    let dry_run = ["ACL", "DRYRUN", endpoint.user(), "SUBSCRIBE", &format!("{prefix}redquorum:wake:doctor")];
+    let probes = builder.permission_probes(CLIENT_NAME).into_iter().map(|(name, command)| {
+        let mut connection = connection.clone();
+        async move {
+            Some((
+                name,
+                endpoint.redacted(&command.query_async::<Value>(&mut connection).await.err()?),
+            ))
+        }
+    });
+    let mut refused: Vec<_> =
+        futures::future::join_all(probes).await.into_iter().flatten().collect();
+    // A real `SUBSCRIBE` would change the connection's mode. If `ACL DRYRUN` is denied, this
+    // permission stays untested.
+    let dry_run =
+        ["ACL", "DRYRUN", endpoint.user(), "SUBSCRIBE", &format!("{prefix}redquorum:wake:doctor")];
     if let Ok(reply) = query::<String>(&mut connection.clone(), &dry_run).await {
         // Its verdict is the text of an error, without a code.
         let why = ServerMessage::new(NodeFault::of_reply("", &reply), endpoint.sanitize(&reply));
@@ -562,8 +620,13 @@ pub fn stops_writes(error: &ServerMessage) -> bool {
     error.fault().stops_all_writes()
 }
 
-/// Like [`probe`], with an overall timeout for a server that is slow but never exceeds the reply timeout.
-pub async fn probe_with_timeout(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
+/// Like [`probe`], with an overall timeout for a server that is slow but never exceeds the reply
+/// timeout.
+pub async fn probe_with_timeout(
+    endpoint: &Endpoint,
+    config: &Config,
+    clocks: Duration,
+) -> ServerInfo {
     let error = match timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await {
         Ok(Ok(server)) => return server,
         Ok(Err(error)) => error,
@@ -612,7 +675,10 @@ mod tests {
             (vec![OTHER, OTHER, OTHER], None),
             (vec![OTHER, "$4\r\ntext", OTHER], None),
         ] {
-            assert_eq!(counter(&mut Replies(replies.into_iter()), b"k").await.expect("replies"), number);
+            assert_eq!(
+                counter(&mut Replies(replies.into_iter()), b"k").await.expect("replies"),
+                number
+            );
         }
     }
 }

@@ -18,8 +18,8 @@ const MAX_OFFSET_MICROS: f64 = 1e6;
 /// The tolerated difference in clock rate: half of the library's drift allowance.
 pub const MAX_DRIFT: f64 = 0.005;
 
-/// A fencing counter is reported as invalid if it is further than this ahead of the most advanced clock. The margin
-/// allows for other clients' clocks.
+/// A fencing counter is reported as invalid if it is further than this ahead of the most advanced
+/// clock. The margin allows for other clients' clocks.
 const MAX_COUNTER_LEAD_MICROS: f64 = 60e6;
 
 /// The most invalid counters that are reported per node.
@@ -47,8 +47,8 @@ pub fn same_server(survey: &Survey) -> Vec<Finding> {
     duplicates.collect()
 }
 
-/// Reports primaries that have the same marker key, which indicates copied data. A replica also has its primary's
-/// marker, but is reported by the `replica` check.
+/// Reports primaries that have the same marker key, which indicates copied data. A replica also has
+/// its primary's marker, but is reported by the `replica` check.
 pub fn copied_data(survey: &Survey) -> Vec<Finding> {
     let marked: Vec<_> = survey
         .distinct()
@@ -59,10 +59,18 @@ pub fn copied_data(survey: &Survey) -> Vec<Finding> {
         let (first, ..) = marked.iter().take(number).find(|(.., earlier)| earlier == marker)?;
         Some(Finding {
             node: Some(*index),
-            what: format!("carries the marker of n{}: it was started from a copy of its data", first + 1),
-            fix: Fix::command(endpoint.delete(format!("{}redquorum:node", survey.prefix).as_bytes()))
-                .and("it then votes again after the restart delay. If the servers share a data directory, first give each its own")
-                .and(RESTART),
+            what: format!(
+                "carries the marker of n{}: it was started from a copy of its data",
+                first + 1
+            ),
+            fix: Fix::command(
+                endpoint.delete(format!("{}redquorum:node", survey.prefix).as_bytes()),
+            )
+            .and(
+                "it then votes again after the restart delay. If the servers share a data \
+                 directory, first give each its own",
+            )
+            .and(RESTART),
         })
     });
     copies.collect()
@@ -81,7 +89,9 @@ fn clocks(survey: &Survey, of: impl Fn(&Clock) -> f64) -> (Vec<(usize, Clock)>, 
 /// Advises synchronising the clock of the node's host.
 fn synchronise(survey: &Survey, index: usize) -> Fix {
     let host = survey.endpoints[index].host.as_deref().unwrap_or("this machine");
-    Fix::advice(format!("synchronise the clock of {host} with NTP: start chrony or systemd-timesyncd there"))
+    Fix::advice(format!(
+        "synchronise the clock of {host} with NTP: start chrony or systemd-timesyncd there"
+    ))
 }
 
 pub fn clock_offset(survey: &Survey) -> Vec<Finding> {
@@ -104,7 +114,8 @@ pub fn clock_offset(survey: &Survey) -> Vec<Finding> {
 pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
     let (read, median) = clocks(survey, |clock| clock.drift);
     // The median is itself a measurement, so allow for the largest error of any clock.
-    let median_uncertainty = read.iter().map(|(_, clock)| clock.rate_uncertainty).fold(0.0, f64::max);
+    let median_uncertainty =
+        read.iter().map(|(_, clock)| clock.rate_uncertainty).fold(0.0, f64::max);
     let off = read.into_iter().filter_map(|(index, clock)| {
         let off = clock.drift - median;
         (off.abs() > MAX_DRIFT + clock.rate_uncertainty + median_uncertainty).then(|| Finding {
@@ -122,20 +133,26 @@ pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
     if median.abs() > MAX_DRIFT + median_uncertainty {
         let way = if median > 0.0 { "faster" } else { "slower" };
         findings.extend(quorum_finding(
-            format!("the nodes' clocks run {:.1} % {way} than this machine's", median.abs() * 100.0),
-            "synchronise the nodes and this machine with NTP; if a clock is just being corrected, check again later",
+            format!(
+                "the nodes' clocks run {:.1} % {way} than this machine's",
+                median.abs() * 100.0
+            ),
+            "synchronise the nodes and this machine with NTP; if a clock is just being corrected, \
+             check again later",
         ));
     }
     findings
 }
 
-/// Reports a quorum of nodes whose clocks are behind. A client that reaches only those nodes would propose fencing
-/// tokens that are too low. If all nodes seem to be behind, the local clock is probably ahead, which [`client_clock`]
-/// reports.
+/// Reports a quorum of nodes whose clocks are behind. A client that reaches only those nodes would
+/// propose fencing tokens that are too low. If all nodes seem to be behind, the local clock is
+/// probably ahead, which [`client_clock`] reports.
 pub fn fencing_clocks(survey: &Survey) -> Vec<Finding> {
     let (read, _) = clocks(survey, |clock| clock.offset);
-    let behind: Vec<_> =
-        read.iter().filter(|(_, clock)| clock.offset < -MAX_TOKEN_LEAD_MICROS - clock.uncertainty).collect();
+    let behind: Vec<_> = read
+        .iter()
+        .filter(|(_, clock)| clock.offset < -MAX_TOKEN_LEAD_MICROS - clock.uncertainty)
+        .collect();
     if behind.len() <= survey.endpoints.len() / 2 || behind.len() == read.len() {
         return Vec::new();
     }
@@ -162,10 +179,11 @@ pub fn client_clock(survey: &Survey) -> Vec<Finding> {
     )
 }
 
-/// Reports counters that are unreadable or implausibly high. A valid token is at most ten seconds ahead of
-/// the most advanced node's clock, or one more than the previous token.
+/// Reports counters that are unreadable or implausibly high. A valid token is at most ten seconds
+/// ahead of the most advanced node's clock, or one more than the previous token.
 pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let now =
+        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let max_offset =
         survey.distinct().filter_map(|(.., server)| Some(server.clock?.offset)).fold(0.0, f64::max);
     let max_valid = now.as_micros() as f64 + max_offset + MAX_COUNTER_LEAD_MICROS;
@@ -179,7 +197,12 @@ pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
         invalid.sort();
         for (name, number) in invalid.into_iter().take(MAX_COUNTERS_SHOWN) {
             let others = survey.distinct().filter(|(_, _, server)| {
-                server.counters.get(name).copied().flatten().is_some_and(|number| number as f64 > max_valid)
+                server
+                    .counters
+                    .get(name)
+                    .copied()
+                    .flatten()
+                    .is_some_and(|number| number as f64 > max_valid)
             });
             let fix = match others.count() > survey.endpoints.len() / 2 {
                 false => Fix::command(endpoint.delete(name)),
@@ -190,7 +213,9 @@ pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
             let name = sanitize(&String::from_utf8_lossy(name));
             let what = match *number {
                 Some(number) => {
-                    let by = time(Duration::from_micros((number as f64 - now.as_micros() as f64) as u64));
+                    let by = time(Duration::from_micros(
+                        (number as f64 - now.as_micros() as f64) as u64,
+                    ));
                     format!("has the fencing counter {name} at {number}, {by} ahead of all clocks")
                 }
                 None => format!("has other data in place of the fencing counter {name}"),
@@ -209,7 +234,9 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
     let mut took: Vec<_> = survey.distinct().filter_map(|(.., server)| server.round_trip).collect();
     took.sort();
     // The latency of a quorum is that of its slowest member.
-    let Some(quorum_latency) = took.get(survey.endpoints.len() / 2).copied() else { return Vec::new() };
+    let Some(quorum_latency) = took.get(survey.endpoints.len() / 2).copied() else {
+        return Vec::new();
+    };
     if quorum_latency * 10 <= survey.ttl {
         return Vec::new();
     }
@@ -220,13 +247,15 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
             survey.ttl
         ),
         format!(
-            "use a TTL of {:?} or more (--ttl, or `ttl` of the builder), or nearer nodes; {RAISE_TTL}",
+            "use a TTL of {:?} or more (--ttl, or `ttl` of the builder), or nearer nodes; \
+             {RAISE_TTL}",
             quorum_latency.max(Duration::from_millis(1)) * 10
         ),
     )
 }
 
-/// Reports nodes that refuse locks, except those in `named`, for which another check gives the reason.
+/// Reports nodes that refuse locks, except those in `named`, for which another check gives the
+/// reason.
 pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
     let refusing = survey.probes.iter().enumerate().filter(|(index, _)| !named.contains(index));
     let findings = refusing.filter_map(|(index, node)| {
@@ -234,10 +263,12 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
         if survey.servers.get(index).is_some_and(|server| server.stalls_on_writes) {
             return Some(Finding {
                 node: Some(index),
-                what: "takes no locks: it has replied to reads, but not to a batch of writes".to_owned(),
+                what: "takes no locks: it has replied to reads, but not to a batch of writes"
+                    .to_owned(),
                 fix: Fix::advice(
-                    "the cause is not known. The server may have paused writes, which CLIENT UNPAUSE or FAILOVER ABORT ends; do not \
-                     run those during a failover or shutdown. Or its disk may stall, or the network may drop large packets",
+                    "the cause is not known. The server may have paused writes, which CLIENT \
+                     UNPAUSE or FAILOVER ABORT ends; do not run those during a failover or \
+                     shutdown. Or its disk may stall, or the network may drop large packets",
                 ),
             });
         }
@@ -248,7 +279,11 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
             Some(fault) => advice_on_connection(fault).unwrap_or_else(|| advice_on_refusal(fault)),
             None => advice_on_refusal(NodeFault::Other),
         };
-        Some(Finding { node: Some(index), what: format!("takes no locks: {why}"), fix: Fix::advice(fix) })
+        Some(Finding {
+            node: Some(index),
+            what: format!("takes no locks: {why}"),
+            fix: Fix::advice(fix),
+        })
     });
     findings.collect()
 }
@@ -259,12 +294,13 @@ pub fn no_majority(survey: &Survey) -> Vec<Finding> {
 }
 
 fn no_majority_of(survey: &Survey, label: ListRole, probes: &[&NodeProbe]) -> Vec<Finding> {
-    // `probes` is empty if the library rejected the node list because of a duplicate. Count the distinct reachable
-    // servers in that case.
+    // `probes` is empty if the library rejected the node list because of a duplicate. Count the
+    // distinct reachable servers in that case.
     let (nodes, voting) = match probes.is_empty() {
-        true => {
-            (survey.endpoints.len(), survey.distinct().filter(|(.., server)| !is_replica(server)).count())
-        }
+        true => (
+            survey.endpoints.len(),
+            survey.distinct().filter(|(.., server)| !is_replica(server)).count(),
+        ),
         false => (probes.len(), probes.iter().filter(|node| node.votes()).count()),
     };
     let needed = nodes / 2 + 1;
@@ -291,11 +327,13 @@ fn no_majority_of(survey: &Survey, label: ListRole, probes: &[&NodeProbe]) -> Ve
             };
             quorum_finding(
                 format!(
-                    "{voting} of {nodes} {label} vote now, need {needed}: a quorum can vote {when}, after the restart delay"
+                    "{voting} of {nodes} {label} vote now, need {needed}: a quorum can vote \
+                     {when}, after the restart delay"
                 ),
                 if hides_age {
-                    "some nodes report no uptime or time, which delays each new client, although running clients may get \
-                     locks: see the finding for each".to_owned()
+                    "some nodes report no uptime or time, which delays each new client, although \
+                     running clients may get locks: see the finding for each"
+                        .to_owned()
                 } else if survey.has_confirmed_group() {
                     format!("wait: locks are granted {when}")
                 } else {
@@ -304,7 +342,10 @@ fn no_majority_of(survey: &Survey, label: ListRole, probes: &[&NodeProbe]) -> Ve
             )
         }
         None => quorum_finding(
-            format!("{} of {nodes} {label} are fit to vote, need {needed}", waits.len().max(voting)),
+            format!(
+                "{} of {nodes} {label} are fit to vote, need {needed}",
+                waits.len().max(voting)
+            ),
             "fix the nodes listed above",
         ),
     }
@@ -326,14 +367,16 @@ pub fn even(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn one_node(survey: &Survey) -> Vec<Finding> {
-    if !matches!(&survey.endpoints[..], [only] if !only.node.is_group()) || survey.topology_error.is_some() {
+    if !matches!(&survey.endpoints[..], [only] if !only.node.is_group())
+        || survey.topology_error.is_some()
+    {
         return Vec::new();
     }
     quorum_finding(
         "there is one node only".to_owned(),
         format!(
-            "if locking may pause while it is down, pass --ignore one-node. Otherwise use three or five independent \
-                 servers; {CHANGE_NODES}"
+            "if locking may pause while it is down, pass --ignore one-node. Otherwise use three \
+             or five independent servers; {CHANGE_NODES}"
         ),
     )
 }
@@ -343,7 +386,8 @@ pub fn versions_differ(survey: &Survey) -> Vec<Finding> {
         let (name, version) = server.product()?;
         Some(format!("{name} {}", version.split('.').take(2).collect::<Vec<_>>().join(".")))
     };
-    let mut versions: Vec<_> = survey.distinct().filter_map(|(.., server)| version(server)).collect();
+    let mut versions: Vec<_> =
+        survey.distinct().filter_map(|(.., server)| version(server)).collect();
     versions.sort();
     versions.dedup();
     if versions.len() < 2 {

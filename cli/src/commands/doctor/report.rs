@@ -50,9 +50,11 @@ fn merge(survey: &Survey, findings: &[(&'static Check, Finding)]) -> Vec<Merged>
                 equal.nodes.extend(finding.node);
                 equal.finding.fix.commands.extend_from_slice(&finding.fix.commands);
             }
-            None => {
-                merged.push(Merged { fault, finding: finding.clone(), nodes: Vec::from_iter(finding.node) })
-            }
+            None => merged.push(Merged {
+                fault,
+                finding: finding.clone(),
+                nodes: Vec::from_iter(finding.node),
+            }),
         }
     }
     merged
@@ -85,7 +87,8 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         let why = if explained == fault.name { "" } else { fault.why };
         explained = fault.name;
         if nodes.len() > 1 {
-            let addresses: Vec<_> = nodes.iter().map(|index| &*survey.endpoints[*index].name).collect();
+            let addresses: Vec<_> =
+                nodes.iter().map(|index| &*survey.endpoints[*index].name).collect();
             show_field(
                 output,
                 Tone::Faint,
@@ -95,8 +98,11 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         }
         show_field(output, Tone::Faint, "why: ", &wrap(why, width - 14))?;
         // Likewise, do not repeat identical advice.
-        let advice =
-            if why.is_empty() && last_advice == finding.fix.advice { "" } else { &finding.fix.advice };
+        let advice = if why.is_empty() && last_advice == finding.fix.advice {
+            ""
+        } else {
+            &finding.fix.advice
+        };
         last_advice = &finding.fix.advice;
         let commands = pasteable(&finding.fix.commands)
             .into_iter()
@@ -118,8 +124,12 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     let dangers = of(Level::Danger);
     let warnings = of(Level::Warning);
     let verdict = match (dangers, warnings) {
-        (0, 0) => output.paint(Tone::Good, &format!("{nodes}, {} passed", count(completed, "check"))),
-        (0, warnings) => output.paint(Tone::Warning, &format!("{nodes}: {}", count(warnings, "warning"))),
+        (0, 0) => {
+            output.paint(Tone::Good, &format!("{nodes}, {} passed", count(completed, "check")))
+        }
+        (0, warnings) => {
+            output.paint(Tone::Warning, &format!("{nodes}: {}", count(warnings, "warning")))
+        }
         (dangers, warnings) => output.paint(
             Tone::Bad,
             &format!("{nodes}: {}, {}", count(dangers, "danger"), count(warnings, "warning")),
@@ -132,7 +142,9 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     };
     output.line(verdict + &ignored + &skipped)?;
     if survey.delay_is_off {
-        output.line(output.paint(Tone::Faint, "The restart delay was not checked (--no-restart-delay)."))?;
+        output.line(
+            output.paint(Tone::Faint, "The restart delay was not checked (--no-restart-delay)."),
+        )?;
     }
     Ok(())
 }
@@ -212,8 +224,10 @@ pub fn list(output: &Output) -> Result<(), Failure> {
         table.row([fault.name, fault.level.name(), fault.why].map(plain));
     }
     output.show(&table)?;
-    let included: Vec<_> =
-        all_checks().filter(|check| availability::includes(check)).map(|check| check.name).collect();
+    let included: Vec<_> = all_checks()
+        .filter(|check| availability::includes(check))
+        .map(|check| check.name)
+        .collect();
     let text = format!("--only {} selects {}.", availability::NAME, included.join(", "));
     wrap(&text, width().into()).iter().try_for_each(|line| output.line(line))
 }
@@ -228,8 +242,8 @@ fn name(survey: &Survey, nodes: &[usize]) -> String {
     }
 }
 
-/// Wraps a shell command at spaces with backslash continuations, so that it can still be pasted. Never breaks
-/// inside single quotes, where a backslash is literal.
+/// Wraps a shell command at spaces with backslash continuations, so that it can still be pasted.
+/// Never breaks inside single quotes, where a backslash is literal.
 fn wrap_command(command: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let mut word = String::new();
@@ -261,8 +275,12 @@ mod tests {
 
     #[test]
     fn printed_commands_wrap_outside_quotes() {
-        let lines = wrap_command("redis-cli -h a -p 1 DEL '{a long name}:x' && redis-cli CONFIG REWRITE", 30);
-        let whole = ["redis-cli -h a -p 1 DEL \\", "'{a long name}:x' && \\", "redis-cli CONFIG REWRITE"];
+        let lines = wrap_command(
+            "redis-cli -h a -p 1 DEL '{a long name}:x' && redis-cli CONFIG REWRITE",
+            30,
+        );
+        let whole =
+            ["redis-cli -h a -p 1 DEL \\", "'{a long name}:x' && \\", "redis-cli CONFIG REWRITE"];
         assert_eq!(lines, whole);
     }
 

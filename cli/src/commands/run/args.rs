@@ -24,7 +24,8 @@ use crate::exit::Failure;
 ///
 /// If the command is stopped or crashes, its workers must not go on without the lock. So the lock
 /// is held until they have ended, and `run` names any process that it stops. In a script, start the
-/// server that needs the lock with `exec`, and a service that must outlive the script with `setsid`.
+/// server that needs the lock with `exec`, and a service that must outlive the script with
+/// `setsid`.
 ///
 /// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So
 /// put them into the command: -- bash -o pipefail -c './dump | gzip > db.tmp && mv db.tmp db.gz'.
@@ -33,13 +34,14 @@ use crate::exit::Failure;
 /// To count another exit code as a success, such as rsync's 24, test for it inside the command:
 /// -- sh -c 'rsync -a src/ dst/; code=$?; [ $code = 24 ] || exit $code'.
 ///
-/// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder can begin. On
-/// Linux this includes processes that left the group. Remote work, as of psql or ssh, can go on.
+/// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder
+/// can begin. On Linux this includes processes that left the group. Remote work, as of psql or ssh,
+/// can go on.
 ///
-/// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced
-/// the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the
-/// resource can store it and refuse older ones. If the command reads before it writes, the resource
-/// must store the token at that read too.
+/// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and
+/// with --fenced the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so
+/// that the resource can store it and refuse older ones. If the command reads before it writes, the
+/// resource must store the token at that read too.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = MORE, after_long_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub struct Args {
@@ -59,14 +61,17 @@ pub struct Args {
     #[arg(short, long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalName, hide_possible_values = true)]
     pub signal: String,
 
-    /// Sends signals, including --signal, only to the command's own process: for a server that stops its workers itself
+    /// Sends signals, including --signal, only to the command's own process: for a server that
+    /// stops its workers itself
     ///
-    /// Once that process has ended, any others get TERM, and the lock is held until they have ended too. After a loss, all
-    /// are still killed. A shell passes no signals on, so let it start the server with `exec`.
+    /// Once that process has ended, any others get TERM, and the lock is held until they have ended
+    /// too. After a loss, all are still killed. A shell passes no signals on, so let it start the
+    /// server with `exec`.
     #[arg(long)]
     pub signal_main_only: bool,
 
-    /// How long before the end of validity the command is asked to stop; at most half the TTL [default: a quarter of the TTL]
+    /// How long before the end of validity the command is asked to stop; at most half the TTL
+    /// [default: a quarter of the TTL]
     #[arg(short, long, value_name = "TIME", value_parser = parse_duration)]
     pub grace: Option<Duration>,
 
@@ -74,21 +79,23 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_hold: Option<Duration>,
 
-    /// Keeps the lock until everything that the command started has ended, even without a stop signal
+    /// Keeps the lock until everything that the command started has ended, even without a stop
+    /// signal
     ///
     /// Use it for a command that leaves its work to background processes. They go on even if the
     /// command crashes. To end them, send TERM to `run`.
     #[arg(long)]
     pub wait_for_all: bool,
 
-    /// Keeps REDQUORUM_NODES, which may hold passwords, in the command's environment, for nested `redquorum` calls
+    /// Keeps REDQUORUM_NODES, which may hold passwords, in the command's environment, for nested
+    /// `redquorum` calls
     #[arg(long)]
     pub pass_nodes: bool,
 
     /// Writes the outcome to this file, in the Prometheus text format
     ///
-    /// The metrics are exit_code, acquired, lost, wait_seconds, held_seconds and end_time_seconds, each with the prefix
-    /// redquorum_run_.
+    /// The metrics are exit_code, acquired, lost, wait_seconds, held_seconds and end_time_seconds,
+    /// each with the prefix redquorum_run_.
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 
@@ -98,16 +105,18 @@ pub struct Args {
     #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "CODE", default_value_t = crate::exit::HELD)]
     pub held_code: u8,
 
-    /// Prints only errors, the processes that `run` stops, and a scheduled job's own warnings. Hides the
-    /// warnings about unsafe servers, and prints nothing if another client holds the lock
+    /// Prints only errors, the processes that `run` stops, and a scheduled job's own warnings.
+    /// Hides the warnings about unsafe servers, and prints nothing if another client holds the lock
     #[arg(short, long)]
     pub quiet: bool,
 
-    /// Why the lock is held, for `status` and `list`: up to 400 bytes. They also show the host, process id and start time
+    /// Why the lock is held, for `status` and `list`: up to 400 bytes. They also show the host,
+    /// process id and start time
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub reason: Option<String>,
 
-    /// If the command ends sooner than this, the lock is left to expire with its TTL, which must be longer
+    /// If the command ends sooner than this, the lock is left to expire with its TTL, which must be
+    /// longer
     ///
     /// With --nonblock, such a quick command runs at most once in each TTL.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
@@ -115,11 +124,13 @@ pub struct Args {
 
     /// Also locks this key: all keys or none, without deadlock. May be repeated
     ///
-    /// With --fenced, REDQUORUM_FENCING_TOKENS has one token for each key, separated by spaces, the main key's first.
+    /// With --fenced, REDQUORUM_FENCING_TOKENS has one token for each key, separated by spaces, the
+    /// main key's first.
     #[arg(long, value_name = "KEY", group = "kind", help_heading = KINDS)]
     pub also: Vec<String>,
 
-    /// Lets up to N commands run at a time, at most 256. Each finds its number, from 0, in REDQUORUM_SLOT
+    /// Lets up to N commands run at a time, at most 256. Each finds its number, from 0, in
+    /// REDQUORUM_SLOT
     ///
     /// A `run` without this flag does not count towards N, even under the same name.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), group = "kind", help_heading = KINDS)]
@@ -135,9 +146,9 @@ pub struct Args {
     #[arg(long, group = "kind", help_heading = KINDS)]
     pub writer: bool,
 
-    /// Skips the command, with exit code 0, if it has succeeded for the latest time of this crontab schedule, such as
-    /// '30 20 * * *' or @daily. It starts nothing: give the schedule of the cron job or timer that calls it. Each job
-    /// needs its own KEY
+    /// Skips the command, with exit code 0, if it has succeeded for the latest time of this crontab
+    /// schedule, such as '30 20 * * *' or @daily. It starts nothing: give the schedule of the cron
+    /// job or timer that calls it. Each job needs its own KEY
     #[arg(long, value_name = "CRON", value_parser = Crontab::parse, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
     pub schedule: Option<Crontab>,
 
@@ -145,17 +156,20 @@ pub struct Args {
     #[arg(long, value_name = "UNIT", hide_possible_values = true, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
     pub every: Option<Every>,
 
-    /// Like --schedule, with a period that you name, such as a date. The command finds the period in REDQUORUM_PERIOD
+    /// Like --schedule, with a period that you name, such as a date. The command finds the period
+    /// in REDQUORUM_PERIOD
     #[arg(long, value_name = "PERIOD-ID", value_parser = parse_id, groups = ["kind", "period"], help_heading = JOBS)]
     pub once: Option<String>,
 
-    /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's [default: TZ, or else the host's zone]
+    /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's
+    /// [default: TZ, or else the host's zone]
     ///
     /// Zones other than UTC need tzdata.
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, requires = "calendar", conflicts_with = "once", help_heading = JOBS)]
     pub zone: Option<TimeZone>,
 
-    /// Starts the command at most N times in the period, on all hosts together; then exits with 79 [default: no limit]
+    /// Starts the command at most N times in the period, on all hosts together; then exits with 79
+    /// [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "period", help_heading = JOBS)]
     pub attempts: Option<u32>,
 
@@ -167,15 +181,18 @@ pub struct Args {
 
     /// How long a period is remembered [default: three times the longest period, and at least 7d]
     ///
-    /// A value that is too short for the schedule is refused. With --once, the default is guessed from the period's ID.
+    /// A value that is too short for the schedule is refused. With --once, the default is guessed
+    /// from the period's ID.
     #[arg(long, value_name = "TIME", value_parser = parse_retention, requires = "period", help_heading = JOBS)]
     pub retention: Option<Retention>,
 
-    /// Counts exit code 0 as a success even after a stop signal: for a command that finishes its work on TERM
+    /// Counts exit code 0 as a success even after a stop signal: for a command that finishes its
+    /// work on TERM
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub trust_exit_code: bool,
 
-    /// Accepts nodes without an append-only file, whose restarts can make a finished period run again
+    /// Accepts nodes without an append-only file, whose restarts can make a finished period run
+    /// again
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub allow_volatile_records: bool,
 
@@ -228,13 +245,15 @@ impl Args {
             (Some(crontab), _) => {
                 Period::of_schedule(crontab, zone()?, Timestamp::now(), retention).map(Some)
             }
-            (None, Some(every)) => Period::of_unit(every, zone()?, Timestamp::now(), retention).map(Some),
+            (None, Some(every)) => {
+                Period::of_unit(every, zone()?, Timestamp::now(), retention).map(Some)
+            }
             (None, None) => Ok(self.once.as_deref().map(|id| Period::named(id, retention))),
         }
     }
 
-    /// Extracts the key from `run -- -key -- command`, where clap parses everything after the first `--` as
-    /// the command.
+    /// Extracts the key from `run -- -key -- command`, where clap parses everything after the first
+    /// `--` as the command.
     pub fn find_key(&mut self, was_given: bool) -> Result<(), Failure> {
         if was_given {
             return Ok(());
@@ -290,7 +309,9 @@ impl TypedValueParser for SignalName {
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         Some(Box::new(
-            ["TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "KILL"].into_iter().map(PossibleValue::new),
+            ["TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "KILL"]
+                .into_iter()
+                .map(PossibleValue::new),
         ))
     }
 }

@@ -23,8 +23,8 @@ pub struct Job<'a> {
     pub period: Option<Period>,
     /// How long it took to get the lock.
     pub waited: Cell<Option<Duration>>,
-    /// The number of the scheduled job's current attempt. It is set when the lock is acquired, and cleared when the
-    /// attempt succeeds.
+    /// The number of the scheduled job's current attempt. It is set when the lock is acquired, and
+    /// cleared when the attempt succeeds.
     pub open_attempt: Cell<Option<u32>>,
 }
 

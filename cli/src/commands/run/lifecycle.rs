@@ -73,8 +73,8 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     code
 }
 
-/// Runs the watchdog or the launcher if `name`, the first program argument, selects one, and returns its exit
-/// code.
+/// Runs the watchdog or the launcher if `name`, the first program argument, selects one, and
+/// returns its exit code.
 pub fn run_helper(name: &OsStr) -> Option<u8> {
     match name.to_str()? {
         watchdog::NAME => Some(watchdog::run()),
@@ -133,20 +133,27 @@ impl Job<'_> {
         );
         self.report_failed_attempt();
         if code.as_ref().is_err_and(|failure| matches!(failure.kind, Kind::StillRunning { .. })) {
-            // The command survived SIGKILL. Its lock must stay until it expires, so there is no release to wait for.
+            // The command survived SIGKILL. Its lock must stay until it expires, so there is no
+            // release to wait for.
             return code;
         }
         tokio::select! {
             biased;
             _ = redlock.close(CLOSE_TIMEOUT) => {}
-            // The release has been sent. Another termination signal cancels the wait for the replies.
+            // The release has been sent. Another termination signal cancels the wait for the
+            // replies.
             _ = signals.next_termination() => {}
         }
         code
     }
 
     /// Acquires the lock, and reports its holder or an outage if the wait is long.
-    async fn acquire(&self, redlock: &Redlock, wait: Wait, began: Instant) -> Result<Option<Lock>, Failure> {
+    async fn acquire(
+        &self,
+        redlock: &Redlock,
+        wait: Wait,
+        began: Instant,
+    ) -> Result<Option<Lock>, Failure> {
         for key in self.args.keys() {
             refuse_nested(redlock, key, self.args.access()).await?;
         }
@@ -180,11 +187,15 @@ impl Job<'_> {
             }
         };
         let named = |key| guard.named(&self.config.prefix, key);
-        let tokens: Vec<_> =
-            self.args.keys().filter_map(|key| Some(named(key).fencing_token()?.to_string())).collect();
+        let tokens: Vec<_> = self
+            .args
+            .keys()
+            .filter_map(|key| Some(named(key).fencing_token()?.to_string()))
+            .collect();
         let value = named(&self.args.key).value();
         let mark = value.clone().unwrap_or_else(|| format!("{:032X}", rand::random::<u128>()));
-        let others = guard.locks().iter().filter_map(LockGuard::value).filter(|value| *value != mark);
+        let others =
+            guard.locks().iter().filter_map(LockGuard::value).filter(|value| *value != mark);
         let marks: Vec<_> = enclosing_locks().chain(others).chain([mark.clone()]).collect();
         let environment = [
             ("REDQUORUM_KEY", Some(self.args.key.clone())),
@@ -199,20 +210,23 @@ impl Job<'_> {
         let nodes = ["REDQUORUM_NODES", "REDQUORUM_NEXT_NODES"].map(|name| (name, None));
         let nodes = nodes.into_iter().filter(|_| !self.args.pass_nodes);
         let period = self.period.iter().map(|period| ("REDQUORUM_PERIOD", Some(period.id.clone())));
-        let reader =
-            self.args.shared.then(|| (READERS_MARKER, Some(readers_marker(redlock, &self.args.key))));
-        let environment: Vec<_> = environment.into_iter().chain(nodes).chain(period).chain(reader).collect();
+        let reader = self
+            .args
+            .shared
+            .then(|| (READERS_MARKER, Some(readers_marker(redlock, &self.args.key))));
+        let environment: Vec<_> =
+            environment.into_iter().chain(nodes).chain(period).chain(reader).collect();
         // Earlier messages should appear before the command's output.
         stderr::flush(FLUSH_TIMEOUT);
         let mut terminal = Terminal::open();
         let pid = watchdog.as_ref().map(Watchdog::pid);
-        let (mut group, mut launch) = match ProcessGroup::start(&self.args.command, &environment, &mark, pid)
-        {
-            Ok(started) => started,
-            Err(failure) => {
-                return Err(not_run(guard, failure).await);
-            }
-        };
+        let (mut group, mut launch) =
+            match ProcessGroup::start(&self.args.command, &environment, &mark, pid) {
+                Ok(started) => started,
+                Err(failure) => {
+                    return Err(not_run(guard, failure).await);
+                }
+            };
         if let Some(terminal) = &mut terminal {
             terminal.lend_unless_piped(group.id());
         }
@@ -228,8 +242,14 @@ impl Job<'_> {
         if let Some(watchdog) = &mut watchdog {
             watchdog.set_target(&target);
         }
-        let supervisor =
-            supervisor::Supervisor::new(self, &guard, target, &mut group, &mut watchdog, &mut terminal);
+        let supervisor = supervisor::Supervisor::new(
+            self,
+            &guard,
+            target,
+            &mut group,
+            &mut watchdog,
+            &mut terminal,
+        );
         let outcome = supervisor.run(&launch, signals).await;
         drop(terminal);
         let ended = group.ended.map_or(exit::SYSTEM, Ended::code);
@@ -243,8 +263,8 @@ impl Job<'_> {
                     guard.mark_failed(result).await;
                 }
                 if guard.lost().now_or_never() == Some(Lost::TakenOver) {
-                    // The command has stopped, so release the revoked lock now. Otherwise it would block others for the
-                    // rest of its TTL.
+                    // The command has stopped, so release the revoked lock now. Otherwise it would
+                    // block others for the rest of its TTL.
                     let _ = guard.release().await;
                     return Err(failure);
                 }
@@ -253,7 +273,8 @@ impl Job<'_> {
                 Err(failure)
             }
             supervisor::End::StillRunning(failure) => {
-                // The command may still be running, so leak the guard and let the keys expire with their TTL.
+                // The command may still be running, so leak the guard and let the keys expire with
+                // their TTL.
                 std::mem::forget(guard);
                 Err(failure)
             }
@@ -268,7 +289,8 @@ impl Job<'_> {
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
         if group.has_survivors() {
-            let text = "the command has ended, but processes that it started continue without the lock (--wait-for-all keeps it)";
+            let text = "the command has ended, but processes that it started continue without the \
+                        lock (--wait-for-all keeps it)";
             self.event(Event::Left, text);
         }
         let (code, result) = self.judge(ended, signals.stop_requested());
@@ -281,8 +303,8 @@ impl Job<'_> {
         let released = tokio::select! {
             biased;
             released = finished => Some(released),
-            // A termination signal ends the wait for the release's replies. The command has already exited, so its exit
-            // code is kept.
+            // A termination signal ends the wait for the release's replies. The command has already
+            // exited, so its exit code is kept.
             _ = signals.next_termination() => None,
         };
 
@@ -338,7 +360,8 @@ impl Job<'_> {
     }
 }
 
-/// Releases the lock after the command failed to start. A release error is ignored in favour of `failure`.
+/// Releases the lock after the command failed to start. A release error is ignored in favour of
+/// `failure`.
 async fn not_run(guard: Lock, failure: Failure) -> Failure {
     guard.mark_failed("could not be run").await;
     let _ = guard.release().await;

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::select_all;
 use redquorum::{
-    AcquireError, Guard, LockGuard, LockRequest, Lost, MultiLockGuard, OnceGuard, OnceStart, ReadGuard,
-    Redlock, ReleaseError, SemaphorePermit,
+    AcquireError, Guard, LockGuard, LockRequest, Lost, MultiLockGuard, OnceGuard, OnceStart,
+    ReadGuard, Redlock, ReleaseError, SemaphorePermit,
 };
 
 use super::args::Args;
@@ -26,8 +26,8 @@ pub enum Lock {
 }
 
 impl Lock {
-    /// Acquires the kind of lock that the flags select. Returns `None` if the job has already succeeded in
-    /// this period.
+    /// Acquires the kind of lock that the flags select. Returns `None` if the job has already
+    /// succeeded in this period.
     pub async fn acquire(
         redlock: &Redlock,
         job: &Job<'_>,
@@ -42,8 +42,8 @@ impl Lock {
             return Ok(lock);
         }
         let lock = Self::request(redlock, job, wait, began).await?;
-        let text = "warning: this run had to wait, so another host may just have run the command; with --hold-at-least, \
-                    add --nonblock to skip it instead";
+        let text = "warning: this run had to wait, so another host may just have run the command; \
+                    with --hold-at-least, add --nonblock to skip it instead";
         job.event(Event::Warning, text);
         Ok(lock)
     }
@@ -100,7 +100,8 @@ impl Lock {
             (Ok(lock), _) => Ok(Some(lock)),
             (Err(error), Some(permits)) if error.is_contention() => {
                 let what = format!(
-                    "no permit of \"{key}\" is free: {permits} of {permits} are in use or reserved for earlier waiters{wait_hint}"
+                    "no permit of \"{key}\" is free: {permits} of {permits} are in use or \
+                     reserved for earlier waiters{wait_hint}"
                 );
                 Err(Failure { what, ..Failure::from(error) }
                     .next("wait longer with --wait; `redquorum list` shows the holders"))
@@ -125,7 +126,8 @@ impl Lock {
         self.locks().iter().find(|lock| *lock.key() == *key).unwrap_or(&self.locks()[0])
     }
 
-    /// Records the reason for a failed attempt in the job's history. Does nothing for other kinds of lock.
+    /// Records the reason for a failed attempt in the job's history. Does nothing for other kinds
+    /// of lock.
     pub async fn mark_failed(&self, reason: &str) {
         if let Self::Once(guard) = self {
             guard.mark_failed(reason).await;
@@ -179,8 +181,11 @@ struct Options<'a> {
 impl Options<'_> {
     fn apply<G>(&self, request: LockRequest<G>) -> LockRequest<G> {
         let Args { fenced, shared, hold_at_least, .. } = self.args;
-        let request =
-            self.wait.of(request, self.began).keep_alive().hold_at_least(hold_at_least.unwrap_or_default());
+        let request = self
+            .wait
+            .of(request, self.began)
+            .keep_alive()
+            .hold_at_least(hold_at_least.unwrap_or_default());
         let request = if *fenced { request.fenced() } else { request };
         if *shared { request } else { request.metadata(self.args.identity()) }
     }

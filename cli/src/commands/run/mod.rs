@@ -1,4 +1,5 @@
-//! `redquorum run`: a command under a lock. It needs Unix process groups. Each module imports only from those below it:
+//! `redquorum run`: a command under a lock. It needs Unix process groups. Each module imports only
+//! from those below it:
 //!
 //! | Module | Job |
 //! | --- | --- |

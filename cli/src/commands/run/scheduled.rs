@@ -1,5 +1,5 @@
-//! The parts of `run` that are specific to scheduled jobs: building the request, and recording and reporting the
-//! result.
+//! The parts of `run` that are specific to scheduled jobs: building the request, and recording and
+//! reporting the result.
 
 use std::time::Duration;
 
@@ -14,36 +14,55 @@ use crate::exit;
 use crate::output::json::Event;
 
 impl Job<'_> {
-    pub async fn once_per(&self, redlock: &Redlock, period: &Period, lock: LockRequest) -> OnceRequest {
+    pub async fn once_per(
+        &self,
+        redlock: &Redlock,
+        period: &Period,
+        lock: LockRequest,
+    ) -> OnceRequest {
         // `run` has a warning of its own, which names its flag.
-        let request =
-            lock.once_per(&period.id, self.retention(redlock, period).await).allow_volatile_records();
+        let request = lock
+            .once_per(&period.id, self.retention(redlock, period).await)
+            .allow_volatile_records();
         let request = self.args.attempts.into_iter().fold(request, OnceRequest::attempts);
-        let offset =
-            period.calendar.as_ref().map(|calendar| calendar.zone.to_offset(Timestamp::now()).seconds());
+        let offset = period
+            .calendar
+            .as_ref()
+            .map(|calendar| calendar.zone.to_offset(Timestamp::now()).seconds());
         let request = offset.into_iter().fold(request, OnceRequest::utc_offset);
         if self.args.again { request.again() } else { request }
     }
 
-    /// The period's retention. For a timestamp given to `--once`, the period's length is unknown, so the default is
-    /// estimated from the job's history.
+    /// The period's retention. For a timestamp given to `--once`, the period's length is unknown,
+    /// so the default is estimated from the job's history.
     async fn retention(&self, redlock: &Redlock, period: &Period) -> Duration {
-        let (Ok(scheduled), None, None) = (period.id.parse(), &period.calendar, self.args.retention) else {
+        let (Ok(scheduled), None, None) =
+            (period.id.parse(), &period.calendar, self.args.retention)
+        else {
             return period.retention;
         };
         let history = redlock.history(&self.args.key).await.unwrap_or_default();
         // Ignore periods in the future, which are probably mistyped.
-        let past =
-            history.iter().filter_map(|run| run.period.parse().ok()).filter(|time| *time <= Timestamp::now());
+        let past = history
+            .iter()
+            .filter_map(|run| run.period.parse().ok())
+            .filter(|time| *time <= Timestamp::now());
         retention_from_gaps(past.chain([scheduled]).collect())
     }
 
     pub fn report_done(&self, period @ Period { id, .. }: &Period, run: Option<JobRun>) {
         let details = run.as_ref().map_or_else(String::new, |run| {
-            format!(", since {} ({})", history::moment(run.ended_at.unwrap_or(run.started_at)), run.runner)
+            format!(
+                ", since {} ({})",
+                history::moment(run.ended_at.unwrap_or(run.started_at)),
+                run.runner
+            )
         });
         let text = format!("job \"{}\" is already done for \"{id}\"{details}", self.args.key);
-        self.event(Event::AlreadyDone { period: id.clone(), run: run.as_ref().map(history::value) }, &text);
+        self.event(
+            Event::AlreadyDone { period: id.clone(), run: run.as_ref().map(history::value) },
+            &text,
+        );
         if let Some(run) = &run {
             self.warn_of_other_schedule(run);
             self.warn_of_old_success(period, run);
@@ -51,15 +70,17 @@ impl Job<'_> {
         self.warn_of_other_reading(period);
     }
 
-    /// If an attempt of a scheduled job was started and did not succeed, reports its number and whether it will be
-    /// retried.
+    /// If an attempt of a scheduled job was started and did not succeed, reports its number and
+    /// whether it will be retried.
     pub fn report_failed_attempt(&self) {
-        let Some((Period { id, .. }, attempt)) = self.period.as_ref().zip(self.open_attempt.take()) else {
+        let Some((Period { id, .. }, attempt)) = self.period.as_ref().zip(self.open_attempt.take())
+        else {
             return;
         };
         let limit = self.args.attempts;
-        let of_limit =
-            limit.filter(|limit| attempt <= *limit).map_or_else(String::new, |limit| format!(" of {limit}"));
+        let of_limit = limit
+            .filter(|limit| attempt <= *limit)
+            .map_or_else(String::new, |limit| format!(" of {limit}"));
         let next = if self.args.again {
             "if the period had succeeded before, it remains done"
         } else if limit.is_some_and(|limit| attempt >= limit) {
@@ -67,42 +88,50 @@ impl Job<'_> {
         } else {
             "a waiting host, or the next start in this period, tries again"
         };
-        let text =
-            format!("job \"{}\" failed in attempt {attempt}{of_limit} for \"{id}\"; {next}", self.args.key);
+        let text = format!(
+            "job \"{}\" failed in attempt {attempt}{of_limit} for \"{id}\"; {next}",
+            self.args.key
+        );
         self.alert(Event::AttemptFailed { period: id.clone(), attempt, attempts: limit }, &text);
     }
 
-    /// Reports a signal that arrived before the command started. For a job with `--attempts`, warns that the cancelled
-    /// request may already have used up an attempt.
+    /// Reports a signal that arrived before the command started. For a job with `--attempts`, warns
+    /// that the cancelled request may already have used up an attempt.
     pub fn report_stopped(&self, signal: Signal) {
         let event = Event::Stopped { signal: signal.as_str() };
         let Some((Period { id, .. }, _)) = self.period.as_ref().zip(self.args.attempts) else {
             return self.progress(event, "stopped by a signal");
         };
         let text = format!(
-            "job \"{}\" got {signal} before its command started; if an attempt for \"{id}\" was already recorded, it \
-             counts, and --again overrides the limit",
+            "job \"{}\" got {signal} before its command started; if an attempt for \"{id}\" was \
+             already recorded, it counts, and --again overrides the limit",
             self.args.key
         );
         self.alert(event, &text);
     }
 
-    /// Returns the exit code of `run` and the result to record for the attempt, given the command's exit `code`.
+    /// Returns the exit code of `run` and the result to record for the attempt, given the command's
+    /// exit `code`.
     ///
-    /// Many programs exit with 0 when they are asked to stop. So after a `stop` signal, that code counts as a success
-    /// only with `--trust-exit-code`.
+    /// Many programs exit with 0 when they are asked to stop. So after a `stop` signal, that code
+    /// counts as a success only with `--trust-exit-code`.
     pub fn judge(&self, code: u8, stop: Option<Signal>) -> (u8, Result<(), String>) {
         let stop = stop.filter(|_| !(code == exit::OK && self.args.trust_exit_code));
         let Some((signal, Period { id, .. })) = stop.zip(self.period.as_ref()) else {
-            return (code, if code == exit::OK { Ok(()) } else { Err(format!("exit code {code}")) });
+            return (
+                code,
+                if code == exit::OK { Ok(()) } else { Err(format!("exit code {code}")) },
+            );
         };
-        let mut text = format!("job \"{}\" got {signal}, so \"{id}\" is not recorded as done", self.args.key);
+        let mut text =
+            format!("job \"{}\" got {signal}, so \"{id}\" is not recorded as done", self.args.key);
         if code == exit::OK {
-            text += "; if the command finishes its work on that signal, add --trust-exit-code, with which \
-                     unfinished work that exits with 0 counts as done too";
+            text += "; if the command finishes its work on that signal, add --trust-exit-code, \
+                     with which unfinished work that exits with 0 counts as done too";
         }
         self.alert(Event::Interrupted { period: id.clone(), signal: signal.as_str() }, &text);
-        let code = if code == exit::OK { exit::SIGNALLED.saturating_add(signal as u8) } else { code };
+        let code =
+            if code == exit::OK { exit::SIGNALLED.saturating_add(signal as u8) } else { code };
         (code, Err(format!("stopped by {signal}")))
     }
 
@@ -112,9 +141,10 @@ impl Job<'_> {
         }
         match result {
             Ok(()) if guard.mark_done().await => {}
-            Ok(()) => {
-                self.alert(Event::Unrecorded, "too few nodes recorded the job as done: it may run again")
-            }
+            Ok(()) => self.alert(
+                Event::Unrecorded,
+                "too few nodes recorded the job as done: it may run again",
+            ),
             Err(reason) => guard.mark_failed(reason).await,
         }
     }

@@ -1,7 +1,7 @@
 //! Renders the `watch` screen for any terminal size.
 //!
-//! When space is short, the events are dropped first, then the borders, then the nodes. The footer always
-//! shows how many nodes vote.
+//! When space is short, the events are dropped first, then the borders, then the nodes. The footer
+//! always shows how many nodes vote.
 
 use std::time::Duration;
 
@@ -55,7 +55,12 @@ impl Plan {
         let framed = |count: usize| if count == 0 { 0 } else { count + FRAME_LINES };
         let wanted = framed(nodes) + framed(locks);
         if !is_narrow && wanted + MIN_EVENT_LINES + 2 <= lines {
-            return Self { framed: true, nodes: framed(nodes), locks: framed(locks), events: lines - wanted };
+            return Self {
+                framed: true,
+                nodes: framed(nodes),
+                locks: framed(locks),
+                events: lines - wanted,
+            };
         }
         // Without borders, each table still needs a header line.
         let headed = |count: usize| if count == 0 { 0 } else { count + 1 };
@@ -72,7 +77,8 @@ pub fn draw(frame: &mut Frame, model: &Model, since: Duration) {
     let is_narrow = area.width < MIN_FULL_WIDTH;
     let plan = Plan::new(lines, is_narrow, model.nodes.len(), model.locks.len());
     let length = |lines: usize| Constraint::Length(u16::try_from(lines).unwrap_or(u16::MAX));
-    let parts = [length(plan.nodes), length(plan.locks), length(plan.events), Constraint::Length(1)];
+    let parts =
+        [length(plan.nodes), length(plan.locks), length(plan.events), Constraint::Length(1)];
     let [nodes_at, locks_at, events_at, foot_at] = Layout::vertical(parts).areas(area);
     if plan.nodes > 0 {
         nodes(frame, model, nodes_at, plan.framed, is_narrow);
@@ -86,8 +92,10 @@ pub fn draw(frame: &mut Frame, model: &Model, since: Duration) {
     let voting = model.nodes.iter().filter(|node| votes(node)).count();
     let needed = model.nodes.len() / 2 + 1;
     let tone = if voting >= needed { Tone::Good } else { Tone::Bad };
-    let mut foot =
-        vec![Span::styled(format!(" {voting} of {} vote, {needed} needed", model.nodes.len()), style(tone))];
+    let mut foot = vec![Span::styled(
+        format!(" {voting} of {} vote, {needed} needed", model.nodes.len()),
+        style(tone),
+    )];
     if !is_narrow {
         let text = format!("   watching for {}   arrows scroll, q ends", time(since));
         foot.push(Span::styled(text, style(Tone::Faint)));
@@ -104,8 +112,8 @@ fn framed(title: &str) -> Block<'static> {
         .padding(Padding::horizontal(1))
 }
 
-/// A table whose columns fit their contents, except for the `flexible` one, which is truncated to the
-/// remaining width.
+/// A table whose columns fit their contents, except for the `flexible` one, which is truncated to
+/// the remaining width.
 struct Columns {
     head: Vec<&'static str>,
     rows: Vec<Vec<(Tone, String)>>,
@@ -118,14 +126,16 @@ impl Columns {
     fn show(mut self, frame: &mut Frame, at: Rect, title: Option<&str>) {
         let length = |text: &str| text.chars().count();
         let column = |index: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(index)).map(|(_, text)| length(text));
+            let cells =
+                self.rows.iter().filter_map(|row| row.get(index)).map(|(_, text)| length(text));
             cells.chain([length(self.head[index])]).max().unwrap_or_default()
         };
         let mut widths: Vec<_> = (0..self.head.len()).map(column).collect();
         // Subtract the border, its padding and the gaps between columns.
         let edges = if title.is_some() { 4 } else { 0 };
         let gap = if at.width < MIN_FULL_WIDTH { 1 } else { 2 };
-        let room = usize::from(at.width).saturating_sub(edges + usize::from(gap) * (widths.len() - 1));
+        let room =
+            usize::from(at.width).saturating_sub(edges + usize::from(gap) * (widths.len() - 1));
         let others = widths.iter().sum::<usize>() - widths[self.flexible];
         let flexible = widths[self.flexible].min(room.saturating_sub(others));
         widths[self.flexible] = flexible;
@@ -135,10 +145,13 @@ impl Columns {
             }
         }
         let rows = self.rows.into_iter().map(|row| {
-            Row::new(row.into_iter().map(|(tone, text)| Cell::from(Span::styled(text, style(tone)))))
+            Row::new(
+                row.into_iter().map(|(tone, text)| Cell::from(Span::styled(text, style(tone)))),
+            )
         });
-        let widths =
-            widths.into_iter().map(|width| Constraint::Length(u16::try_from(width).unwrap_or(u16::MAX)));
+        let widths = widths
+            .into_iter()
+            .map(|width| Constraint::Length(u16::try_from(width).unwrap_or(u16::MAX)));
         let head = Row::new(self.head).style(style(Tone::Faint));
         let table = Table::new(rows, widths).header(head).column_spacing(gap);
         frame.render_widget(title.map_or(table.clone(), |title| table.block(framed(title))), at);
@@ -228,7 +241,10 @@ fn events(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool) {
     let line = |event: &super::model::Event| {
         let clock = format!("{}  ", event.clock());
         let text = fit(event.line(), width.saturating_sub(clock.len()));
-        Line::from(vec![Span::styled(clock, style(Tone::Faint)), Span::styled(text, style(event.tone))])
+        Line::from(vec![
+            Span::styled(clock, style(Tone::Faint)),
+            Span::styled(text, style(event.tone)),
+        ])
     };
     let lines: Vec<_> = match model.events.is_empty() {
         true => vec![Line::styled("nothing has changed yet", style(Tone::Faint))],
@@ -277,18 +293,28 @@ mod tests {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("a terminal");
         terminal.draw(|frame| draw(frame, model, Duration::ZERO)).expect("a picture");
         let cells = terminal.backend().buffer().content();
-        cells.chunks(usize::from(width)).map(|row| row.iter().map(|cell| cell.symbol()).collect()).collect()
+        cells
+            .chunks(usize::from(width))
+            .map(|row| row.iter().map(|cell| cell.symbol()).collect())
+            .collect()
     }
 
     #[test]
     fn an_event_that_is_cut_ends_in_an_ellipsis() {
-        for (key, is_cut) in [("k".to_owned(), false), ("k".repeat(100), true), ("鍵".repeat(40), true)] {
+        for (key, is_cut) in
+            [("k".to_owned(), false), ("k".repeat(100), true), ("鍵".repeat(40), true)]
+        {
             let at = "2030-01-01T12:00:00Z".to_owned();
-            let event = Event { at, tone: Tone::Plain, of: Subject::Lock(key), text: "is free".to_owned() };
+            let event =
+                Event { at, tone: Tone::Plain, of: Subject::Lock(key), text: "is free".to_owned() };
             let model = Model { events: [event].into(), ..Model::default() };
             for width in [30, 80] {
                 let screen = render(&model, width, 10).concat();
-                assert_eq!((screen.contains('…'), screen.contains("is free")), (is_cut, !is_cut), "{screen}");
+                assert_eq!(
+                    (screen.contains('…'), screen.contains("is free")),
+                    (is_cut, !is_cut),
+                    "{screen}"
+                );
             }
         }
     }

@@ -26,8 +26,8 @@ use model::{Lock, Model};
 
 /// Shows nodes and locks live, in the terminal.
 ///
-/// A small terminal shows the locks first, then the nodes, then the events. The arrow keys scroll the locks, `q` ends it.
-/// Times are in UTC.
+/// A small terminal shows the locks first, then the nodes, then the events. The arrow keys scroll
+/// the locks, `q` ends it. Times are in UTC.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// The refresh interval
@@ -59,8 +59,9 @@ const PAGE: isize = 10;
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     if output.json || !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
-        return Err(Failure::usage("`watch` needs a terminal")
-            .next("in scripts, poll instead: redquorum --json status KEY, redquorum --json nodes"));
+        return Err(Failure::usage("`watch` needs a terminal").next(
+            "in scripts, poll instead: redquorum --json status KEY, redquorum --json nodes",
+        ));
     }
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
@@ -97,10 +98,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     Ok(exit::OK)
 }
 
-/// Fetches the table rows for a key: the lock itself, followed by any held or unknown permits of its
-/// semaphore.
+/// Fetches the table rows for a key: the lock itself, followed by any held or unknown permits of
+/// its semaphore.
 async fn rows(redlock: &redquorum::Redlock, key: &str) -> Result<Vec<Lock>, Failure> {
-    let (lock, permits) = tokio::try_join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key))?;
+    let (lock, permits) =
+        tokio::try_join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key))?;
     let mut first = Lock::of(key, &lock);
     if !permits.is_empty() && first.state != State::Held {
         let holder = Some(permits.in_use());
@@ -121,12 +123,13 @@ struct Log(File);
 impl Log {
     fn open(path: &Path) -> Result<Self, Failure> {
         let file = File::options().create(true).append(true).open(path);
-        let cannot = |error| Failure::system(format!("{} cannot be written: {error}", path.display()));
+        let cannot =
+            |error| Failure::system(format!("{} cannot be written: {error}", path.display()));
         Ok(Self(file.map_err(cannot)?))
     }
 
-    /// Appends `events`, which are given newest first, in chronological order. A write error does not end the
-    /// watch.
+    /// Appends `events`, which are given newest first, in chronological order. A write error does
+    /// not end the watch.
     fn write<'a>(&mut self, events: impl DoubleEndedIterator<Item = &'a model::Event>) {
         let lines: String = events.rev().map(model::Event::json_line).collect();
         let _ = self.0.write_all(lines.as_bytes());
@@ -155,8 +158,8 @@ fn keys() -> std::io::Result<mpsc::Receiver<Input>> {
             };
             let action = match input {
                 Ok(Event::Key(key)) if key.kind == KeyEventKind::Press => {
-                    let interrupted =
-                        key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
+                    let interrupted = key.code == KeyCode::Char('c')
+                        && key.modifiers.contains(KeyModifiers::CONTROL);
                     match key.code {
                         KeyCode::Char('q') | KeyCode::Esc => Input::Quit,
                         _ if interrupted => Input::Quit,

@@ -30,8 +30,8 @@ pub struct Lock {
     pub key: String,
     pub state: State,
     pub holder: Option<String>,
-    /// The holder's metadata, for display. Successive holders may share it, so changes are detected with
-    /// `holder`.
+    /// The holder's metadata, for display. Successive holders may share it, so changes are detected
+    /// with `holder`.
     pub who: Option<String>,
     pub remaining: Option<Expiry>,
     pub waiting: Waiters,
@@ -117,9 +117,12 @@ impl Model {
         }
         for after in &locks {
             // Skip rows that are new. A semaphore's permits have a row only while they are in use.
-            let Some(before) = self.locks.iter().find(|before| before.key == after.key) else { continue };
+            let Some(before) = self.locks.iter().find(|before| before.key == after.key) else {
+                continue;
+            };
             let changes = changes(before, after);
-            events.extend(changes.map(|(tone, text)| (tone, Subject::Lock(after.key.clone()), text)));
+            events
+                .extend(changes.map(|(tone, text)| (tone, Subject::Lock(after.key.clone()), text)));
         }
         let count = events.len();
         let at = timestamp();
@@ -153,7 +156,8 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
         (Some(last), Some(holder)) => (Tone::Good, format!("went from {last} to {holder}")),
     });
     // The remaining TTL can only grow through an extension.
-    let longer = |(before, after): (Duration, Duration)| after > before + Duration::from_millis(100);
+    let longer =
+        |(before, after): (Duration, Duration)| after > before + Duration::from_millis(100);
     let ttls = match (before.remaining, after.remaining) {
         (Some(Expiry::In(before)), Some(Expiry::In(after))) => Some((before, after)),
         _ => None,
@@ -161,13 +165,14 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
     let extended = ttls
         .filter(|pair| both && before.holder == after.holder && longer(*pair))
         .map(|(_, left)| (Tone::Faint, format!("was extended, {} left", time(left))));
-    let waiting = (both && before.waiting.seen != after.waiting.seen).then(|| match after.waiting {
-        Waiters::NONE => (Tone::Plain, "has 0 waiting".to_owned()),
-        Waiters { seen: 0, .. } => {
-            (Tone::Warning, "may have waiters on a node that does not answer".to_owned())
-        }
-        waiters => (Tone::Plain, format!("has {waiters}")),
-    });
+    let waiting =
+        (both && before.waiting.seen != after.waiting.seen).then(|| match after.waiting {
+            Waiters::NONE => (Tone::Plain, "has 0 waiting".to_owned()),
+            Waiters { seen: 0, .. } => {
+                (Tone::Warning, "may have waiters on a node that does not answer".to_owned())
+            }
+            waiters => (Tone::Plain, format!("has {waiters}")),
+        });
     known.into_iter().chain(holder).chain(extended).chain(waiting)
 }
 
@@ -184,7 +189,16 @@ mod tests {
         };
         let holder = holder.map(str::to_owned);
         let waiting = Waiters { seen: waiting, may_be_more: answered < 3 };
-        Lock { key: "job".into(), state, who: holder.clone(), holder, remaining, waiting, answered, nodes: 3 }
+        Lock {
+            key: "job".into(),
+            state,
+            who: holder.clone(),
+            holder,
+            remaining,
+            waiting,
+            answered,
+            nodes: 3,
+        }
     }
 
     fn texts(before: &Lock, after: &Lock) -> Vec<String> {

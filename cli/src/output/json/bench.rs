@@ -107,13 +107,13 @@ pub struct BenchRate {
 pub struct Rate {
     pub per_second: u32,
     pub achieved_per_second: f64,
-    /// Whether the run at this rate reached its end, every request was granted, and at least 95 % of the rate was
-    /// achieved.
+    /// Whether the run at this rate reached its end, every request was granted, and at least 95 %
+    /// of the rate was achieved.
     pub sustained: bool,
     /// The latency of the granted and the interrupted requests, counted from their scheduled start.
     pub latency: Series,
-    /// The number of requests that were not granted, by kind: no_quorum, too_young, too_late, contended, not_started,
-    /// interrupted or other.
+    /// The number of requests that were not granted, by kind: no_quorum, too_young, too_late,
+    /// contended, not_started, interrupted or other.
     pub failures: BTreeMap<&'static str, u64>,
     pub failed_releases: u64,
     /// Requests that `--in-flight` delayed.
@@ -146,8 +146,8 @@ pub struct WhatIf {
     pub without_worst_pair: Option<Scenario>,
     /// For each node, the number of rounds in which its grant completed the quorum.
     pub deciding_votes: Vec<u64>,
-    /// A lower bound from the latency alone, without pauses of the process. Null if an acquire failed, or was
-    /// interrupted after a long wait.
+    /// A lower bound from the latency alone, without pauses of the process. Null if an acquire
+    /// failed, or was interrupted after a long wait.
     pub suggested_ttl_ms: Option<f64>,
     pub ttl_rule: &'static str,
 }

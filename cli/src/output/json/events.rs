@@ -23,8 +23,8 @@ pub enum Event {
     },
     /// `run` holds the lock and starts the command.
     Acquired { fencing_token: Option<u64>, slot: Option<usize>, validity_ms: f64, after_ms: f64 },
-    /// A scheduled job skips its command, because the period has already succeeded. `run` is the successful run, if
-    /// known.
+    /// A scheduled job skips its command, because the period has already succeeded. `run` is the
+    /// successful run, if known.
     AlreadyDone { period: String, run: Option<JobRun> },
     /// A stop signal reached the command of a job, so its period is not recorded as done.
     Interrupted { period: String, signal: &'static str },
@@ -44,7 +44,8 @@ pub enum Event {
         kill_in_ms: f64,
         validity_ms: f64,
     },
-    /// The stopped command has exited, either `validity_ms` before the lock's expiry or `late_ms` after it.
+    /// The stopped command has exited, either `validity_ms` before the lock's expiry or `late_ms`
+    /// after it.
     Gone {
         #[schemars(extend("enum" = ["lost", "max_hold", "no_terminal", "stood_still"]))]
         reason: &'static str,
@@ -59,11 +60,13 @@ pub enum Event {
     ToolKilled,
     /// A killed process has not ended.
     Hanging,
-    /// The command has ended after a signal, or under --signal-main-only. The lock is held until the processes that it started have ended too.
+    /// The command has ended after a signal, or under --signal-main-only. The lock is held until
+    /// the processes that it started have ended too.
     Draining { processes: Vec<Process> },
     /// Processes that the command has left behind are asked to stop.
     StoppingLeftovers { signal: &'static str, processes: Vec<Process> },
-    /// Processes that the command started are still running, and are no longer protected by the lock.
+    /// Processes that the command started are still running, and are no longer protected by the
+    /// lock.
     Left,
     /// The command has ended. `released` says whether a quorum confirmed the release.
     Released { code: u8, released: bool },
@@ -83,14 +86,16 @@ pub enum Event {
     NotTold,
     /// Lines were dropped because standard error was not read.
     LinesLost { lines: usize },
-    /// A second holder is possible, a job may have the wrong period, or a part of the configuration has no effect.
+    /// A second holder is possible, a job may have the wrong period, or a part of the configuration
+    /// has no effect.
     Warning,
     /// A log line of the library, with --verbose or RUST_LOG.
     Log,
     /// Why the command failed.
     Error {
-        /// held, held_around, no_quorum, too_young, too_late, tokens_exhausted, unknown, lost, max_hold, no_terminal, goes_on,
-        /// config, usage, system, not_run, not_held, holder_changed, not_revocable, forbidden, attempts_exhausted, broken_pipe or flaw.
+        /// held, held_around, no_quorum, too_young, too_late, tokens_exhausted, unknown, lost,
+        /// max_hold, no_terminal, goes_on, config, usage, system, not_run, not_held,
+        /// holder_changed, not_revocable, forbidden, attempts_exhausted, broken_pipe or flaw.
         error: &'static str,
         code: u8,
         /// Advice on how to fix the error.

@@ -1,4 +1,5 @@
-//! What commands write to standard output with `--json`. Doc comments become the descriptions in the schema.
+//! What commands write to standard output with `--json`. Doc comments become the descriptions in
+//! the schema.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -27,8 +28,8 @@ pub struct Status {
     pub nodes: Vec<StatusNode>,
     /// The restart delay by which votes were judged. Null if it is turned off.
     pub restart_delay_ms: Option<f64>,
-    /// The permits in use, if the name belongs to a semaphore. If there are any, the state is `held`, and `waiting`
-    /// includes the semaphore's waiters.
+    /// The permits in use, if the name belongs to a semaphore. If there are any, the state is
+    /// `held`, and `waiting` includes the semaphore's waiters.
     pub permits: Vec<Permit>,
     /// The recent periods of a scheduled job, newest first. Null if too few nodes replied.
     pub history: Option<Vec<JobRun>>,
@@ -51,12 +52,14 @@ pub struct JobRun {
     pub period: String,
     /// The number of the attempt within its period, from 1.
     pub attempt: u32,
-    /// Who ran the attempt. `run` writes "pid PID on HOST", followed by ": REASON" if --reason was given.
+    /// Who ran the attempt. `run` writes "pid PID on HOST", followed by ": REASON" if --reason was
+    /// given.
     pub runner: String,
     /// When the attempt started, in UTC by the runner's clock.
     pub started_at: String,
     pub ended_at: Option<String>,
-    /// The attempt's result. It is `unknown` while the attempt runs, and after a crash or a lost lock.
+    /// The attempt's result. It is `unknown` while the attempt runs, and after a crash or a lost
+    /// lock.
     #[schemars(extend("enum" = ["succeeded", "failed", "unknown"]))]
     pub result: &'static str,
     /// Why the attempt failed.
@@ -65,7 +68,8 @@ pub struct JobRun {
 
 #[derive(Serialize, JsonSchema)]
 pub struct HolderDetails {
-    /// The holder's metadata. `run` writes "pid PID on HOST", followed by ": REASON" if --reason was given.
+    /// The holder's metadata. `run` writes "pid PID on HOST", followed by ": REASON" if --reason
+    /// was given.
     pub metadata: Option<String>,
     /// When a holder with metadata acquired the lock, in UTC by its own clock.
     pub acquired_at: Option<String>,
@@ -127,9 +131,11 @@ pub struct Revoke {
     pub key: String,
     pub holder: String,
     pub free_in_ms: f64,
-    /// Shell commands that free the lock at once. They can cause two holders unless the current holder is dead.
+    /// Shell commands that free the lock at once. They can cause two holders unless the current
+    /// holder is dead.
     pub delete_commands: Vec<String>,
-    /// Shell commands that put the value back, in case it was an application's data. Empty for a lock of redquorum.
+    /// Shell commands that put the value back, in case it was an application's data. Empty for a
+    /// lock of redquorum.
     pub restore_commands: Vec<String>,
 }
 
@@ -144,7 +150,8 @@ pub struct StatusNode {
     pub remaining_ms: Option<f64>,
     pub never_expires: bool,
     pub waiting: Option<u32>,
-    /// How long the node is known to have kept its data. A new client needs that to exceed its restart delay.
+    /// How long the node is known to have kept its data. A new client needs that to exceed its
+    /// restart delay.
     pub data_age_ms: Option<f64>,
     /// Why the node did not reply.
     pub trouble: Option<String>,
@@ -183,7 +190,8 @@ pub struct Node {
     pub role: Option<String>,
     pub run_id: Option<String>,
     pub uptime_ms: Option<u64>,
-    /// How long the node is known to have kept its data. A new client needs that to exceed its restart delay.
+    /// How long the node is known to have kept its data. A new client needs that to exceed its
+    /// restart delay.
     pub data_age_ms: Option<f64>,
     pub persistence: Option<String>,
     pub eviction_policy: Option<String>,
@@ -233,7 +241,8 @@ pub struct Doctor {
     pub clients_skipped: Vec<String>,
     /// The restart delay by which votes were judged. Null if it is turned off.
     pub restart_delay_ms: Option<f64>,
-    /// For each node, how long it is known to have kept its data. A new client needs that to exceed its restart delay.
+    /// For each node, how long it is known to have kept its data. A new client needs that to exceed
+    /// its restart delay.
     pub data_ages_ms: Vec<Option<f64>>,
 }
 
@@ -284,6 +293,7 @@ pub struct Step {
 pub struct Setting {
     pub setting: &'static str,
     pub value: String,
-    /// The setting's source: a flag, an environment variable, the path of the configuration file, or `default`.
+    /// The setting's source: a flag, an environment variable, the path of the configuration file,
+    /// or `default`.
     pub from: String,
 }

@@ -43,7 +43,8 @@ pub fn schema() -> Value {
     }
     let events = definitions.remove("Event").unwrap_or_default();
     for mut event in events["oneOf"].as_array().into_iter().flatten().cloned() {
-        let name = format!("event_{}", event["properties"]["event"]["const"].as_str().unwrap_or_default());
+        let name =
+            format!("event_{}", event["properties"]["event"]["const"].as_str().unwrap_or_default());
         event["$ref"] = "#/$defs/event".into();
         definitions.insert(name, event);
     }

@@ -1,4 +1,5 @@
-//! Events that a default job cannot survive. Whoever loses a lock or is refused one learns the cause.
+//! Events that a default job cannot survive. Whoever loses a lock or is refused one learns the
+//! cause.
 
 use harness::{Group, Server, Sharded};
 
@@ -19,7 +20,11 @@ impl Drill {
         let refusal = service.take_refusals().pop().expect("a refusal");
         assert!(refusal.contains(cause), "{refusal}");
         let cron = super::cron(&nodes, &flags, &["--wait", "1s"]);
-        assert!(code(&cron) == exit::NO_QUORUM && err(&cron).contains(cause_for_cron), "{}", err(&cron));
+        assert!(
+            code(&cron) == exit::NO_QUORUM && err(&cron).contains(cause_for_cron),
+            "{}",
+            err(&cron)
+        );
         [err(&job), refusal, err(&cron)].concat()
     }
 }
@@ -35,7 +40,8 @@ fn run_kills_its_command_within_the_restart_delay_after_data_loss() {
     nodes[0].restart();
 
     let job = job.end();
-    let told = ["n1 has lost the key in a restart", "SIGKILL in 8.0 s"].map(|part| err(&job).contains(part));
+    let told = ["n1 has lost the key in a restart", "SIGKILL in 8.0 s"]
+        .map(|part| err(&job).contains(part));
     assert!(code(&job) == exit::LOST && told == [true; 2], "{}", err(&job));
 }
 
@@ -50,10 +56,19 @@ fn a_missing_replica_is_named_as_the_cause() {
 #[test]
 fn an_unfinished_failover_is_named_as_the_cause() {
     let group = Group::with_defaults(3, 1);
-    group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "30000"]);
+    group.sentinels()[0].command(&[
+        "SENTINEL",
+        "SET",
+        Group::NAME,
+        "down-after-milliseconds",
+        "30000",
+    ]);
     let drill = Drill::start(vec![group.url()]);
     group[0].kill9();
-    drill.assert_all_learn("no failover has finished yet", &format!("primary 127.0.0.1:{}", group[0].port()));
+    drill.assert_all_learn(
+        "no failover has finished yet",
+        &format!("primary 127.0.0.1:{}", group[0].port()),
+    );
 }
 
 /// The old primary gets the release after the promotion, so the key stays on its successor.
@@ -87,7 +102,9 @@ fn jobs_whose_locks_a_failover_has_lost_learn_of_the_failover() {
         job.wait_for_stderr("started");
     }
     for replica in &group[1..] {
-        eventually("the keys are replicated", || replica.exists("missing") && replica.exists("stale"));
+        eventually("the keys are replicated", || {
+            replica.exists("missing") && replica.exists("stale")
+        });
         replica.command(&["CONFIG", "SET", "replica-read-only", "no"]);
         replica.command(&["DEL", "missing"]);
         replica.command(&["SET", "stale", "0123456789ABCDEF0123456789ABCDEF"]);
@@ -106,8 +123,9 @@ fn jobs_whose_locks_a_failover_has_lost_learn_of_the_failover() {
 fn a_stuck_slot_migration_is_named_as_the_cause() {
     let Some(cluster) = Sharded::start() else { return };
     let nodes = vec![format!("{}?confirm=1", cluster.url())];
-    let drill =
-        Drill::start_with(nodes, &["--prefix", Sharded::PREFIX], |builder| builder.prefix(Sharded::PREFIX));
+    let drill = Drill::start_with(nodes, &["--prefix", Sharded::PREFIX], |builder| {
+        builder.prefix(Sharded::PREFIX)
+    });
     cluster.begin_migration(0, 3);
     let messages = drill.assert_all_learn("redis-cli --cluster fix", "redis-cli --cluster fix");
     assert!(!messages.contains("needs a redis+cluster:// address"), "{messages}");
@@ -120,9 +138,14 @@ fn a_restart_delay_error_suggests_a_sufficient_wait() {
 
     let refused = err(&super::cron(&nodes, &[], &["--nonblock"]));
     let wait = refused.split("with --wait ").nth(1).and_then(|rest| rest.split(';').next());
-    let granted = super::cron(&nodes, &[], &["--wait", wait.unwrap_or_else(|| panic!("{refused}"))]);
+    let granted =
+        super::cron(&nodes, &[], &["--wait", wait.unwrap_or_else(|| panic!("{refused}"))]);
 
-    assert!(code(&granted) == 0 && !refused.contains("--no-restart-delay"), "{refused}{}", err(&granted));
+    assert!(
+        code(&granted) == 0 && !refused.contains("--no-restart-delay"),
+        "{refused}{}",
+        err(&granted)
+    );
 }
 
 #[test]

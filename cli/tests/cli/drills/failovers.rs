@@ -9,7 +9,9 @@ use super::Drill;
 use crate::support::{code, err, eventually, exit, run_to_end, spawn};
 
 fn start_with_long_ttl(group: &Group) -> Drill {
-    Drill::start_with(vec![group.url()], &["--ttl", "30s"], |builder| builder.ttl(Duration::from_secs(30)))
+    Drill::start_with(vec![group.url()], &["--ttl", "30s"], |builder| {
+        builder.ttl(Duration::from_secs(30))
+    })
 }
 
 fn until_replaced(group: &Group, primary: usize) -> usize {
@@ -19,7 +21,8 @@ fn until_replaced(group: &Group, primary: usize) -> usize {
 
 /// The shipped stop hook for a server of the group.
 fn stop_hook(group: &Group, pod: usize) -> Command {
-    // Versions of redis-cli differ in their handling of a refused password, so take the server's own if there is one.
+    // Versions of redis-cli differ in their handling of a refused password, so take the server's
+    // own if there is one.
     let own = harness::server_binary().with_file_name("redis-cli");
     let program = if own.exists() { own.display().to_string() } else { "redis-cli".to_owned() };
     let client = |server: &Server| format!("{program} -h {} -p {}", server.host(), server.port());
@@ -31,7 +34,8 @@ fn stop_hook(group: &Group, pod: usize) -> Command {
 
 /// Replaces each pod by one with a new address, after calling `before_stop` for it.
 fn restart_pods(network: &Network, group: &Group, before_stop: impl Fn(usize)) {
-    // Sentinels of Redis 6.2 do not follow a name to its new address, so their pods must keep theirs.
+    // Sentinels of Redis 6.2 do not follow a name to its new address, so their pods must keep
+    // theirs.
     let changes_address = group[0].version().at_least((7, 0), (7, 2));
     for pod in [2, 1, 0] {
         before_stop(pod);
@@ -47,12 +51,15 @@ fn restart_pods(network: &Network, group: &Group, before_stop: impl Fn(usize)) {
         }
         sentinel.restart();
         group.rejoin(pod, primary);
-        eventually("the Sentinels have reconnected", || group.sentinels().iter().all(is_connected_to_all));
+        eventually("the Sentinels have reconnected", || {
+            group.sentinels().iter().all(is_connected_to_all)
+        });
     }
 }
 
 fn is_connected_to_all(sentinel: &Server) -> bool {
-    let peers = ["REPLICAS", "SENTINELS"].map(|kind| sentinel.command(&["SENTINEL", kind, Group::NAME]));
+    let peers =
+        ["REPLICAS", "SENTINELS"].map(|kind| sentinel.command(&["SENTINEL", kind, Group::NAME]));
     let peers = format!("{peers:?}");
     !peers.contains("s_down") && !peers.contains("disconnected")
 }
@@ -128,8 +135,8 @@ fn the_stop_hook_sends_no_password_to_a_sentinel_that_has_none() {
     assert_eq!((code(&hook), err(&hook).as_str(), group.primary()), (0, "", 1));
 }
 
-/// Without the stop hook, a ping just after the promotion forces the other replica into a delayed full synchronisation. At
-/// one ping a second, that is the usual case instead of a rare one.
+/// Without the stop hook, a ping just after the promotion forces the other replica into a delayed
+/// full synchronisation. At one ping a second, that is the usual case instead of a rare one.
 #[test]
 #[ignore = "takes two restart delays of 30 s"]
 fn a_long_ttl_lock_survives_pod_restarts_that_force_a_full_synchronisation() {
@@ -142,7 +149,9 @@ fn a_long_ttl_lock_survives_pod_restarts_that_force_a_full_synchronisation() {
             group[pod].command(&["CONFIG", "SET", "repl-ping-replica-period", "1"]);
             group[pod].command(&["CLIENT", "PAUSE", "22000", "WRITE"]);
             group.fail_over();
-            eventually("the failover ends", || group.sentinels()[0].log().contains("+failover-end"));
+            eventually("the failover ends", || {
+                group.sentinels()[0].log().contains("+failover-end")
+            });
             until_replaced(&group, pod);
         }
     });
@@ -177,7 +186,11 @@ fn a_deletion_after_a_failover_is_blamed_on_neither_it_nor_a_flush() {
     successor.command(&["DEL", "job"]);
 
     let job = drill.job.end();
-    assert!(code(&job) == exit::LOST && err(&job).contains("n1 no longer has the key"), "{}", err(&job));
+    assert!(
+        code(&job) == exit::LOST && err(&job).contains("n1 no longer has the key"),
+        "{}",
+        err(&job)
+    );
 }
 
 #[test]

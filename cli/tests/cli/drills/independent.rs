@@ -8,8 +8,8 @@ use redquorum::Credentials;
 use super::Drill;
 use crate::support::{Scratch, cli, code, eventually, out, run_to_end};
 
-/// Each node comes back empty with another server version and address, while packets to its former address are dropped. The
-/// next one follows once it votes.
+/// Each node comes back empty with another server version and address, while packets to its former
+/// address are dropped. The next one follows once it votes.
 #[test]
 fn a_rolling_upgrade_does_not_pause_locks() {
     harness::no_late_node("the proxy does not listen at the addresses of these hosts");
@@ -34,7 +34,8 @@ fn a_rolling_upgrade_does_not_pause_locks() {
             let listed = run_to_end(cli(&nodes, &["nodes", "--json"]));
             code(&listed) == 0 && out(&listed).matches("\"counts\"").count() == nodes.len()
         });
-        // Other clients may have noticed the restart later, after an attempt at the former address has timed out.
+        // Other clients may have noticed the restart later, after an attempt at the former address
+        // has timed out.
         std::thread::sleep(std::time::Duration::from_secs(3));
     }
 
@@ -73,18 +74,20 @@ fn locks_survive_password_and_certificate_rotation() {
     fs::write(&roots, &authorities).expect("a file");
     fs::write(&password, "Zebra").expect("a file");
     nodes.command(&["ACL", "SETUSER", "default", ">Zebra"]);
-    let [password_flag, roots_flag] = [&password, &roots].map(|path| path.to_str().expect("a plain path"));
+    let [password_flag, roots_flag] =
+        [&password, &roots].map(|path| path.to_str().expect("a plain path"));
     let flags = ["--password-file", password_flag, "--tls-roots", roots_flag];
     let file = password.clone();
     let drill = Drill::start_with(nodes.urls(), &flags, |builder| {
-        let read = move |_: &str| std::future::ready(fs::read_to_string(&file).map(Credentials::password));
+        let read =
+            move |_: &str| std::future::ready(fs::read_to_string(&file).map(Credentials::password));
         builder.tls_root_certificates(authorities).credentials_provider(read)
     });
 
     nodes.command(&["ACL", "SETUSER", "default", ">Quartz"]);
     fs::write(&password, "Quartz").expect("a file");
-    let [certificate, key] =
-        ["server.pem", "server.key"].map(|name| issuer.ca().with_file_name(name).display().to_string());
+    let [certificate, key] = ["server.pem", "server.key"]
+        .map(|name| issuer.ca().with_file_name(name).display().to_string());
     for node in nodes.iter() {
         node.command(&["ACL", "SETUSER", "default", "<Zebra"]);
         node.command(&["CONFIG", "SET", "tls-cert-file", &certificate, "tls-key-file", &key]);

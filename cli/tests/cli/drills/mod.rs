@@ -1,5 +1,5 @@
-//! Routine maintenance on servers with default settings, beside three kinds of user: a running job, a service that takes
-//! short locks, and a cron line that starts after the event.
+//! Routine maintenance on servers with default settings, beside three kinds of user: a running job,
+//! a service that takes short locks, and a cron line that starts after the event.
 
 mod causes;
 mod failovers;
@@ -37,16 +37,25 @@ impl Drill {
         configure: impl FnOnce(RedlockBuilder) -> RedlockBuilder,
     ) -> Self {
         let scratch = Scratch::new();
-        let work = ["job", "--", "sh", "-c", "touch started; until [ -e done ]; do sleep 0.5; done"];
+        let work =
+            ["job", "--", "sh", "-c", "touch started; until [ -e done ]; do sleep 0.5; done"];
         let mut command = cli_with(&nodes, &[&["run"], flags, &work].concat());
         command.current_dir(scratch.dir());
         let mut job = spawn(command);
         let service = Service::start(configure(Redlock::builder().nodes(&nodes)));
-        eventually("the job starts", || scratch.path("started").exists() || job.ends_within(Duration::ZERO));
+        eventually("the job starts", || {
+            scratch.path("started").exists() || job.ends_within(Duration::ZERO)
+        });
         assert!(scratch.path("started").exists(), "{}", err(&job.end()));
         service.until_granted();
         service.take_refusals();
-        Self { nodes, flags: flags.iter().map(ToString::to_string).collect(), job, service, scratch }
+        Self {
+            nodes,
+            flags: flags.iter().map(ToString::to_string).collect(),
+            job,
+            service,
+            scratch,
+        }
     }
 
     fn cron(&self, flags: &[&str]) -> Output {
@@ -108,12 +117,15 @@ impl Service {
                 let Some(attempts) = shared.upgrade() else { break };
                 match result {
                     Ok(_) => attempts.was_granted.store(true, Ordering::SeqCst),
-                    Err(error) => attempts.refusals.lock().expect("no panic").push(format!("{error:#}")),
+                    Err(error) => {
+                        attempts.refusals.lock().expect("no panic").push(format!("{error:#}"))
+                    }
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         thread::spawn(move || runtime.block_on(serve));
         Self(attempts)
     }

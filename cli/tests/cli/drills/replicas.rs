@@ -85,8 +85,9 @@ fn replicas_gained_by_removing_a_shard_do_not_pause_locks() {
     let Some(mut cluster) = Sharded::start() else { return };
     cluster[0].delay_full_syncs();
     let nodes = vec![format!("{}?confirm=1", cluster.url())];
-    let drill =
-        Drill::start_with(nodes, &["--prefix", Sharded::PREFIX], |builder| builder.prefix(Sharded::PREFIX));
+    let drill = Drill::start_with(nodes, &["--prefix", Sharded::PREFIX], |builder| {
+        builder.prefix(Sharded::PREFIX)
+    });
 
     cluster.absorb(3, 0);
     cluster[0].until_replicas(5);
@@ -107,7 +108,11 @@ fn a_full_primary_refuses_locks_until_memory_is_free() {
     thread::sleep(OVER_A_TTL);
 
     let refused = drill.cron(&["--nonblock"]);
-    assert!(code(&refused) == exit::NO_QUORUM && err(&refused).contains("n1 is full"), "{}", err(&refused));
+    assert!(
+        code(&refused) == exit::NO_QUORUM && err(&refused).contains("n1 is full"),
+        "{}",
+        err(&refused)
+    );
     assert!(drill.service.take_refusals().last().is_some_and(|error| error.contains("n1 is full")));
     group[0].command(&["CONFIG", "SET", "maxmemory", "0"]);
     drill.service.until_granted();

@@ -28,11 +28,14 @@ impl RuleTest {
 
     /// Adds a target whose recorded metrics count as `seconds_apart`, however fast they were taken.
     pub fn add_target(&mut self, job: &str, recorded: &[Scrape], seconds_apart: usize) {
-        let scrapes: Vec<_> = recorded.iter().step_by(self.scrape_seconds / seconds_apart).cloned().collect();
+        let scrapes: Vec<_> =
+            recorded.iter().step_by(self.scrape_seconds / seconds_apart).cloned().collect();
         for series in scrapes.iter().flat_map(Scrape::keys).collect::<BTreeSet<_>>() {
             let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
-            let values: Vec<_> =
-                scrapes.iter().map(|scrape| scrape.get(series).map_or("_", String::as_str)).collect();
+            let values: Vec<_> = scrapes
+                .iter()
+                .map(|scrape| scrape.get(series).map_or("_", String::as_str))
+                .collect();
             self.series.push(json!({ "series": format!("{name}{{job='{job}',instance='app',{labels}"), "values": values.join(" ") }));
         }
     }
@@ -44,12 +47,18 @@ impl RuleTest {
 
     /// Expects that an alert with these labels has fired by this time.
     pub fn has_fired(&mut self, labels: &str, seconds: usize) {
-        self.expect_empty(&format!("absent_over_time(ALERTS{{alertstate='firing',{labels}}}[1h])"), seconds);
+        self.expect_empty(
+            &format!("absent_over_time(ALERTS{{alertstate='firing',{labels}}}[1h])"),
+            seconds,
+        );
     }
 
     /// Expects that no alert with these labels fires up to this time.
     pub fn never_fires(&mut self, labels: &str, seconds: usize) {
-        self.expect_empty(&format!("last_over_time(ALERTS{{alertstate='firing',{labels}}}[1h])"), seconds);
+        self.expect_empty(
+            &format!("last_over_time(ALERTS{{alertstate='firing',{labels}}}[1h])"),
+            seconds,
+        );
     }
 
     fn expect_empty(&mut self, query: &str, seconds: usize) {

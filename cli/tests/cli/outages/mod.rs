@@ -1,5 +1,5 @@
-//! Invariant: if a node runs but grants no locks, then errors, `has_quorum`, metrics, alerts, `nodes --check` and `doctor` all
-//! say so. Routine events raise no critical alert.
+//! Invariant: if a node runs but grants no locks, then errors, `has_quorum`, metrics, alerts,
+//! `nodes --check` and `doctor` all say so. Routine events raise no critical alert.
 
 mod alerts;
 mod routine;

@@ -1,4 +1,5 @@
-//! Routine events with default settings raise no critical alert, although requests that do not wait fail meanwhile.
+//! Routine events with default settings raise no critical alert, although requests that do not wait
+//! fail meanwhile.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use super::alerts::{RuleTest, SCRAPE_INTERVALS, SCRAPE_SECONDS, Scrape};
 use super::service::Service;
 use crate::support::{diagnose, exit};
 
-/// A service with one request and one scrape a second. Time is counted in scrapes, so a pause of the machine adds none.
+/// A service with one request and one scrape a second. Time is counted in scrapes, so a pause of
+/// the machine adds none.
 struct Recording {
     service: Service,
     scrapes: Vec<Scrape>,
@@ -84,8 +86,15 @@ fn a_rolling_restart_is_not_critical() {
 #[test]
 fn a_sentinel_failover_is_not_critical() {
     let group = Group::with_defaults(3, 1);
-    group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "30000"]);
-    // The manual recommends this TTL for groups. It makes the pause 20 s longer than the default does.
+    group.sentinels()[0].command(&[
+        "SENTINEL",
+        "SET",
+        Group::NAME,
+        "down-after-milliseconds",
+        "30000",
+    ]);
+    // The manual recommends this TTL for groups. It makes the pause 20 s longer than the default
+    // does.
     let mut recording =
         Recording::start(Redlock::builder().nodes([group.url()]).ttl(Duration::from_secs(30)));
     recording.until_votes(1);

@@ -24,24 +24,27 @@ impl Service {
         std::thread::spawn(move || {
             let recorder = PrometheusBuilder::new().build_recorder();
             let _recording = metrics::set_default_local_recorder(&recorder);
-            Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(async {
-                let redlock = builder.build_lazy().expect("valid settings");
-                let (_stop, stopped) = oneshot::channel();
-                let _ = started.send(Self {
-                    redlock,
-                    runtime: Handle::current(),
-                    metrics: recorder.handle(),
-                    _stop,
-                });
-                let _ = stopped.await;
-            });
+            Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(
+                async {
+                    let redlock = builder.build_lazy().expect("valid settings");
+                    let (_stop, stopped) = oneshot::channel();
+                    let _ = started.send(Self {
+                        redlock,
+                        runtime: Handle::current(),
+                        metrics: recorder.handle(),
+                        _stop,
+                    });
+                    let _ = stopped.await;
+                },
+            );
         });
         service.recv().expect("the client starts")
     }
 
     /// Starts to take and release a free lock, without waiting for it.
     pub fn spawn_request(&self) -> JoinHandle<Result<(), AcquireError>> {
-        let request = self.redlock.lock(format!("order:{}", rand::random::<u64>())).without_waiting();
+        let request =
+            self.redlock.lock(format!("order:{}", rand::random::<u64>())).without_waiting();
         self.runtime.spawn(async { request.await.map(drop) })
     }
 
@@ -52,7 +55,8 @@ impl Service {
     /// The counters and gauges. No alert reads a histogram.
     pub fn scrape(&self) -> Scrape {
         let text = self.metrics.render();
-        let samples = text.lines().filter(|line| !line.starts_with('#') && !line.contains("_seconds"));
+        let samples =
+            text.lines().filter(|line| !line.starts_with('#') && !line.contains("_seconds"));
         samples
             .filter_map(|line| line.rsplit_once(' '))
             .map(|(series, value)| (series.into(), value.into()))

@@ -1,13 +1,15 @@
 //! The ways in which a node can run and grant no lock.
 //!
-//! The rows follow the checks that Redis and Valkey make when they accept a connection, and before they execute a command.
-//! Then come the states that only this client objects to.
+//! The rows follow the checks that Redis and Valkey make when they accept a connection, and before
+//! they execute a command. Then come the states that only this client objects to.
 
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use harness::{Group, Network, Proxy, Quirk, Server, ServerBuilder, Sharded, StandIn, server_where, skip};
+use harness::{
+    Group, Network, Proxy, Quirk, Server, ServerBuilder, Sharded, StandIn, server_where, skip,
+};
 use redquorum::Redlock;
 
 use super::service::Service;
@@ -37,7 +39,12 @@ fn run(server: &Server, commands: &str) {
 /// A row for a server with a password, whose outage begins and ends with these commands.
 fn by_commands(begin: &str, end: &str, outage: Outage) {
     let server = Server::builder().args(["--requirepass", "s3cret"]).start();
-    row(server.url_with(None, Some("s3cret"), 0), || run(&server, begin), || run(&server, end), outage);
+    row(
+        server.url_with(None, Some("s3cret"), 0),
+        || run(&server, begin),
+        || run(&server, end),
+        outage,
+    );
 }
 
 /// A row for an address that comes to lead to an unsuitable server.
@@ -59,7 +66,12 @@ fn by_misdirection(other: ServerBuilder, outage: Outage) {
 /// A row for a command that does not return until the outage ends.
 fn by_blocking(server: &Server, command: &str, end: &str, outage: Outage) {
     let mut connection = TcpStream::connect(("127.0.0.1", server.port())).expect("a connection");
-    row(server.url(), || writeln!(connection, "{command}").expect("sent"), || run(server, end), outage);
+    row(
+        server.url(),
+        || writeln!(connection, "{command}").expect("sent"),
+        || run(server, end),
+        outage,
+    );
 }
 
 /// The error of a client that starts now.
@@ -71,7 +83,11 @@ fn build_error(url: String) -> String {
 #[test]
 fn too_many_clients() {
     let outage = outage(Probe, "maxclients", "unreachable", "raise its maxclients");
-    by_commands("CONFIG SET maxclients 1; CLIENT KILL USER default", "CONFIG SET maxclients 100", outage);
+    by_commands(
+        "CONFIG SET maxclients 1; CLIENT KILL USER default",
+        "CONFIG SET maxclients 100",
+        outage,
+    );
 }
 
 #[test]
@@ -144,7 +160,8 @@ fn unserved_slot() {
 }
 
 fn slot_of(cluster: &Sharded) -> u16 {
-    redis::from_redis_value(cluster[0].command(&["CLUSTER", "KEYSLOT", Sharded::PREFIX])).expect("a slot")
+    redis::from_redis_value(cluster[0].command(&["CLUSTER", "KEYSLOT", Sharded::PREFIX]))
+        .expect("a slot")
 }
 
 #[test]
@@ -225,7 +242,11 @@ fn replica_with(setting: &str) {
     let primary = Server::start();
     primary.kill9();
     let begin = format!("CONFIG SET {setting}; REPLICAOF 127.0.0.1 {}", primary.port());
-    by_commands(&begin, "REPLICAOF NO ONE", outage(Probe, "the primary alone", "replica", "is a replica"));
+    by_commands(
+        &begin,
+        "REPLICAOF NO ONE",
+        outage(Probe, "the primary alone", "replica", "is a replica"),
+    );
 }
 
 #[test]
@@ -287,7 +308,10 @@ fn frozen() {
 
 #[test]
 fn sentinel_in_place_of_a_server() {
-    by_misdirection(Server::builder().sentinel(), outage(Probe, "not connected", "no-primary", "Sentinel"));
+    by_misdirection(
+        Server::builder().sentinel(),
+        outage(Probe, "not connected", "no-primary", "Sentinel"),
+    );
 }
 
 #[test]
@@ -304,8 +328,14 @@ fn sentinel_without_a_primary() {
 #[test]
 fn last_replica_lost() {
     let group = Group::stable(2, 0);
-    let outage = outage(Probe, "replica is slow or missing", "unconfirmed", "replica is slow or missing");
-    row(format!("{}?confirm=1", group[0].url()), || group[1].kill9(), || group.rejoin(1, 0), outage);
+    let outage =
+        outage(Probe, "replica is slow or missing", "unconfirmed", "replica is slow or missing");
+    row(
+        format!("{}?confirm=1", group[0].url()),
+        || group[1].kill9(),
+        || group.rejoin(1, 0),
+        outage,
+    );
 }
 
 /// Each failing `WAIT` blocks the connection, so requests pile up inside the client.
@@ -324,7 +354,8 @@ fn a_missing_replica_is_not_reported_as_overload() {
     }));
 
     for request in requests {
-        let error = service.runtime.block_on(request).expect("no panic").expect_err("not confirmed");
+        let error =
+            service.runtime.block_on(request).expect("no panic").expect_err("not confirmed");
         assert!(names_replica(&error) && !error.is_overload(), "{error:#}");
     }
 }

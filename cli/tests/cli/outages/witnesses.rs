@@ -21,7 +21,8 @@ pub enum Sign {
     /// Its probes, so that even an idle client knows.
     Probe,
     FirstRequest,
-    /// Only the errors of its requests. The node still counts as voting, since it may grant other keys.
+    /// Only the errors of its requests. The node still counts as voting, since it may grant other
+    /// keys.
     EachRequest,
 }
 
@@ -68,15 +69,20 @@ impl Witnesses {
             if outage.sign == Sign::EachRequest {
                 rules.fires("job='alone',severity='critical'", IDLE_SECONDS + 180);
             } else {
-                // At 15 s, this leaves 10 s of two minutes for the client to notice, and 15 s for the first scrape.
-                // The alert must not depend on failed requests, since callers may give up first.
-                rules.fires("job='alone',severity='critical',outcome=''", IDLE_SECONDS + interval + 80);
+                // At 15 s, this leaves 10 s of two minutes for the client to notice, and 15 s for
+                // the first scrape. The alert must not depend on failed requests, since callers may
+                // give up first.
+                rules.fires(
+                    "job='alone',severity='critical',outcome=''",
+                    IDLE_SECONDS + interval + 80,
+                );
             }
             let warning = "job='of_three',alertname=~'RedquorumNode(Down|NotVoting)'";
             if interval == SCRAPE_SECONDS {
                 rules.fires(warning, end);
             } else {
-                // Rare scrapes can show a node that keeps reconnecting as down and as not voting in turn.
+                // Rare scrapes can show a node that keeps reconnecting as down and as not voting in
+                // turn.
                 rules.has_fired(warning, end);
             }
             rules.never_fires("job='of_three',severity='critical'", end);
@@ -94,8 +100,10 @@ impl Witnesses {
 
 impl Deployment {
     fn start(urls: Vec<String>) -> Self {
-        let builder = Redlock::builder().nodes(urls.clone()).prefix(Sharded::PREFIX).allow_other_lists();
-        let mut deployment = Self { urls, service: Service::start(builder), before_outage: Scrape::new() };
+        let builder =
+            Redlock::builder().nodes(urls.clone()).prefix(Sharded::PREFIX).allow_other_lists();
+        let mut deployment =
+            Self { urls, service: Service::start(builder), before_outage: Scrape::new() };
         deployment.until_all_vote();
         deployment.before_outage = deployment.service.scrape();
         deployment
@@ -104,7 +112,9 @@ impl Deployment {
     fn until_all_vote(&self) {
         let Self { urls, service, .. } = self;
         self.until("all vote", || {
-            service.votes() == urls.len() && service.redlock.has_quorum() && service.request().is_ok()
+            service.votes() == urls.len()
+                && service.redlock.has_quorum()
+                && service.request().is_ok()
         });
     }
 
@@ -125,7 +135,8 @@ impl Deployment {
         (code, report)
     }
 
-    /// Returns the metrics of the idle time, and then those from the moment at which the client has noticed the outage.
+    /// Returns the metrics of the idle time, and then those from the moment at which the client has
+    /// noticed the outage.
     fn assert_outage(&self, outage: &Outage) -> Vec<Scrape> {
         let Self { urls, service, .. } = self;
         let has_quorum = urls.len() > 1;
@@ -153,7 +164,8 @@ impl Deployment {
                 assert!(matches!(error, AcquireError::NoQuorum { .. }), "{error:#}");
                 assert!(!error.is_contention() && !error.is_overload(), "{error:#}");
             }
-            // Spreads the scrapes over some probes and reconnections, which must not reset an alert.
+            // Spreads the scrapes over some probes and reconnections, which must not reset an
+            // alert.
             thread::sleep(Duration::from_millis(250));
             scrapes.push(service.scrape());
         }
@@ -164,7 +176,10 @@ impl Deployment {
         let (fault, words) = outage.finding;
         let first = &report["findings"][0];
         let text = format!("{} {}", first["what"], first["mend"]);
-        assert!(code == exit::DANGER && first["fault"] == fault && text.contains(words), "{report}");
+        assert!(
+            code == exit::DANGER && first["fault"] == fault && text.contains(words),
+            "{report}"
+        );
         scrapes
     }
 }

@@ -38,13 +38,16 @@ impl Deploy {
         let mut command = cli(&self.cluster, &["run", "-q"]);
         command.args(flags.split_whitespace()).args(["job", "--", "sh", "-ec"]);
         // The last command keeps the shell from using `exec`.
-        command.arg(format!("ulimit -c 0; exec 2> log; {script}; :")).current_dir(self.scratch.dir());
+        command
+            .arg(format!("ulimit -c 0; exec 2> log; {script}; :"))
+            .current_dir(self.scratch.dir());
         spawn(command)
     }
 
     /// Runs a script that starts a worker in its process group, and a daemon outside it.
     fn run_with_both(&self, flags: &str, on_term: &str, last_step: &str) -> Running {
-        let start = format!("sh process worker '{on_term}' & setsid sh process daemon '{on_term}' &");
+        let start =
+            format!("sh process worker '{on_term}' & setsid sh process daemon '{on_term}' &");
         let wait = "until [ -s worker ] && [ -s daemon ]; do sleep 0.02; done";
         let running = self.run(flags, &format!("{start} {wait}; {last_step}"));
         for process in ["worker", "daemon"] {
@@ -154,7 +157,8 @@ fn a_daemon_that_ignores_a_stop_is_named_in_the_events() {
 #[test]
 fn the_wait_ends_when_the_last_worker_leaves_the_group() {
     let deploy = Deploy::new();
-    let script = "(sh process worker : & trap '' TERM; : > up; wait; exec setsid sh process daemon) &
+    let script =
+        "(sh process worker : & trap '' TERM; : > up; wait; exec setsid sh process daemon) &
         until [ -s worker ] && [ -e up ]; do sleep 0.02; done; exit 137";
     let mut running = deploy.run("--ttl 10m", script);
     running.wait_for_stderr("keeping the lock");

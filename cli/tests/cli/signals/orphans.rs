@@ -35,13 +35,15 @@ fn the_workers_of_a_killed_server_are_asked_to_stop_and_keep_the_lock() {
     }
 }
 
-/// The shell reports its server's death only by its exit code. Other high codes, such as ssh's 255, are ordinary exits.
+/// The shell reports its server's death only by its exit code. Other high codes, such as ssh's 255,
+/// are ordinary exits.
 #[test]
 fn the_workers_of_a_server_that_is_killed_behind_a_shell_are_stopped_too() {
-    for (end, expected_code, expected_end) in [("kill -KILL $$", 137, "stopped\n"), ("exit 255", 255, "")] {
+    for (end, expected_code, expected_end) in
+        [("kill -KILL $$", 137, "stopped\n"), ("exit 255", 255, "")]
+    {
         let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
-        let worker =
-            "trap 'sleep 0.2; echo stopped > end; exit' TERM; : > up; while [ -e up ]; do sleep 0.02; done";
+        let worker = "trap 'sleep 0.2; echo stopped > end; exit' TERM; : > up; while [ -e up ]; do sleep 0.02; done";
         let server = format!("({worker}) > log 2>&1 & until [ -e up ]; do sleep 0.02; done; {end}");
         std::fs::write(scratch.path("server"), server).expect("write a file");
         let mut command = cli(&cluster, &["run", "job", "--", "sh", "-c", "sh server; exit $?"]);
@@ -97,11 +99,15 @@ fn a_server_that_exits_by_itself_takes_its_workers_along_unless_all_are_awaited(
             while [ -d /proc/$server ]; do sleep 0.02; done
             while [ $is_endless ] && [ -e up ]; do sleep 0.02; done
             sleep 0.2; echo finished > end";
-        let server =
-            format!("server=$$; ({worker}) > log 2>&1 & until [ -e up ]; do sleep 0.02; done; exit 3");
-        let args = [&["run", "--signal-main-only"], flags, &["job", "--", "sh", "-c", &server]].concat();
+        let server = format!(
+            "server=$$; ({worker}) > log 2>&1 & until [ -e up ]; do sleep 0.02; done; exit 3"
+        );
+        let args =
+            [&["run", "--signal-main-only"], flags, &["job", "--", "sh", "-c", &server]].concat();
         let mut command = cli(&cluster, &args);
-        command.current_dir(scratch.dir()).env("is_endless", if flags.is_empty() { "yes" } else { "" });
+        command
+            .current_dir(scratch.dir())
+            .env("is_endless", if flags.is_empty() { "yes" } else { "" });
 
         let output = run_to_end(command);
 
@@ -109,10 +115,12 @@ fn a_server_that_exits_by_itself_takes_its_workers_along_unless_all_are_awaited(
     }
 }
 
-/// Does what sudo does on a terminal. A monitor with the marker waits in another session, and its child has no marker.
+/// Does what sudo does on a terminal. A monitor with the marker waits in another session, and its
+/// child has no marker.
 const SUDO: &str = "setsid sh -c 'setsid env -i PATH=\"$PATH\" sh work; :' > log 2>&1; :";
 
-/// Ignores stop signals, and keeps starting steps, so that some are younger than any scan for processes.
+/// Ignores stop signals, and keeps starting steps, so that some are younger than any scan for
+/// processes.
 const WORK: &str = "trap '' HUP TERM
 while [ -e work ]; do sleep 100 & echo $! >> steps; sleep 0.2; done";
 
@@ -135,7 +143,8 @@ fn work_under_sudo_does_not_outlive_the_lock() {
             None => drop(cluster[0].command(&["SET", "job", "thief"])),
         }
 
-        let is_running = |pid: &str| is_alive(nix::unistd::Pid::from_raw(pid.parse().expect("a process ID")));
+        let is_running =
+            |pid: &str| is_alive(nix::unistd::Pid::from_raw(pid.parse().expect("a process ID")));
         eventually("all steps have ended", || !scratch.read("steps").lines().any(is_running));
         if fault == Some(SIGSTOP) {
             running.signal(SIGCONT);

@@ -7,8 +7,8 @@ use super::support::{State, interactive_shell, is_idle, state};
 use crate::support::*;
 use crate::terminal::Terminal;
 
-/// Asks for a password on the terminal without echo, as ssh and psql do, and prints it. In the background, `stty`
-/// starts from the settings of the shell's line editor, so it resets them.
+/// Asks for a password on the terminal without echo, as ssh and psql do, and prints it. In the
+/// background, `stty` starts from the settings of the shell's line editor, so it resets them.
 const ASK: &str = "echo $PPID > run.pid
 stty sane -echo < /dev/tty; echo Password: > /dev/tty
 read -r password < /dev/tty; stty echo < /dev/tty
@@ -20,8 +20,9 @@ read -r key < /dev/tty; echo \"key [$key]\" > /dev/tty; : > paged; cat";
 
 /// Goes on until the pager has read from the terminal.
 ///
-/// A loop that job control may suspend sleeps in a subshell. dash starts a plain command with `vfork`, and a signal before
-/// the `exec` suspends only the child. dash would then wait for it, and never count as suspended.
+/// A loop that job control may suspend sleeps in a subshell. dash starts a plain command with
+/// `vfork`, and a signal before the `exec` suspends only the child. dash would then wait for it,
+/// and never count as suspended.
 const LINGER: &str = "until [ -e paged ]; do (sleep 0.02); done";
 
 const NESTED: &str = "$RUN --pass-nodes job -- $RUN inner --";
@@ -40,7 +41,8 @@ impl Console {
             std::fs::write(scratch.path(name), script).expect("write a file");
         }
         let terminal = interactive_shell(&cluster)?;
-        terminal.enter(&format!("cd {}; set -b; RUN=\"$RQ run --ttl 2m\"", scratch.dir().display()));
+        terminal
+            .enter(&format!("cd {}; set -b; RUN=\"$RQ run --ttl 2m\"", scratch.dir().display()));
         Some(Self { terminal, scratch, cluster })
     }
 
@@ -75,8 +77,7 @@ fn a_prompt_and_a_pager_share_the_terminal() {
 #[test]
 fn a_command_can_ask_again_after_the_pager_and_its_password_is_not_echoed() {
     let Some(console) = Console::open() else { return };
-    let command =
-        "echo > /dev/tty; stty -echo; echo first; . ./linger; read -r word; stty echo; echo ${#word} letters";
+    let command = "echo > /dev/tty; stty -echo; echo first; . ./linger; read -r word; stty echo; echo ${#word} letters";
     console.terminal.enter(&format!("$RUN job -- sh -c '{command}' | sh pager; echo ended $?"));
 
     console.answer("paged first", "q");
@@ -97,11 +98,14 @@ fn a_prompt_works_inside_a_command_substitution() {
     console.terminal.shows("ended 0, got [secret]");
 }
 
-/// There the command turns the echo off before it has the terminal, so `run` must not restore what it finds then.
+/// There the command turns the echo off before it has the terminal, so `run` must not restore what
+/// it finds then.
 #[test]
 fn a_prompt_inside_a_command_substitution_hides_the_password_and_leaves_the_echo_on() {
     let Some(console) = Console::open() else { return };
-    console.terminal.enter("output=$($RUN job -- sh ask > /dev/null; sh pager < ask); echo ended $?");
+    console
+        .terminal
+        .enter("output=$($RUN job -- sh ask > /dev/null; sh pager < ask); echo ended $?");
 
     console.answer("Password:", "secret");
     console.answer("paged echo", "visible");
@@ -116,7 +120,9 @@ fn setting_modes_inside_a_command_substitution_leaves_the_terminal_to_the_pager(
     for run in ["$RUN job --", NESTED] {
         let Some(console) = Console::open() else { return };
         let command = "stty sane < /dev/tty; echo first; . ./linger";
-        console.terminal.enter(&format!("output=$({run} sh -c '{command}' | sh pager); echo ended $?"));
+        console
+            .terminal
+            .enter(&format!("output=$({run} sh -c '{command}' | sh pager); echo ended $?"));
 
         console.answer("paged first", "q");
 
@@ -130,7 +136,8 @@ fn a_prompt_works_under_nested_calls() {
     for line in [
         format!("output=$({NESTED} sh ask); echo \"ended $?, $output\""),
         format!("{NESTED} sh ask | cat; echo ended $?"),
-        "$RUN --pass-nodes job -- sh -c \"$RUN inner -- sh ask; :\" | cat; echo ended $?".to_owned(),
+        "$RUN --pass-nodes job -- sh -c \"$RUN inner -- sh ask; :\" | cat; echo ended $?"
+            .to_owned(),
     ] {
         let Some(console) = Console::open() else { return };
         console.terminal.enter(&line);
@@ -163,7 +170,9 @@ fn ctrl_z_suspends_nested_calls_until_fg() {
 #[test]
 fn a_pager_keeps_the_terminal_inside_a_command_substitution() {
     let Some(console) = Console::open() else { return };
-    console.terminal.enter("output=$($RUN job -- sh -c 'echo first; . ./linger' | sh pager); echo ended $?");
+    console
+        .terminal
+        .enter("output=$($RUN job -- sh -c 'echo first; . ./linger' | sh pager); echo ended $?");
 
     console.answer("paged first", "q");
 
@@ -176,9 +185,9 @@ fn a_pager_keeps_the_terminal_inside_a_command_substitution() {
 fn all_programs_of_a_pipeline_can_write_under_tostop() {
     let Some(console) = Console::open() else { return };
     let command = "echo $((1 + 1)) notes >&2; echo first; . ./linger; echo $((1 + 2)) notes >&2";
-    console
-        .terminal
-        .enter(&format!("stty tostop; $RUN -vv job -- sh -c '{command}' | sh pager; echo ended $?"));
+    console.terminal.enter(&format!(
+        "stty tostop; $RUN -vv job -- sh -c '{command}' | sh pager; echo ended $?"
+    ));
 
     console.answer("paged first", "q");
 
@@ -189,7 +198,9 @@ fn all_programs_of_a_pipeline_can_write_under_tostop() {
 #[test]
 fn only_the_commands_output_suspends_a_background_job_under_tostop() {
     let Some(console) = Console::open() else { return };
-    console.terminal.enter("stty tostop; $RUN -v --metrics /dev/tty job -- true & wait $!; echo quiet: $?");
+    console
+        .terminal
+        .enter("stty tostop; $RUN -v --metrics /dev/tty job -- true & wait $!; echo quiet: $?");
     console.terminal.shows("quiet: 0");
     console.terminal.shows("redquorum_run_held_seconds{");
 
@@ -239,7 +250,8 @@ fn ctrl_z_suspends_a_prompt_until_fg() {
     assert_ctrl_z_suspends_the_prompt_of("sh ask");
 }
 
-/// The script is suspended along with the pager, and its shell may notice that before `run` resumes both.
+/// The script is suspended along with the pager, and its shell may notice that before `run` resumes
+/// both.
 #[test]
 fn a_script_with_a_prompt_and_a_pager_goes_on_after_fg() {
     let Some(console) = Console::open() else { return };
@@ -284,7 +296,8 @@ fn ctrl_z_suspends_the_job_if_the_command_answers_it_with_sigstop() {
 #[test]
 fn a_stop_from_outside_does_not_suspend_run() {
     let Some(console) = Console::open() else { return };
-    let command = "stty sane; echo $$ > command.pid; echo $PPID > run.pid; echo Waiting; . ./linger";
+    let command =
+        "stty sane; echo $$ > command.pid; echo $PPID > run.pid; echo Waiting; . ./linger";
     std::fs::write(console.scratch.path("command"), command).expect("write a file");
     console.terminal.enter("$RQ run job -- sh command; echo ended $?");
     console.terminal.shows("Waiting");
@@ -325,7 +338,9 @@ fn parallel_calls_without_a_shell_take_turns_at_the_terminal() {
         second=$?; wait $!; echo "codes $? $second""#;
     std::fs::write(scratch.path("script"), script).expect("write a file");
     let mut shell = cli_at("sh", &[&scratch.path("script").to_string_lossy()]);
-    shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("RQ", env!("CARGO_BIN_EXE_redquorum"));
+    shell
+        .env("REDQUORUM_NODES", cluster.urls().join(","))
+        .env("RQ", env!("CARGO_BIN_EXE_redquorum"));
     let Some(terminal) = Terminal::open(shell) else { return harness::skip("needs tmux") };
 
     eventually("the second command is up", || scratch.read("two").ends_with('\n'));
@@ -339,13 +354,15 @@ fn parallel_calls_without_a_shell_take_turns_at_the_terminal() {
     assert!(screen.contains("two got second") && screen.contains("codes 0 0"), "{screen}");
 }
 
-/// No `fg` can give such a job the terminal. The command exits with 0 on the signal, which must not count as a success.
+/// No `fg` can give such a job the terminal. The command exits with 0 on the signal, which must not
+/// count as a success.
 #[test]
 fn a_job_that_has_lost_its_shell_is_stopped_at_a_prompt() {
     // The second command has had the terminal, before the script that started it ended.
     for first in [":", "stty sane < /dev/tty"] {
         let Some(console) = Console::open() else { return };
-        let command = format!("trap 'echo > told; exit 0' USR1; {first}; : > up; . ./linger; . ./ask");
+        let command =
+            format!("trap 'echo > told; exit 0' USR1; {first}; : > up; . ./linger; . ./ask");
         std::fs::write(console.scratch.path("command"), command).expect("write a file");
         let script = "($RUN --signal USR1 job -- sh command 2> log; echo $? > code) &
             until [ -e up ]; do sleep 0.02; done";
@@ -365,7 +382,8 @@ fn a_job_that_has_lost_its_shell_is_stopped_at_a_prompt() {
     }
 }
 
-/// `run` has lost its parent, but the shell can still put the script, and so `run`, in the foreground.
+/// `run` has lost its parent, but the shell can still put the script, and so `run`, in the
+/// foreground.
 #[test]
 fn a_prompt_waits_for_fg_while_the_script_that_started_it_runs() {
     let Some(console) = Console::open() else { return };
@@ -384,7 +402,8 @@ fn a_prompt_waits_for_fg_while_the_script_that_started_it_runs() {
     console.terminal.shows("got [secret]");
 }
 
-/// A child that is suspended after it has left the job's process group, and before `exec`, would block `run` for ever.
+/// A child that is suspended after it has left the job's process group, and before `exec`, would
+/// block `run` for ever.
 #[test]
 fn ctrl_z_and_fg_at_any_moment_of_the_start_do_not_hang_the_job() {
     use std::os::unix::process::CommandExt as _;

@@ -36,7 +36,11 @@ fn a_signal_that_a_server_takes_as_a_command_suspends_nothing() {
         job.signal(signal);
         job.settle();
 
-        assert_eq!((job.child().state, state(job.pid)), (State::Running, State::Running), "{signal}");
+        assert_eq!(
+            (job.child().state, state(job.pid)),
+            (State::Running, State::Running),
+            "{signal}"
+        );
         eventually("the server is told", || job.main() == Process::new(State::Running, &[signal]));
     }
 }
@@ -61,7 +65,8 @@ fn a_standby_takes_over_after_signals_of_job_control() {
 fn only_the_server_gets_the_signal_for_a_lost_lock_but_all_are_killed() {
     let host = supervised();
     for is_run_killed in [false, true] {
-        let job = host.start_holder("--ttl 8s --grace 3s --signal USR2 --signal-main-only", RECORDING);
+        let job =
+            host.start_holder("--ttl 8s --grace 3s --signal USR2 --signal-main-only", RECORDING);
 
         if is_run_killed {
             job.signal(SIGKILL);

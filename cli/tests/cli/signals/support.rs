@@ -54,8 +54,9 @@ fn status(path: &str, field: &str) -> String {
     text.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default().trim().to_owned()
 }
 
-/// Whether the process has dealt with the signals that it was sent. A signal wakes a thread before `kill` returns, and
-/// each thread wakes the next before it sleeps again. `/proc` lists the main thread first, which acts last.
+/// Whether the process has dealt with the signals that it was sent. A signal wakes a thread before
+/// `kill` returns, and each thread wakes the next before it sleeps again. `/proc` lists the main
+/// thread first, which acts last.
 pub fn is_idle(pid: Pid) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let mut paths = threads.map(|thread| format!("{}/status", thread.path().display()));
@@ -74,7 +75,8 @@ impl Host {
     /// `None` if the setting needs tmux, and there is none.
     pub fn new(setting: Setting) -> Option<Self> {
         let cluster = ServerSet::start(1);
-        let terminal = if setting.has_terminal() { Some(interactive_shell(&cluster)?) } else { None };
+        let terminal =
+            if setting.has_terminal() { Some(interactive_shell(&cluster)?) } else { None };
         Some(Self { setting, cluster, terminal })
     }
 
@@ -96,7 +98,9 @@ impl Host {
         let key = new_key();
         self.cluster.command(&["SET", &key, "another"]);
         let mut job = self.start(&run("--wait forever", &key), PLAIN);
-        eventually("it waits in the queue", || self.cluster[0].exists(&format!("{{{key}}}:redquorum:line")));
+        eventually("it waits in the queue", || {
+            self.cluster[0].exists(&format!("{{{key}}}:redquorum:line"))
+        });
         job.key = key;
         job
     }
@@ -104,8 +108,9 @@ impl Host {
     fn start(&self, wrapper: &str, program: &str) -> Job {
         let scratch = Scratch::new();
         let dir = scratch.dir().display();
-        let script =
-            format!("cd {dir}; ulimit -c 0; echo $$ > job.pid; exec {wrapper} {SIGNAL_LOG} {program}");
+        let script = format!(
+            "cd {dir}; ulimit -c 0; echo $$ > job.pid; exec {wrapper} {SIGNAL_LOG} {program}"
+        );
         std::fs::write(scratch.path("job"), script).expect("write a file");
         let call = format!("sh {dir}/job");
         let line = match self.setting {
@@ -135,7 +140,9 @@ impl Host {
 /// bash in a terminal, with the CLI in `$RQ`. `None` if there is no tmux.
 pub fn interactive_shell(cluster: &ServerSet) -> Option<Terminal> {
     let mut shell: Command = cli_at("bash", &["--norc", "-i"]);
-    shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("RQ", env!("CARGO_BIN_EXE_redquorum"));
+    shell
+        .env("REDQUORUM_NODES", cluster.urls().join(","))
+        .env("RQ", env!("CARGO_BIN_EXE_redquorum"));
     shell.env("HISTFILE", "");
     let terminal = Terminal::open(shell);
     if terminal.is_none() {
@@ -221,7 +228,10 @@ impl Job {
 
     fn pids(&self) -> Vec<Pid> {
         let files = ["job.pid", "main.pid", "child.pid"].into_iter();
-        files.filter_map(|file| self.scratch.read(file).trim().parse().ok()).map(Pid::from_raw).collect()
+        files
+            .filter_map(|file| self.scratch.read(file).trim().parse().ok())
+            .map(Pid::from_raw)
+            .collect()
     }
 }
 

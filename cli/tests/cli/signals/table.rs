@@ -1,7 +1,8 @@
-//! Sends each signal to the bare command, to a holder and to a standby, in each setting, and compares the effects.
+//! Sends each signal to the bare command, to a holder and to a standby, in each setting, and
+//! compares the effects.
 //!
-//! [`expected_of_holder`] and [`expected_of_standby`] have the only differences that are allowed. "Signals and terminals"
-//! in `docs/reference/run.md` gives the reason for each.
+//! [`expected_of_holder`] and [`expected_of_standby`] have the only differences that are allowed.
+//! "Signals and terminals" in `docs/reference/run.md` gives the reason for each.
 
 use harness::Poller;
 use nix::sys::signal::Signal::{self, *};
@@ -12,11 +13,12 @@ use crate::support::TIMEOUT;
 
 /// SIGALRM stands for the signals that `run` does not handle.
 const SIGNALS: [Signal; 14] = [
-    SIGCONT, SIGWINCH, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGTSTP, SIGTTIN, SIGTTOU,
-    SIGSTOP, SIGALRM, SIGKILL,
+    SIGCONT, SIGWINCH, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGTSTP, SIGTTIN,
+    SIGTTOU, SIGSTOP, SIGALRM, SIGKILL,
 ];
 
-/// The TTL outlasts any suspension in these tests, and the watchdog does not wait long before it kills.
+/// The TTL outlasts any suspension in these tests, and the watchdog does not wait long before it
+/// kills.
 const TIMES: &str = "--ttl 2m --grace 100ms";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +43,8 @@ impl Effect {
     }
 }
 
-/// The effect of each signal on the bare command, if it is sent to the main process alone or to the child too.
+/// The effect of each signal on the bare command, if it is sent to the main process alone or to the
+/// child too.
 fn bare_effects(
     host: &Host,
     program: &str,
@@ -67,8 +70,11 @@ fn expected_of_holder(bare: Effect, signal: Signal, setting: Setting) -> Effect 
         // These act on `run` itself. If it dies, the watchdog ends the command.
         SIGSTOP => Effect { job: State::Suspended, ..Effect::all(State::Running) },
         SIGALRM | SIGKILL => Effect::all(State::Ended),
-        // The shell starts `run` with these ignored, so it passes none on, even to a command that has a handler.
-        SIGTSTP | SIGTTIN | SIGTTOU if setting == Setting::Substitution => Effect::all(State::Running),
+        // The shell starts `run` with these ignored, so it passes none on, even to a command that
+        // has a handler.
+        SIGTSTP | SIGTTIN | SIGTTOU if setting == Setting::Substitution => {
+            Effect::all(State::Running)
+        }
         // `run` stops a child that the main process has left behind.
         _ if bare.main.state == State::Ended => Effect::all(State::Ended),
         _ => bare,
@@ -107,7 +113,9 @@ fn compare_holder(host: &Host, program: &str, flags: &str, bare: [Effect; SIGNAL
         }
         let case = format!("{signal} to a holder of `{program}` with `{flags}`");
         let expected = expected_of_holder(bare, signal, host.setting);
-        let job = running.take().unwrap_or_else(|| host.start_holder(&format!("{TIMES} {flags}"), program));
+        let job = running
+            .take()
+            .unwrap_or_else(|| host.start_holder(&format!("{TIMES} {flags}"), program));
         job.forget_signals();
 
         job.signal(signal);

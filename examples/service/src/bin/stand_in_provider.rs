@@ -1,4 +1,5 @@
-//! A stand-in for a payment provider. It charges and sends nothing: it prints each call, and replies after a second.
+//! A stand-in for a payment provider. It charges and sends nothing: it prints each call, and
+//! replies after a second.
 
 use std::time::Duration;
 

@@ -14,8 +14,9 @@ const RECORDED_CALLS: &str = "
     SELECT format('/invoices invoice of %s for account %s', period, account) FROM invoices";
 
 impl Fleet {
-    /// Lets the background work finish, stops the instances, and checks that purchases 1 to `purchases` are booked once.
-    /// Exactly `repeats` calls must have been repeated, each with its first idempotency key.
+    /// Lets the background work finish, stops the instances, and checks that purchases 1 to
+    /// `purchases` are booked once. Exactly `repeats` calls must have been repeated, each with its
+    /// first idempotency key.
     pub async fn audit(&mut self, purchases: usize, repeats: usize) {
         self.backlog_clears().await;
         self.terminate().await;
@@ -38,8 +39,12 @@ impl Fleet {
         let mut keys = BTreeMap::new();
         let mut repeated = Vec::new();
         for call in self.provider.calls() {
-            assert!(call.idempotency_key.is_some() || call.request.starts_with("/quotes"), "{call:?}");
-            if let Some(first_key) = keys.insert(call.request.clone(), call.idempotency_key.clone()) {
+            assert!(
+                call.idempotency_key.is_some() || call.request.starts_with("/quotes"),
+                "{call:?}"
+            );
+            if let Some(first_key) = keys.insert(call.request.clone(), call.idempotency_key.clone())
+            {
                 assert_eq!(call.idempotency_key, first_key, "{}", call.request);
                 repeated.push(call.request);
             }
@@ -47,7 +52,11 @@ impl Fleet {
         assert_eq!(repeated.len(), repeats, "repeated calls: {repeated:?}");
 
         let distinct: BTreeSet<_> = keys.values().flatten().collect();
-        assert_eq!(distinct.len(), keys.values().flatten().count(), "different calls share a key: {keys:?}");
+        assert_eq!(
+            distinct.len(),
+            keys.values().flatten().count(),
+            "different calls share a key: {keys:?}"
+        );
         let recorded = BTreeSet::from_iter(self.database.run(RECORDED_CALLS).await);
         assert_eq!(recorded, keys.into_keys().collect());
     }

@@ -1,7 +1,8 @@
 //! Each account gets one invoice for each day, whatever happens to the schedule.
 //!
-//! The schedules end in January 2025, so that their last tick stands for the present. They include 2024, because
-//! on some dates the `cron` crate overlooks the ticks of the last year when it searches backwards.
+//! The schedules end in January 2025, so that their last tick stands for the present. They include
+//! 2024, because on some dates the `cron` crate overlooks the ticks of the last year when it
+//! searches backwards.
 
 use harness::eventually;
 
@@ -97,7 +98,10 @@ async fn a_shutdown_does_not_work_through_the_coming_ticks() {
 async fn a_day_that_a_restored_database_has_forgotten_is_closed_without_new_invoices() {
     let mut fleet = half_billed().await;
     fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
-    fleet.database.run("DELETE FROM invoices; UPDATE billing SET first_open_day = '2025-01-01'").await;
+    fleet
+        .database
+        .run("DELETE FROM invoices; UPDATE billing SET first_open_day = '2025-01-01'")
+        .await;
 
     fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
 

@@ -1,4 +1,5 @@
-//! HTTP callers. They use a bare connection, so that a drill can see the service react to a hang-up.
+//! HTTP callers. They use a bare connection, so that a drill can see the service react to a
+//! hang-up.
 
 use std::io;
 
@@ -34,14 +35,19 @@ impl Caller {
     pub async fn send(port: u16, request: &str) -> io::Result<Self> {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream
-            .write_all(format!("{request} HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n").as_bytes())
+            .write_all(
+                format!("{request} HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n").as_bytes(),
+            )
             .await?;
         Ok(Self(stream))
     }
 
     pub async fn status(mut self) -> Option<u16> {
         let mut response = String::new();
-        timeout(DEADLINE, self.0.read_to_string(&mut response)).await.expect("the request ends").ok()?;
+        timeout(DEADLINE, self.0.read_to_string(&mut response))
+            .await
+            .expect("the request ends")
+            .ok()?;
         response.split(' ').nth(1)?.parse().ok()
     }
 

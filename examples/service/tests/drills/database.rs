@@ -17,7 +17,12 @@ static EMPTY_DATA: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let folder = new_folder();
     let init = script().arg("init").arg(folder.path()).output().expect("the script starts");
     assert!(init.status.success(), "{init:?}");
-    Command::new("tar").args(["-cf", "-", "data"]).current_dir(&folder).output().expect("tar starts").stdout
+    Command::new("tar")
+        .args(["-cf", "-", "data"])
+        .current_dir(&folder)
+        .output()
+        .expect("tar starts")
+        .stdout
 });
 
 fn script() -> Command {
@@ -37,7 +42,11 @@ pub struct Database {
 impl Database {
     pub async fn start() -> Self {
         let folder = new_folder();
-        let tar = Command::new("tar").args(["-xf", "-"]).current_dir(&folder).stdin(Stdio::piped()).spawn();
+        let tar = Command::new("tar")
+            .args(["-xf", "-"])
+            .current_dir(&folder)
+            .stdin(Stdio::piped())
+            .spawn();
         let mut tar = tar.expect("tar starts");
         tar.stdin.take().expect("a pipe").write_all(&EMPTY_DATA).expect("tar reads");
         assert!(tar.wait().expect("a status").success());
@@ -62,7 +71,8 @@ impl Database {
     }
 
     pub async fn connect(&self) -> Client {
-        let (client, connection) = tokio_postgres::connect(&self.url(), NoTls).await.expect("a connection");
+        let (client, connection) =
+            tokio_postgres::connect(&self.url(), NoTls).await.expect("a connection");
         tokio::spawn(connection);
         client
     }

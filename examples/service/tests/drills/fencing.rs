@@ -1,6 +1,7 @@
 //! The SQL of `docs/fencing.md` loses no update and blocks no successor, wherever a holder pauses.
 //!
-//! A holder is a connection and a token. It pauses by sending nothing more, which is all that the database sees of a pause.
+//! A holder is a connection and a token. It pauses by sending nothing more, which is all that the
+//! database sees of a pause.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +18,12 @@ use crate::database::Database;
 const READ: &str = "UPDATE accounts SET token = $2 WHERE id = $1 AND token <= $2 RETURNING balance";
 const WRITE: &str = "UPDATE accounts SET balance = $3 WHERE id = $1 AND token = $2";
 
-async fn deposit(redlock: &Redlock, database: Arc<Client>, id: i64, cents: i64) -> anyhow::Result<()> {
+async fn deposit(
+    redlock: &Redlock,
+    database: Arc<Client>,
+    id: i64,
+    cents: i64,
+) -> anyhow::Result<()> {
     let request = redlock.lock(format!("account:{id}")).fenced();
     let deposited = request.run_to_completion(async move |guard| {
         let token = guard.fencing_token().expect("the lock is fenced").as_u64() as i64;
@@ -53,7 +59,8 @@ async fn database_with_tables() -> Database {
     database
 }
 
-/// Runs a recipe on one row. It adds 1 to what it has read, and gives up if a statement fails or finds no row.
+/// Runs a recipe on one row. It adds 1 to what it has read, and gives up if a statement fails or
+/// finds no row.
 struct Holder {
     connection: Client,
     unsent: VecDeque<String>,
@@ -64,21 +71,33 @@ struct Holder {
 
 impl Holder {
     async fn new(database: &Database, recipe: &[String], row: usize, token: u64) -> Self {
-        let bind = |sql: &String| sql.replace("$1", &row.to_string()).replace("$2", &token.to_string());
+        let bind =
+            |sql: &String| sql.replace("$1", &row.to_string()).replace("$2", &token.to_string());
         let unsent = recipe.iter().map(bind).collect();
-        Self { connection: database.connect().await, unsent, balance: 0, has_given_up: false, error: None }
+        Self {
+            connection: database.connect().await,
+            unsent,
+            balance: 0,
+            has_given_up: false,
+            error: None,
+        }
     }
 
     /// Makes a statement fail if it has to wait for a row for this long.
     async fn limit_wait(&self, millis: u128) {
-        self.connection.batch_execute(&format!("SET lock_timeout = {millis}")).await.expect("a setting");
+        self.connection
+            .batch_execute(&format!("SET lock_timeout = {millis}"))
+            .await
+            .expect("a setting");
     }
 
     async fn send(&mut self, count: usize) {
         for _ in 0..count {
             let Some(sql) = self.unsent.pop_front() else { return };
             match self.execute(&sql).await {
-                Ok(0) if sql.starts_with("UPDATE") || sql.starts_with("SELECT") => self.give_up().await,
+                Ok(0) if sql.starts_with("UPDATE") || sql.starts_with("SELECT") => {
+                    self.give_up().await
+                }
                 Ok(_) => {}
                 Err(error) => {
                     self.error = Some(error);
@@ -118,7 +137,8 @@ impl Holder {
     }
 }
 
-/// The old holder pauses after each of its statements in turn, and wakes after each of its successor's.
+/// The old holder pauses after each of its statements in turn, and wakes after each of its
+/// successor's.
 #[tokio::test]
 async fn a_fenced_read_loses_no_update_and_never_waits_for_a_paused_holder() {
     let (database, recipe) = (database_with_tables().await, statements("-- READ"));
@@ -144,7 +164,8 @@ async fn a_fenced_read_loses_no_update_and_never_waits_for_a_paused_holder() {
     }
 }
 
-/// The old holder sleeps until its successor has finished, so only the database can end its transaction.
+/// The old holder sleeps until its successor has finished, so only the database can end its
+/// transaction.
 #[tokio::test]
 async fn an_invoice_is_booked_once_wherever_a_holder_pauses() {
     let (database, recipe) = (&database_with_tables().await, &statements("-- Claim"));
@@ -159,7 +180,8 @@ async fn an_invoice_is_booked_once_wherever_a_holder_pauses() {
         old.finish().await;
 
         assert!(new.error.is_none(), "paused after {pause} statements: {:?}", new.error);
-        let entries = database.run(&format!("SELECT count(*) FROM ledger WHERE invoice = {pause}")).await;
+        let entries =
+            database.run(&format!("SELECT count(*) FROM ledger WHERE invoice = {pause}")).await;
         assert_eq!(entries, ["1"], "paused after {pause} statements");
     });
     join_all(cases).await;
@@ -182,7 +204,8 @@ async fn an_invoice_is_booked_once_if_the_old_holder_wakes_after_its_successors_
 
 #[tokio::test]
 async fn a_late_write_without_a_read_is_refused() {
-    let (database, recipe) = (database_with_tables().await, statements("SET balance = $3, token = $2"));
+    let (database, recipe) =
+        (database_with_tables().await, statements("SET balance = $3, token = $2"));
     let mut old = Holder::new(&database, &recipe, 0, 33).await;
     let mut new = Holder::new(&database, &recipe, 0, 34).await;
 
@@ -198,7 +221,8 @@ async fn the_pages_function_runs_with_real_tokens() {
     let (database, nodes) = (database_with_tables().await, ServerSet::start(3));
     let redlock = Redlock::connect(nodes.urls().join(",")).await.expect("a client");
 
-    let deposits = (0..8).map(async |_| deposit(&redlock, Arc::new(database.connect().await), 7, 100).await);
+    let deposits =
+        (0..8).map(async |_| deposit(&redlock, Arc::new(database.connect().await), 7, 100).await);
     for deposited in join_all(deposits).await {
         deposited.expect("a deposit");
     }

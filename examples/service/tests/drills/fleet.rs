@@ -44,8 +44,8 @@ impl Fleet {
 
     /// Instance 0 is in the middle of every kind of work, and the other two stand by.
     ///
-    /// Purchase 1 has been acknowledged. The provider holds back its replies to a message, an invoice, and the three
-    /// requests of purchase 2, whose callers are returned.
+    /// Purchase 1 has been acknowledged. The provider holds back its replies to a message, an
+    /// invoice, and the three requests of purchase 2, whose callers are returned.
     pub async fn busy() -> (Self, Vec<Caller>) {
         let mut fleet = Self::new().await;
         fleet.scale_to(1).await;
@@ -66,16 +66,20 @@ impl Fleet {
         (fleet, callers)
     }
 
-    /// Adds messages and accounts. Instances that start from now on have one tick, which is about to come.
+    /// Adds messages and accounts. Instances that start from now on have one tick, which is about
+    /// to come.
     pub async fn add_backlog(&mut self) {
         self.add_messages().await;
-        let accounts =
-            format!("INSERT INTO accounts SELECT generate_series(1, {BACKLOG}), 0 ON CONFLICT DO NOTHING");
+        let accounts = format!(
+            "INSERT INTO accounts SELECT generate_series(1, {BACKLOG}), 0 ON CONFLICT DO NOTHING"
+        );
         self.database.run(&accounts).await;
         let tick = chrono::Utc::now() + Duration::from_secs(2);
         self.schedule = tick.format("%S %M %H %d %m * %Y").to_string();
         // A drill that crosses midnight would otherwise bill two days.
-        self.database.run(&format!("UPDATE billing SET first_open_day = '{}'", tick.date_naive())).await;
+        self.database
+            .run(&format!("UPDATE billing SET first_open_day = '{}'", tick.date_naive()))
+            .await;
     }
 
     pub async fn add_messages(&self) {
@@ -135,7 +139,10 @@ impl Fleet {
 
     /// Repeats each request of a purchase until it is acknowledged.
     pub async fn complete(&self, id: usize) {
-        futures::future::join_all(purchase(id).iter().map(|request| self.repeat_until(request, 200))).await;
+        futures::future::join_all(
+            purchase(id).iter().map(|request| self.repeat_until(request, 200)),
+        )
+        .await;
     }
 
     /// Asks the last instance, which no drill pauses or kills.

@@ -1,7 +1,9 @@
-//! Drills that judge the service by its data. Each has its own processes, five nodes and PostgreSQL.
+//! Drills that judge the service by its data. Each has its own processes, five nodes and
+//! PostgreSQL.
 //!
-//! The provider holds back its replies, so that a fault meets work that has had its effect, and has not recorded it yet.
-//! Ordinary events must repeat no call. A crash, a pause or a timeout repeats only the calls that were in flight.
+//! The provider holds back its replies, so that a fault meets work that has had its effect, and has
+//! not recorded it yet. Ordinary events must repeat no call. A crash, a pause or a timeout repeats
+//! only the calls that were in flight.
 
 mod audit;
 mod billing;
@@ -49,7 +51,11 @@ async fn hang_ups_and_retries_repeat_no_call() {
     let statuses = [top_up.status().await, double_submit, price.status().await];
     fleet.complete(2).await;
     for request in &purchase(2)[..2] {
-        assert_eq!(ask(fleet.port(2), &format!("{request}0")).await, Some(422), "ten times the amount");
+        assert_eq!(
+            ask(fleet.port(2), &format!("{request}0")).await,
+            Some(422),
+            "ten times the amount"
+        );
     }
 
     fleet.audit(2, 0).await;
@@ -64,7 +70,11 @@ async fn a_deploy_answers_open_requests_and_resumes_the_background_work() {
     fleet.provider.release();
     assert_eq!(join_all(callers.into_iter().map(Caller::status)).await, [Some(200); 3]);
     fleet.await_exits().await;
-    assert_eq!(fleet.database.run("SELECT count(*) FROM invoices").await, ["1"], "the job is interrupted");
+    assert_eq!(
+        fleet.database.run("SELECT count(*) FROM invoices").await,
+        ["1"],
+        "the job is interrupted"
+    );
     fleet.scale_to(3).await;
 
     fleet.audit(2, 0).await;
@@ -116,11 +126,14 @@ async fn rolling_deploys_and_a_failed_minority_repeat_no_call_of_impatient_calle
     fleet.audit(purchases.get(), 0).await;
 }
 
-/// Hangs up before the provider can reply, and then tries one instance after another, each for a little longer.
+/// Hangs up before the provider can reply, and then tries one instance after another, each for a
+/// little longer.
 async fn retry_impatiently(ports: [u16; 3], request: &str) {
     let mut poller = Poller::new(DEADLINE);
     for port in ports.into_iter().cycle() {
-        if timeout((provider::LATENCY + poller.elapsed()) / 2, ask(port, request)).await == Ok(Some(200)) {
+        if timeout((provider::LATENCY + poller.elapsed()) / 2, ask(port, request)).await
+            == Ok(Some(200))
+        {
             return;
         }
         assert!(poller.again().await, "{request} is never acknowledged");
@@ -136,7 +149,10 @@ async fn more_waiters_than_pool_connections_are_all_served() {
     let statuses = join_all(requests.iter().map(|request| ask(fleet.port(0), request))).await;
 
     assert_eq!(statuses, [Some(200); 25]);
-    assert_eq!(fleet.database.run("SELECT balance FROM accounts").await, [(25 * caller::CENTS).to_string()]);
+    assert_eq!(
+        fleet.database.run("SELECT balance FROM accounts").await,
+        [(25 * caller::CENTS).to_string()]
+    );
     assert_eq!(fleet.provider.calls().len(), 25);
 }
 
@@ -203,8 +219,10 @@ async fn others_take_over_from_a_killed_instance() {
 #[tokio::test]
 async fn a_paused_instance_overwrites_nothing_and_stops_its_work() {
     let (mut fleet, callers) = Fleet::busy().await;
-    // These hold the provider's replies, which differ from call to call. Message 1 confirmed the first order.
-    let fenced_rows = "SELECT price FROM prices WHERE product = 2; SELECT receipt FROM outbox WHERE id = 2";
+    // These hold the provider's replies, which differ from call to call. Message 1 confirmed the
+    // first order.
+    let fenced_rows =
+        "SELECT price FROM prices WHERE product = 2; SELECT receipt FROM outbox WHERE id = 2";
 
     fleet.instances[0].signal(Signal::STOP);
     fleet.complete(2).await;
@@ -266,7 +284,9 @@ async fn without_a_majority_only_requests_that_need_a_lock_fail() {
 async fn make_service_answers_its_printed_request_and_cleans_up() {
     // INT is ignored, as in a script's background job.
     let mut command = Command::new("sh");
-    command.args(["-c", r#"trap '' INT; exec "$0" "$1""#]).arg(harness::top().join("scripts/service.sh"));
+    command
+        .args(["-c", r#"trap '' INT; exec "$0" "$1""#])
+        .arg(harness::top().join("scripts/service.sh"));
     command.arg(Path::new(env!("CARGO_BIN_EXE_redquorum-service")).parent().expect("a folder"));
     for name in ["DATABASE_URL", "REDQUORUM_NODES", "PROVIDER_URL", "LISTEN"] {
         command.env_remove(name);

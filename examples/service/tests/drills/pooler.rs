@@ -25,7 +25,8 @@ async fn the_service_adds_no_start_up_parameter() {
     let _service = Process::start(&mut command, Signal::KILL);
 
     // The start-up message has its length, the protocol's version, and then names and values.
-    let (mut stream, _) = timeout(DEADLINE, pooler.accept()).await.expect("in time").expect("a connection");
+    let (mut stream, _) =
+        timeout(DEADLINE, pooler.accept()).await.expect("in time").expect("a connection");
     let length = stream.read_u32().await.expect("a length");
     stream.read_u32().await.expect("a version");
     let mut parameters = String::new();

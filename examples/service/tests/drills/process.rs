@@ -19,8 +19,12 @@ impl Process {
     pub fn start(command: &mut Command, last_signal: Signal) -> Self {
         let log = NamedTempFile::new().expect("a log");
         let output = || log.as_file().try_clone().expect("a descriptor");
-        let child =
-            command.stdin(Stdio::null()).stdout(output()).stderr(output()).spawn().expect("it starts");
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(output())
+            .stderr(output())
+            .spawn()
+            .expect("it starts");
         Self { child, log, last_signal }
     }
 

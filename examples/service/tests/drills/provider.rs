@@ -1,4 +1,5 @@
-//! A provider that logs each call, and can hold back its replies. It replies with the call's number.
+//! A provider that logs each call, and can hold back its replies. It replies with the call's
+//! number.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -29,7 +30,8 @@ impl Provider {
     pub async fn start() -> Arc<Self> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let provider = Arc::new(Self { url, calls: Mutex::default(), held: watch::Sender::default() });
+        let provider =
+            Arc::new(Self { url, calls: Mutex::default(), held: watch::Sender::default() });
         let routes = axum::Router::new().fallback(reply).with_state(provider.clone());
         tokio::spawn(axum::serve(listener, routes).into_future());
         provider
@@ -56,18 +58,30 @@ impl Provider {
 
     pub fn release_only(&self, path: &str) {
         let calls = self.calls();
-        self.held.send_modify(|held| held.retain(|number| !calls[*number].request.starts_with(path)));
+        self.held
+            .send_modify(|held| held.retain(|number| !calls[*number].request.starts_with(path)));
     }
 }
 
-async fn reply(provider: State<Arc<Provider>>, path: Uri, headers: HeaderMap, body: String) -> String {
-    let idempotency_key = headers.get("Idempotency-Key").map(|key| key.to_str().expect("text").to_owned());
+async fn reply(
+    provider: State<Arc<Provider>>,
+    path: Uri,
+    headers: HeaderMap,
+    body: String,
+) -> String {
+    let idempotency_key =
+        headers.get("Idempotency-Key").map(|key| key.to_str().expect("text").to_owned());
     let number = {
         let mut calls = provider.calls.lock().expect("no panic");
         calls.push(Call { request: format!("{path} {body}"), idempotency_key });
         calls.len() - 1
     };
-    provider.held.subscribe().wait_for(|held| !held.contains(&number)).await.expect("the provider lives");
+    provider
+        .held
+        .subscribe()
+        .wait_for(|held| !held.contains(&number))
+        .await
+        .expect("the provider lives");
     tokio::time::sleep(LATENCY).await;
     number.to_string()
 }

@@ -1,4 +1,5 @@
-//! The manual's sample of a time limit loses no update when the database stalls for longer than that limit.
+//! The manual's sample of a time limit loses no update when the database stalls for longer than
+//! that limit.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Turns the end of a failed request into an [`AcquireError`], with what the client knows of its nodes.
+//! Turns the end of a failed request into an [`AcquireError`], with what the client knows of its
+//! nodes.
 
 use std::num::NonZeroU16;
 
@@ -52,7 +53,9 @@ impl AcquireError {
         if report.is_overload {
             report.quorum_delay_ms = epoch
                 .quorum_delay()
-                .map(|delay| delay.latest.as_micros().div_ceil(1_000).try_into().unwrap_or(u16::MAX))
+                .map(|delay| {
+                    delay.latest.as_micros().div_ceil(1_000).try_into().unwrap_or(u16::MAX)
+                })
                 .and_then(NonZeroU16::new);
         }
         // Any keys are then those of other requests, which must fail too.
@@ -70,7 +73,9 @@ impl AcquireError {
                 let is_own = holder.is_some_and(|holder| epoch.open_work.holds(holder));
                 Self::Held { key, report: report.of_own_lock(is_own) }
             }
-            Failure::Unavailable if failed.tokens_exhausted() => Self::TokensExhausted { key, report },
+            Failure::Unavailable if failed.tokens_exhausted() => {
+                Self::TokensExhausted { key, report }
+            }
             Failure::Unavailable => Self::NoQuorum { key, report },
             Failure::TooYoung { until } => {
                 let remaining = (until != Instant::FAR_FUTURE).then(|| until.since(failed.at));

@@ -12,10 +12,11 @@ use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
 
-/// Why a lock was not acquired. The attempt's keys are deleted before the error is returned; nodes that do not reply in
-/// time are cleaned up in the background.
+/// Why a lock was not acquired. The attempt's keys are deleted before the error is returned; nodes
+/// that do not reply in time are cleaned up in the background.
 ///
-/// `{error}` is a short text that names the lock, but no address. `{error:#}` adds each node's reply.
+/// `{error}` is a short text that names the lock, but no address. `{error:#}` adds each node's
+/// reply.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -42,26 +43,27 @@ pub enum AcquireError {
         /// Each node's reply.
         report: Report,
     },
-    /// Too few nodes replied. This is an outage, not contention: check the nodes. If the client was too busy to ask them,
-    /// [`is_overload`](Self::is_overload) says so.
+    /// Too few nodes replied. This is an outage, not contention: check the nodes. If the client was
+    /// too busy to ask them, [`is_overload`](Self::is_overload) says so.
     NoQuorum {
         /// The key on the servers.
         key: Key,
         /// Each node's reply.
         report: Report,
     },
-    /// Enough nodes replied, but too many are in their restart delay because they are new or may have lost data. Retry
-    /// after `remaining`.
+    /// Enough nodes replied, but too many are in their restart delay because they are new or may
+    /// have lost data. Retry after `remaining`.
     NodesTooYoung {
         /// The key on the servers.
         key: Key,
-        /// Enough nodes vote after at least this time; `None` if that is not known yet. It assumes that the nodes which have not
-        /// replied will vote, so a retry can fail again.
+        /// Enough nodes vote after at least this time; `None` if that is not known yet. It assumes
+        /// that the nodes which have not replied will vote, so a retry can fail again.
         remaining: Option<Duration>,
         /// Each node's reply.
         report: Report,
     },
-    /// A quorum granted the lock, but too little validity was left by then. Use a longer TTL or closer nodes.
+    /// A quorum granted the lock, but too little validity was left by then. Use a longer TTL or
+    /// closer nodes.
     TooSlow {
         /// The key on the servers.
         key: Key,
@@ -72,8 +74,9 @@ pub enum AcquireError {
         /// Each node's reply.
         report: Report,
     },
-    /// On too many nodes, the key's fencing counter is near 2^53 or is not a number. Retrying does not help, but the
-    /// lock can still be acquired without `fenced`. See [how to recover](crate::docs::fencing#a-damaged-counter).
+    /// On too many nodes, the key's fencing counter is near 2^53 or is not a number. Retrying does
+    /// not help, but the lock can still be acquired without `fenced`. See
+    /// [how to recover](crate::docs::fencing#a-damaged-counter).
     TokensExhausted {
         /// The key on the servers.
         key: Key,
@@ -91,13 +94,13 @@ pub enum AcquireError {
     Closed,
     /// The request is invalid. Nothing was sent.
     Invalid(InvalidRequest),
-    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime) has shut down, or this is a
-    /// forked process. Build another client.
+    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime)
+    /// has shut down, or this is a forked process. Build another client.
     RuntimeEnded,
     /// The operating system provided no random bytes for the lock's value. Nothing was sent.
     NoRandomness(String),
-    /// Too few nodes replied for [`once_per`](crate::LockRequest::once_per) to know whether the period is done. The job did not
-    /// run.
+    /// Too few nodes replied for [`once_per`](crate::LockRequest::once_per) to know whether the
+    /// period is done. The job did not run.
     #[non_exhaustive]
     PeriodUnknown {
         /// The key on the servers.
@@ -105,7 +108,8 @@ pub enum AcquireError {
         /// Each node's reply.
         nodes: NodeTroubles,
     },
-    /// The job has not succeeded in this period, and has used up its [`attempts`](crate::OnceRequest::attempts).
+    /// The job has not succeeded in this period, and has used up its
+    /// [`attempts`](crate::OnceRequest::attempts).
     #[non_exhaustive]
     AttemptsExhausted {
         /// The key on the servers.
@@ -115,7 +119,8 @@ pub enum AcquireError {
         /// The last of them, if the job's history has it.
         last: Option<Box<JobRun>>,
     },
-    /// The job did not run, because no quorum recorded its start while the lock was valid. The attempt may still count.
+    /// The job did not run, because no quorum recorded its start while the lock was valid. The
+    /// attempt may still count.
     #[non_exhaustive]
     StartUnrecorded {
         /// The key on the servers.
@@ -136,8 +141,8 @@ impl Error for AcquireError {
 }
 
 impl AcquireError {
-    /// Whether the acquire failed because of other clients, rather than an outage or an invalid request. For
-    /// [`TimedOut`](Self::TimedOut), this describes the last attempt.
+    /// Whether the acquire failed because of other clients, rather than an outage or an invalid
+    /// request. For [`TimedOut`](Self::TimedOut), this describes the last attempt.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -158,9 +163,9 @@ impl AcquireError {
         }
     }
 
-    /// Whether the request ran out of time inside this client, behind its other requests. The error is then a
-    /// [`NoQuorum`](Self::NoQuorum), or a [`TimedOut`](Self::TimedOut) with one, although the nodes may be healthy. Shed
-    /// load instead of retrying at once.
+    /// Whether the request ran out of time inside this client, behind its other requests. The error
+    /// is then a [`NoQuorum`](Self::NoQuorum), or a [`TimedOut`](Self::TimedOut) with one, although
+    /// the nodes may be healthy. Shed load instead of retrying at once.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -176,9 +181,9 @@ impl AcquireError {
         self.report().is_some_and(|report| report.is_overload)
     }
 
-    /// Whether another guard of this client holds the lock. Locks are not reentrant, so a task that already has the
-    /// guard waits for itself. May be wrongly `false` on Redis 6.2 and Kvrocks, which do not name the holder when they
-    /// refuse an attempt.
+    /// Whether another guard of this client holds the lock. Locks are not reentrant, so a task that
+    /// already has the guard waits for itself. May be wrongly `false` on Redis 6.2 and Kvrocks,
+    /// which do not name the holder when they refuse an attempt.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -192,8 +197,8 @@ impl AcquireError {
         self.report().is_some_and(Report::is_own)
     }
 
-    /// The holder's abbreviated value, if the nodes reported it in the last attempt. A redquorum holder logs the same
-    /// value.
+    /// The holder's abbreviated value, if the nodes reported it in the last attempt. A redquorum
+    /// holder logs the same value.
     pub fn holder(&self) -> Option<&str> {
         self.report()?.holder()
     }
@@ -222,7 +227,9 @@ impl AcquireError {
         match self {
             Self::Held { .. } => "contended",
             Self::NoQuorum { report, .. } if report.is_overload => "overloaded",
-            Self::NoQuorum { .. } | Self::PeriodUnknown { .. } | Self::StartUnrecorded { .. } => "no_quorum",
+            Self::NoQuorum { .. } | Self::PeriodUnknown { .. } | Self::StartUnrecorded { .. } => {
+                "no_quorum"
+            }
             Self::NodesTooYoung { .. } => "too_young",
             Self::TooSlow { .. } => "too_late",
             Self::TokensExhausted { .. } => "tokens_exhausted",

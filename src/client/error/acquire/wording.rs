@@ -13,7 +13,10 @@ impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Held { key, report } if report.is_split() => {
-                write!(f, "several clients asked for lock \"{key}\" at once, and none got a majority")?;
+                write!(
+                    f,
+                    "several clients asked for lock \"{key}\" at once, and none got a majority"
+                )?;
             }
             Self::Held { key, report } if report.is_slot => {
                 let name = key.as_slot().map_or_else(|| key.clone(), |(name, _)| Key::new(name));
@@ -25,15 +28,16 @@ impl fmt::Display for AcquireError {
             Self::Held { key, report } if report.is_own() => {
                 write!(
                     f,
-                    "lock \"{key}\" is held by this client, in this or another task (locks are not reentrant)"
+                    "lock \"{key}\" is held by this client, in this or another task (locks are \
+                     not reentrant)"
                 )?;
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
             Self::NoQuorum { key, report } if report.is_overload => {
                 write!(
                     f,
-                    "lock \"{key}\" was not requested in time, because this client is overloaded: it is asked for more \
-                     locks than this process or its nodes can serve"
+                    "lock \"{key}\" was not requested in time, because this client is overloaded: \
+                     it is asked for more locks than this process or its nodes can serve"
                 )?;
                 if let Some(delay) = report.quorum_delay_ms {
                     write!(f, ", and the nodes now take {delay} ms to reply")?;
@@ -43,7 +47,10 @@ impl fmt::Display for AcquireError {
                 let nodes = report.nodes().len();
                 let needed = report.needed();
                 let missing = report.unconnected().unwrap_or_default();
-                write!(f, "no quorum for lock \"{key}\": need {needed} of {nodes} nodes, but {missing}")?;
+                write!(
+                    f,
+                    "no quorum for lock \"{key}\": need {needed} of {nodes} nodes, but {missing}"
+                )?;
             }
             Self::NoQuorum { key, report } => {
                 let granted = report.granted();
@@ -51,7 +58,8 @@ impl fmt::Display for AcquireError {
                 let needed = report.needed();
                 write!(
                     f,
-                    "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, need {needed}"
+                    "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, need \
+                     {needed}"
                 )?;
             }
             Self::NodesTooYoung { key, remaining, .. } => {
@@ -61,21 +69,28 @@ impl fmt::Display for AcquireError {
                 );
                 write!(
                     f,
-                    "lock \"{key}\" not acquired: the restart delay keeps too many nodes from voting, {time}. They are \
-                     new, restarted or lost data, and may have forgotten a held lock"
+                    "lock \"{key}\" not acquired: the restart delay keeps too many nodes from \
+                     voting, {time}. They are new, restarted or lost data, and may have forgotten \
+                     a held lock"
                 )?;
             }
             Self::TooSlow { key, remaining, needed, report } => {
                 write!(
                     f,
-                    "lock \"{key}\" was granted too late, with {remaining:.1?} of validity left and {needed:.1?} needed"
+                    "lock \"{key}\" was granted too late, with {remaining:.1?} of validity left \
+                     and {needed:.1?} needed"
                 )?;
                 // A hint knows the round trip, and so has better advice.
                 if report.hint().is_none() {
-                    write!(f, ": use nearer nodes, or a longer TTL on all of its clients; {RAISE_TTL}")?;
+                    write!(
+                        f,
+                        ": use nearer nodes, or a longer TTL on all of its clients; {RAISE_TTL}"
+                    )?;
                 }
             }
-            Self::TokensExhausted { key, .. } => write!(f, "no fencing token is left for lock \"{key}\"")?,
+            Self::TokensExhausted { key, .. } => {
+                write!(f, "no fencing token is left for lock \"{key}\"")?
+            }
             Self::TimedOut { waited, last } => write!(f, "gave up after {waited:.1?}: {last}")?,
             Self::PeriodUnknown { key, nodes } => {
                 write!(f, "too few nodes told whether job \"{key}\" is already done")?;
@@ -84,20 +99,24 @@ impl fmt::Display for AcquireError {
                 }
             }
             Self::AttemptsExhausted { key, attempts, last } => {
-                write!(f, "job \"{key}\" has not succeeded in this period, and has no attempt left")?;
+                write!(
+                    f,
+                    "job \"{key}\" has not succeeded in this period, and has no attempt left"
+                )?;
                 last.iter().try_for_each(|run| write!(f, ": {run}"))?;
                 if last.as_ref().is_none_or(|run| run.attempt < *attempts) {
                     write!(
                         f,
-                        "; attempt {attempts} is not in the history, so its work may never have started"
+                        "; attempt {attempts} is not in the history, so its work may never have \
+                         started"
                     )?;
                 }
             }
             Self::StartUnrecorded { key, nodes } => {
                 write!(
                     f,
-                    "job \"{key}\" was not started, because no quorum recorded its start in time (a limit on attempts \
-                     needs scripts); the attempt may still count"
+                    "job \"{key}\" was not started, because no quorum recorded its start in time \
+                     (a limit on attempts needs scripts); the attempt may still count"
                 )?;
                 if f.alternate() {
                     write!(f, ": {nodes}")?;
@@ -106,7 +125,9 @@ impl fmt::Display for AcquireError {
             Self::Closed => f.write_str("the client is closed")?,
             Self::Invalid(why) => write!(f, "invalid request: {why}")?,
             Self::RuntimeEnded => f.write_str(RUNTIME_ENDED)?,
-            Self::NoRandomness(why) => write!(f, "the operating system gave no random bytes: {why}")?,
+            Self::NoRandomness(why) => {
+                write!(f, "the operating system gave no random bytes: {why}")?
+            }
         }
         if let Some(hint) =
             self.report().and_then(Report::hint).filter(|_| !matches!(self, Self::TimedOut { .. }))

@@ -28,7 +28,8 @@ pub(crate) enum Batch {
     Counters,
     /// Extensions of exclusive leases.
     Extensions,
-    /// Extensions without a fencing token, by a cheaper script that needs `MGET` and `PEXPIRE … GT`.
+    /// Extensions without a fencing token, by a cheaper script that needs `MGET` and
+    /// `PEXPIRE … GT`.
     PlainExtensions,
 }
 
@@ -47,7 +48,11 @@ impl Batch {
             Self::Extensions => &EXTEND,
         };
         let mut cmd = Cmd::with_capacity(3 * operations.len() + 5, 96 * (operations.len() + 1));
-        cmd.arg(if is_loaded { ("EVALSHA", source.digest.as_str()) } else { ("EVAL", source.code.as_str()) });
+        cmd.arg(if is_loaded {
+            ("EVALSHA", source.digest.as_str())
+        } else {
+            ("EVAL", source.code.as_str())
+        });
         if matches!(self, Self::Extensions | Self::PlainExtensions) {
             extension_arguments(&mut cmd, operations, prefix);
             return cmd;
@@ -64,12 +69,15 @@ impl Batch {
                 .count();
             cmd.arg(operations.len() + asking);
             keys.clone().for_each(|key| _ = cmd.arg(key));
-            keys.take(asking).for_each(|key| names::with_queue(key, prefix, |_, hash| _ = cmd.arg(hash)));
+            keys.take(asking)
+                .for_each(|key| names::with_queue(key, prefix, |_, hash| _ = cmd.arg(hash)));
         }
         for operation in operations {
             match operation {
                 Operation::SetFenced { candidate, .. } => cmd.arg(candidate),
-                _ => cmd.arg(&operation.owner().map(|owner| owner.to_hex()).unwrap_or_default()[..]),
+                _ => {
+                    cmd.arg(&operation.owner().map(|owner| owner.to_hex()).unwrap_or_default()[..])
+                }
             };
         }
         cmd
@@ -90,7 +98,8 @@ fn multi_set(sets: &[&Operation]) -> Cmd {
     let mut cmd = Cmd::with_capacity(2 * sets.len() + 5, 64 * (sets.len() + 1));
     cmd.arg("MSETEX").arg(sets.len());
     for set in sets {
-        cmd.arg(set.key().as_bytes()).arg(&set.owner().map(|owner| owner.to_hex()).unwrap_or_default()[..]);
+        cmd.arg(set.key().as_bytes())
+            .arg(&set.owner().map(|owner| owner.to_hex()).unwrap_or_default()[..]);
     }
     cmd.arg("NX").arg("PX").arg(sets.first().and_then(|set| ttl(set)));
     cmd
@@ -111,7 +120,9 @@ pub(crate) fn decode_multi_set(reply: Result<Value, ServerError>) -> Option<Outc
         Err(error) => match decode_error(Form::Set, &error) {
             Reply::Unknown(_) => Outcome::Unknown(Unknown::Error(error.message())),
             // An ACL that forbids one of the keys may allow the next batch.
-            Reply::Forbidden(_) if error.code != "NOPERM" || error.forbids("msetex") => Outcome::Unsupported,
+            Reply::Forbidden(_) if error.code != "NOPERM" || error.forbids("msetex") => {
+                Outcome::Unsupported
+            }
             _ => Outcome::Refused,
         },
     })
@@ -119,10 +130,11 @@ pub(crate) fn decode_multi_set(reply: Result<Value, ServerError>) -> Option<Outc
 
 /// Appends the keys and arguments of `extend.lua`, for one or more extensions.
 pub(super) fn extension_arguments(cmd: &mut Cmd, operations: &[&Operation], prefix: &[u8]) {
-    let fenced = operations.iter().zip(1_usize..).filter_map(|(operation, number)| match operation {
-        Operation::Extend { key, carry, .. } => Some((number, key, (*carry)?)),
-        _ => None,
-    });
+    let fenced =
+        operations.iter().zip(1_usize..).filter_map(|(operation, number)| match operation {
+            Operation::Extend { key, carry, .. } => Some((number, key, (*carry)?)),
+            _ => None,
+        });
     cmd.arg(operations.len() + fenced.clone().count());
     for operation in operations {
         cmd.arg(operation.key().as_bytes());
@@ -131,7 +143,8 @@ pub(super) fn extension_arguments(cmd: &mut Cmd, operations: &[&Operation], pref
         cmd.arg(&names::counter(key.as_bytes(), prefix)[..]);
     }
     for operation in operations {
-        cmd.arg(&operation.owner().map(|owner| owner.to_hex()).unwrap_or_default()[..]).arg(ttl(operation));
+        cmd.arg(&operation.owner().map(|owner| owner.to_hex()).unwrap_or_default()[..])
+            .arg(ttl(operation));
     }
     for (number, _, Carry { token, retention }) in fenced {
         cmd.arg(number).arg(token.as_u64()).arg(retention.given_millis());

@@ -47,9 +47,14 @@ impl Capabilities {
     /// extended or released is never set.
     pub(crate) fn refuses(&self, operation: &Operation) -> Option<ServerMessage> {
         if self.no_time
-            && matches!(operation, Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. })
+            && matches!(
+                operation,
+                Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }
+            )
         {
-            return Some("scripts may not call TIME here, so a fenced lock could not be extended".into());
+            return Some(
+                "scripts may not call TIME here, so a fenced lock could not be extended".into(),
+            );
         }
         let missing = self.no_scripts?;
         let what = match operation {
@@ -63,7 +68,9 @@ impl Capabilities {
                 primitives::source(request).and(Some("this request needs them"))?
             }
             Operation::Inspect { .. } => return None,
-            Operation::Release { .. } | Operation::HandOver { .. } if self.delete.is_some() => return None,
+            Operation::Release { .. } | Operation::HandOver { .. } if self.delete.is_some() => {
+                return None;
+            }
             _ => return self.refuses_all_locks(),
         };
         Some(lacks_scripts(what, missing))
@@ -72,7 +79,8 @@ impl Capabilities {
     /// Returns the reason if this connection sets no lock of any kind.
     pub(crate) fn refuses_all_locks(&self) -> Option<ServerMessage> {
         let missing = self.no_scripts.filter(|_| !self.set_ifeq)?;
-        let what = "a lock needs scripts, or SET IFEQ (Redis 8.4, Valkey 8.1) in their place, to be extended and released";
+        let what = "a lock needs scripts, or SET IFEQ (Redis 8.4, Valkey 8.1) in their place, to \
+                    be extended and released";
         Some(lacks_scripts(what, missing))
     }
 }

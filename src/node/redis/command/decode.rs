@@ -9,16 +9,17 @@ use super::values::holder;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::lock::fencing::{END, FencingToken, Retention};
 use crate::protocol::lock::message::{
-    Denial, Found, Holder, HolderValue, NodeFault, Operation, Owner, Position, ReaderAction, Reply, Unknown,
+    Denial, Found, Holder, HolderValue, NodeFault, Operation, Owner, Position, ReaderAction, Reply,
+    Unknown,
 };
 use crate::protocol::primitives::slots::Semaphore;
 
 /// Decodes the reply to an operation that was sent in `form`.
 pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply {
     match (form, value) {
-        (Form::Set, Value::Okay) | (Form::SetGet, Value::Nil) | (Form::Delete(_), Value::Int(1)) => {
-            Reply::Granted
-        }
+        (Form::Set, Value::Okay)
+        | (Form::SetGet, Value::Nil)
+        | (Form::Delete(_), Value::Int(1)) => Reply::Granted,
         (Form::SetAndCount { get, .. }, Value::Array(parts)) => {
             let set = if get { Form::SetGet } else { Form::Set };
             match (operation, parts.as_slice()) {
@@ -39,13 +40,15 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
             }
         }
         (Form::Set, Value::Nil) => Reply::Held(Holder::UNNAMED),
-        (Form::SetGet | Form::SetIfEq, Value::BulkString(found)) => match HolderValue::read(found) {
-            // The key has this owner's value. An owner is sent in only one plain set per node, so
-            // that set created the key. (Two addresses for one server would break this, but the
-            // second has no vote.)
-            HolderValue::Owner(found) if Some(found) == operation.owner() => Reply::Granted,
-            value => Reply::Held(Holder { value, remaining: None }),
-        },
+        (Form::SetGet | Form::SetIfEq, Value::BulkString(found)) => {
+            match HolderValue::read(found) {
+                // The key has this owner's value. An owner is sent in only one plain set per node,
+                // so that set created the key. (Two addresses for one server would break this, but
+                // the second has no vote.)
+                HolderValue::Owner(found) if Some(found) == operation.owner() => Reply::Granted,
+                value => Reply::Held(Holder { value, remaining: None }),
+            }
+        }
         (Form::Delete(_), Value::Int(0)) => Reply::NotOurs,
         (Form::SetIfEq, Value::Nil) if operation.creates() => Reply::Held(Holder::UNNAMED),
         (Form::SetIfEq, Value::Nil) => Reply::Absent,
@@ -54,9 +57,10 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
             let holder = Holder { value: HolderValue::read(found), remaining: None };
             Reply::Found(Found { holder: Some(holder), waiting: 0 })
         }
-        (Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record | Form::RecordWhenFull, value) => {
-            decode_script(operation, value)
-        }
+        (
+            Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record | Form::RecordWhenFull,
+            value,
+        ) => decode_script(operation, value),
         _ => garbled(value),
     }
 }
@@ -110,7 +114,8 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
             Reply::Awaited
         }
         (Operation::Queue { key, owner, .. }, _) => {
-            decode_poll(Semaphore::of_waiter(key, *owner).as_ref(), value).unwrap_or_else(|| garbled(value))
+            decode_poll(Semaphore::of_waiter(key, *owner).as_ref(), value)
+                .unwrap_or_else(|| garbled(value))
         }
         (Operation::Inspect { .. }, Value::Array(parts)) => match parts.as_slice() {
             [Value::Int(waiting), rest @ ..] => match (u32::try_from(*waiting), holder(rest)) {
@@ -122,18 +127,21 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
         (Operation::Inspect { .. }, _) => garbled(value),
         (Operation::Release { asks: true, .. }, Value::Int(2)) => Reply::Awaited,
         (Operation::HandOver { .. }, Value::Int(2)) => Reply::HandedOver,
-        (Operation::HandOver { .. }, Value::Array(parts)) if matches!(parts[..], [_, _, Value::Int(1)]) => {
+        (Operation::HandOver { .. }, Value::Array(parts))
+            if matches!(parts[..], [_, _, Value::Int(1)]) =>
+        {
             holder(&parts[..2]).flatten().map_or_else(|| garbled(value), Reply::HeldWithWaiters)
         }
         (Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }, Value::Int(0)) => {
             Reply::CounterExhausted
         }
-        (Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }, Value::Int(number)) => {
-            match u64::try_from(*number) {
-                Ok(number) if number < END => Reply::Fenced(FencingToken::new(number)),
-                _ => garbled(value),
-            }
-        }
+        (
+            Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. },
+            Value::Int(number),
+        ) => match u64::try_from(*number) {
+            Ok(number) if number < END => Reply::Fenced(FencingToken::new(number)),
+            _ => garbled(value),
+        },
         (_, Value::Int(1)) => Reply::Granted,
         // A claim never replies 0, because it creates a missing key.
         (_, Value::Int(0)) if !operation.creates() => Reply::Absent,
@@ -145,9 +153,9 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
     }
 }
 
-/// Combines the replies to a fenced set into one array: the `SET`'s reply, whether the counter rose,
-/// and its TTL. An error from a counter command counts as "not raised", and the script that follows
-/// reports the cause.
+/// Combines the replies to a fenced set into one array: the `SET`'s reply, whether the counter
+/// rose, and its TTL. An error from a counter command counts as "not raised", and the script that
+/// follows reports the cause.
 pub(crate) fn joined(set: Value, counter: &[Value]) -> Value {
     let (raised, left) = match counter {
         [Value::Int(raised), .., Value::Int(left)] => (*raised, *left),
@@ -156,7 +164,8 @@ pub(crate) fn joined(set: Value, counter: &[Value]) -> Value {
     Value::Array(vec![set, Value::Int(raised), Value::Int(left)])
 }
 
-/// Like [`joined`], for a set whose counter went into a batch script. `raised` is `None` if that failed.
+/// Like [`joined`], for a set whose counter went into a batch script. `raised` is `None` if that
+/// failed.
 pub(crate) fn counted_set(set: Value, raised: Option<Value>) -> Value {
     const TTL_CHECKED_BY_SCRIPT: Value = Value::Int(i64::MAX);
     Value::Array(vec![set, raised.unwrap_or(Value::Int(0)), TTL_CHECKED_BY_SCRIPT])
@@ -175,8 +184,9 @@ pub(crate) fn next_form(
         return matches!(decode(operation, form, reply), Reply::Granted).then_some(Form::Digest);
     }
     let Value::BulkString(found) = reply else { return None };
-    let claims =
-        matches!(operation, Operation::Claim { .. }) && form == Form::SetGet && capabilities.set_ifeq;
+    let claims = matches!(operation, Operation::Claim { .. })
+        && form == Form::SetGet
+        && capabilities.set_ifeq;
     let owns = operation.owner().is_some_and(|owner| found[..] == owner.to_hex()[..]);
     (claims && owns).then_some(Form::SetIfEq)
 }
@@ -224,7 +234,8 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
         | Form::Record
         | Form::Delete(_) => {
             let known = ["syntax error", "wrong number of arguments", "invalid expire"];
-            let faulty = error.code == "ERR" && known.iter().any(|text| error.detail.contains(text));
+            let faulty =
+                error.code == "ERR" && known.iter().any(|text| error.detail.contains(text));
             refused(error, faulty || error.is_unknown_command(), false)
         }
         Form::Digest | Form::Text | Form::ReleaseAlone | Form::RecordWhenFull => {

@@ -26,7 +26,10 @@ pub(crate) fn with_room_for(operation: &Operation, form: Form) -> Cmd {
         // It names up to five keys, each of which contains the lock's key.
         return Cmd::with_capacity(14, 5 * (key.len() + SHORT_KEY));
     }
-    Cmd::with_capacity(7, if form.only_creates() { operation.key().len() + SHORT_KEY } else { 3 * SHORT_KEY })
+    Cmd::with_capacity(
+        7,
+        if form.only_creates() { operation.key().len() + SHORT_KEY } else { 3 * SHORT_KEY },
+    )
 }
 
 /// The digest of the script that performs `operation`, if there is one.
@@ -99,14 +102,21 @@ const COUNTER_MEMBER: &str = "n";
 
 /// The `PEXPIRE` for a fencing counter that a fenced set has just created without a TTL. It is
 /// needed even if the `SET` itself failed.
-pub(crate) fn expire_new_counter(operation: &Operation, reply: &Value, prefix: &[u8]) -> Option<Cmd> {
-    let (Operation::SetFenced { key, retention, .. }, Value::Array(parts)) = (operation, reply) else {
+pub(crate) fn expire_new_counter(
+    operation: &Operation,
+    reply: &Value,
+    prefix: &[u8],
+) -> Option<Cmd> {
+    let (Operation::SetFenced { key, retention, .. }, Value::Array(parts)) = (operation, reply)
+    else {
         return None;
     };
     let has_no_ttl = matches!(parts.as_slice(), [_, Value::Int(_), Value::Int(-1)]);
     has_no_ttl.then(|| {
         let mut cmd = Cmd::new();
-        cmd.arg("PEXPIRE").arg(&names::counter(key.as_bytes(), prefix)[..]).arg(retention.given_millis());
+        cmd.arg("PEXPIRE")
+            .arg(&names::counter(key.as_bytes(), prefix)[..])
+            .arg(retention.given_millis());
         cmd
     })
 }
@@ -153,7 +163,11 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
         }
         Operation::Claim { key, fence: Some(Fence::Carry(Carry { token, retention })), .. } => {
             cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
-            cmd.arg(&owner[..]).arg(ttl(operation)).arg(retention.given_millis()).arg("").arg(token.as_u64());
+            cmd.arg(&owner[..])
+                .arg(ttl(operation))
+                .arg(retention.given_millis())
+                .arg("")
+                .arg(token.as_u64());
         }
         Operation::Raise { key, carry: Carry { token, retention }, .. } => {
             cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
@@ -169,7 +183,16 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(hand_over.as_millis());
             cmd.arg(&names::channels(prefix)[..]).arg(MAX_SKIPPED_ENTRIES).arg(slot.map(u32::from));
         }
-        Operation::Queue { key, owner: waiter, client, polls, rename_from, yields, score, hand_over } => {
+        Operation::Queue {
+            key,
+            owner: waiter,
+            client,
+            polls,
+            rename_from,
+            yields,
+            score,
+            hand_over,
+        } => {
             match Semaphore::of_waiter(key, *waiter) {
                 Some(semaphore) => primitives::semaphore_keys(cmd, &semaphore, prefix),
                 None => names::with_queue(key.as_bytes(), prefix, |queue, hash| {
@@ -191,7 +214,9 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
                 .arg(MAX_SKIPPED_ENTRIES)
                 .arg(yields.then_some(1));
         }
-        Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
+        Operation::Reader { key, action, .. } => {
+            primitives::encode_reader(cmd, key, owner, action, prefix)
+        }
         Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
         Operation::Inspect { key } => names::with_queue(key.as_bytes(), prefix, |queue, _| {
             cmd.arg(2).arg(key.as_bytes()).arg(queue);

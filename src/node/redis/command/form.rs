@@ -67,15 +67,20 @@ impl Form {
 
 /// The form for an operation on a server with these capabilities.
 pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
-    let without_scripts = |form| if capabilities.no_scripts.is_some() { form } else { Form::Digest };
+    let without_scripts =
+        |form| if capabilities.no_scripts.is_some() { form } else { Form::Digest };
     match operation {
-        Operation::Claim { fence: None, .. } if capabilities.no_scripts.is_some() && capabilities.set_get => {
+        Operation::Claim { fence: None, .. }
+            if capabilities.no_scripts.is_some() && capabilities.set_get =>
+        {
             Form::SetGet
         }
         Operation::Claim { fence: None, .. } => without_scripts(Form::Set),
         Operation::Extend { carry: None, .. } => without_scripts(Form::SetIfEq),
         Operation::Inspect { .. } => without_scripts(Form::Get),
-        Operation::HandOver { .. } | Operation::Release { .. } if capabilities.no_scripts.is_some() => {
+        Operation::HandOver { .. } | Operation::Release { .. }
+            if capabilities.no_scripts.is_some() =>
+        {
             capabilities.delete.map_or(Form::SetIfEq, Form::Delete)
         }
         Operation::Set { .. } if capabilities.set_get => Form::SetGet,
@@ -83,8 +88,12 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
         Operation::SetFenced { .. } => {
             Form::SetAndCount { get: capabilities.set_get, expire: capabilities.conditional_expire }
         }
-        Operation::Release { asks: false, .. } => capabilities.delete.map_or(Form::Digest, Form::Delete),
-        Operation::Auxiliary { request, .. } if primitives::source(request).is_none() => Form::Record,
+        Operation::Release { asks: false, .. } => {
+            capabilities.delete.map_or(Form::Digest, Form::Delete)
+        }
+        Operation::Auxiliary { request, .. } if primitives::source(request).is_none() => {
+            Form::Record
+        }
         Operation::Claim { .. }
         | Operation::Reader { .. }
         | Operation::Auxiliary { .. }
@@ -100,7 +109,11 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
 /// capability if the error applies to all keys.
 ///
 /// Only errors that prove that *nothing was executed* lead to a fallback.
-pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Capabilities) -> Option<Form> {
+pub(crate) fn other_form(
+    form: Form,
+    error: &ServerError,
+    capabilities: &mut Capabilities,
+) -> Option<Form> {
     let unknown = error.is_unknown_command();
     match form {
         Form::SetGet if error.detail.contains("syntax error") => {
@@ -128,7 +141,9 @@ pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Cap
         Form::Record if error.code == "OOM" && capabilities.no_scripts.is_none() => {
             Some(Form::RecordWhenFull)
         }
-        Form::Digest if error.code == "NOSCRIPT" || unknown || error.forbids("evalsha") => Some(Form::Text),
+        Form::Digest if error.code == "NOSCRIPT" || unknown || error.forbids("evalsha") => {
+            Some(Form::Text)
+        }
         _ => None,
     }
 }

@@ -16,9 +16,12 @@ mod tests;
 mod values;
 
 pub(super) use self::capabilities::{Capabilities, NativeDelete, RUN_SCRIPTS};
-pub(super) use self::decode::{counted_set, decode, decode_error, joined, next_form, with_earlier_form};
+pub(super) use self::decode::{
+    counted_set, decode, decode_error, joined, next_form, with_earlier_form,
+};
 pub(super) use self::encode::{
-    add_rest, delete_if, digest, encode, expire_new_counter, holder_probe, script_probes, with_room_for,
+    add_rest, delete_if, digest, encode, expire_new_counter, holder_probe, script_probes,
+    with_room_for,
 };
 pub(super) use self::form::{Form, form, other_form, release_alone, without_scripts};
 #[cfg(feature = "testing")]

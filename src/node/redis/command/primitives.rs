@@ -9,8 +9,8 @@ use super::scripts::{
 use super::values::{holder, remaining};
 use crate::node::redis::names;
 use crate::protocol::lock::message::{
-    Auxiliary, Data, Found, GATE_SUFFIX, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation, OwnerHex,
-    POLLS_SUFFIX, READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
+    Auxiliary, Data, Found, GATE_SUFFIX, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation,
+    OwnerHex, POLLS_SUFFIX, READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
 };
 use crate::protocol::primitives::slots::Semaphore;
 
@@ -31,10 +31,13 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
     }
 }
 
-/// The script that polls a semaphore's queue, or hands over a slot or a gate. `None` for any other operation.
+/// The script that polls a semaphore's queue, or hands over a slot or a gate. `None` for any other
+/// operation.
 pub(super) fn queue_source(operation: &Operation) -> Option<&'static Source> {
     match operation {
-        Operation::Queue { key, owner, .. } => Semaphore::of_waiter(key, *owner).map(|_| &*SLOT_QUEUE),
+        Operation::Queue { key, owner, .. } => {
+            Semaphore::of_waiter(key, *owner).map(|_| &*SLOT_QUEUE)
+        }
         Operation::HandOver { key, .. } if key.ends_with(GATE_SUFFIX) => Some(&GATE_HAND_OVER),
         Operation::HandOver { key, .. } => Semaphore::of_slot(key).map(|_| &*SLOT_HAND_OVER),
         _ => None,
@@ -70,10 +73,19 @@ pub(super) fn encode_reader(
             ("release", 0, asks.then(|| auxiliary_key(key, prefix, POLLS_SUFFIX)))
         }
     };
-    reader_keys(cmd, key, third.as_deref(), prefix).arg(name).arg(&owner[..]).arg(ttl).arg(MAX_READERS);
+    reader_keys(cmd, key, third.as_deref(), prefix)
+        .arg(name)
+        .arg(&owner[..])
+        .arg(ttl)
+        .arg(MAX_READERS);
 }
 
-fn reader_keys<'c>(cmd: &'c mut Cmd, key: &Key, third: Option<&[u8]>, prefix: &[u8]) -> &'c mut Cmd {
+fn reader_keys<'c>(
+    cmd: &'c mut Cmd,
+    key: &Key,
+    third: Option<&[u8]>,
+    prefix: &[u8],
+) -> &'c mut Cmd {
     let readers = auxiliary_key(key, prefix, READERS_SUFFIX);
     cmd.arg(2 + usize::from(third.is_some())).arg(key.as_bytes()).arg(readers.as_bytes()).arg(third)
 }
@@ -88,11 +100,17 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
         Auxiliary::ReadRecord | Auxiliary::AwaitReplicas { .. } => {
             cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_RECORD - 1)
         }
-        Auxiliary::ReadLongRecord => cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_LONG_RECORD - 1),
-        Auxiliary::ReadTtl => cmd.arg("PTTL").arg(key.as_bytes()),
-        Auxiliary::RestoreRecord { value, ttl } => {
-            cmd.arg("SET").arg(key.as_bytes()).arg(&value[..]).arg("NX").arg("PX").arg(ttl.as_millis())
+        Auxiliary::ReadLongRecord => {
+            cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_LONG_RECORD - 1)
         }
+        Auxiliary::ReadTtl => cmd.arg("PTTL").arg(key.as_bytes()),
+        Auxiliary::RestoreRecord { value, ttl } => cmd
+            .arg("SET")
+            .arg(key.as_bytes())
+            .arg(&value[..])
+            .arg("NX")
+            .arg("PX")
+            .arg(ttl.as_millis()),
         Auxiliary::RaiseCount { count, ttl } => {
             cmd.arg(1).arg(key.as_bytes()).arg(count).arg(ttl.as_millis())
         }
@@ -111,12 +129,17 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             names::with_queue(key, prefix, |queue, _| _ = cmd.arg(1).arg(queue));
             cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..]).arg(score)
         }
-        Auxiliary::Probe(keys) => keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes())),
-        Auxiliary::ProbeQueue => cmd.arg("EXISTS").arg(auxiliary_key(key, prefix, POLLS_SUFFIX).as_bytes()),
-        // See `offer.lua`.
-        Auxiliary::ProbeOffer(slot) => {
-            cmd.arg("HGET").arg(auxiliary_key(key, prefix, POLLS_SUFFIX).as_bytes()).arg(format!("@{slot}"))
+        Auxiliary::Probe(keys) => {
+            keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes()))
         }
+        Auxiliary::ProbeQueue => {
+            cmd.arg("EXISTS").arg(auxiliary_key(key, prefix, POLLS_SUFFIX).as_bytes())
+        }
+        // See `offer.lua`.
+        Auxiliary::ProbeOffer(slot) => cmd
+            .arg("HGET")
+            .arg(auxiliary_key(key, prefix, POLLS_SUFFIX).as_bytes())
+            .arg(format!("@{slot}")),
         Auxiliary::Scan { pattern, cursor, count } => {
             let glob: Vec<u8> = escaped(key, b"\\[]*?").chain(escaped(pattern, b"\\[]")).collect();
             cmd.arg(0).arg(cursor).arg(glob).arg(count).arg(key.as_bytes()).arg(MAX_RECORD - 1)
@@ -147,7 +170,8 @@ fn escaped(text: &[u8], special: &[u8]) -> impl Iterator<Item = u8> {
 pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
     let data = match (request, value) {
         (request, Value::Okay) if request.writes_record() => return Some(Reply::Granted),
-        (Auxiliary::RestoreRecord { .. }, Value::Nil) | (Auxiliary::RaiseCount { .. }, Value::Int(1)) => {
+        (Auxiliary::RestoreRecord { .. }, Value::Nil)
+        | (Auxiliary::RaiseCount { .. }, Value::Int(1)) => {
             return Some(Reply::Granted);
         }
         (Auxiliary::ReadTtl, Value::Int(left @ 0..)) => Data::Ttl(remaining(*left)?),
@@ -165,12 +189,16 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
             return Some(if **value == **found { Reply::Granted } else { Reply::Absent });
         }
         (
-            Auxiliary::ClearTombstone(_) | Auxiliary::LeaveQueue { .. } | Auxiliary::DonateTurn { .. },
+            Auxiliary::ClearTombstone(_)
+            | Auxiliary::LeaveQueue { .. }
+            | Auxiliary::DonateTurn { .. },
             Value::Int(1),
         ) => {
             return Some(Reply::Granted);
         }
-        (Auxiliary::ClearTombstone(_), Value::Int(0) | Value::Array(_)) => return Some(Reply::NotOurs),
+        (Auxiliary::ClearTombstone(_), Value::Int(0) | Value::Array(_)) => {
+            return Some(Reply::NotOurs);
+        }
         (Auxiliary::CountReaders, Value::Int(count)) => Data::Readers(u32::try_from(*count).ok()?),
         (Auxiliary::Revoke(_), Value::Array(parts)) => match parts.as_slice() {
             [Value::Int(left)] => Data::Revoked(remaining(*left)?),
@@ -179,7 +207,8 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
         (Auxiliary::Probe(keys), Value::Array(parts)) if parts.len() == keys.len() => {
             Data::Taken(parts.iter().map(|part| *part != Value::Int(0)).collect())
         }
-        (Auxiliary::ProbeQueue, Value::Int(1)) | (Auxiliary::ProbeOffer(_), Value::BulkString(_)) => {
+        (Auxiliary::ProbeQueue, Value::Int(1))
+        | (Auxiliary::ProbeOffer(_), Value::BulkString(_)) => {
             return Some(Reply::Awaited);
         }
         (Auxiliary::ProbeQueue, Value::Int(0)) | (Auxiliary::ProbeOffer(_), Value::Nil) => {
@@ -197,7 +226,8 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
 }
 
 fn scanned(parts: &[Value]) -> Option<Scanned> {
-    let [Value::BulkString(key), held @ .., Value::Int(waiting), Value::BulkString(record)] = parts else {
+    let [Value::BulkString(key), held @ .., Value::Int(waiting), Value::BulkString(record)] = parts
+    else {
         return None;
     };
     Some(Scanned {

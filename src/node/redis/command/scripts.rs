@@ -22,17 +22,20 @@ pub(super) static RAISE: LazyLock<Source> =
     script!("read_holder", "check_owner", "counter", "raise_counter", "raise");
 pub(super) static EXTEND: LazyLock<Source> =
     script!("read_holder", "check_owner", "counter", "raise_counter", "extend_ttl", "extend");
-pub(super) static RELEASE: LazyLock<Source> = script!("release", "read_holder", "check_owner", "refused");
+pub(super) static RELEASE: LazyLock<Source> =
+    script!("release", "read_holder", "check_owner", "refused");
 pub(super) static HAND_OVER: LazyLock<Source> =
     script!("nobody_waits", "read_holder", "polls", "reserve", "hand_over");
 pub(super) static QUEUE: LazyLock<Source> =
     script!("read_holder", "extend_ttl", "polls", "reserve", "enter", "queue");
 pub(super) static INSPECT: LazyLock<Source> = script!("read_holder", "inspect");
-pub(super) static RELEASE_MANY: LazyLock<Source> = script!("read_holder", "check_owner", "batch/release");
+pub(super) static RELEASE_MANY: LazyLock<Source> =
+    script!("read_holder", "check_owner", "batch/release");
 pub(super) static EXTEND_MANY: LazyLock<Source> =
     script!("read_holder", "check_owner", "extend_ttl", "batch/extend");
 pub(super) static COUNT_MANY: LazyLock<Source> = script!("batch/count");
-pub(super) static READER: LazyLock<Source> = script!("read_holder", "extend_ttl", "primitives/reader");
+pub(super) static READER: LazyLock<Source> =
+    script!("read_holder", "extend_ttl", "primitives/reader");
 pub(super) static SLOT_QUEUE: LazyLock<Source> =
     script!("read_holder", "polls", "primitives/offer", "enter", "primitives/slot_queue");
 pub(super) static SLOT_HAND_OVER: LazyLock<Source> = script!(
@@ -44,8 +47,14 @@ pub(super) static SLOT_HAND_OVER: LazyLock<Source> = script!(
     "reserve",
     "hand_over"
 );
-pub(super) static GATE_HAND_OVER: LazyLock<Source> =
-    script!("nobody_waits", "read_holder", "polls", "primitives/wake_readers", "reserve", "hand_over");
+pub(super) static GATE_HAND_OVER: LazyLock<Source> = script!(
+    "nobody_waits",
+    "read_holder",
+    "polls",
+    "primitives/wake_readers",
+    "reserve",
+    "hand_over"
+);
 pub(super) static REVOKE: LazyLock<Source> = script!("read_holder", "primitives/revoke");
 pub(super) static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
 pub(super) static LEAVE_QUEUE: LazyLock<Source> = script!("polls", "primitives/leave_queue");
@@ -66,7 +75,8 @@ impl Source {
     }
 }
 
-/// Removes indentation and comment lines, which halves what each client uploads to a new server. Line numbers stay.
+/// Removes indentation and comment lines, which halves what each client uploads to a new server.
+/// Line numbers stay.
 pub(crate) fn compact(text: &str) -> String {
     let lines = text.lines().map(str::trim_start);
     lines.flat_map(|line| [if line.starts_with("--") { "" } else { line }, "\n"]).collect()

@@ -42,7 +42,10 @@ fn set_uses_the_standard_redlock_command() {
     let [set, _, _, release] = operations();
     let owner = "07070707070707070707070707070707";
     assert_eq!(packed(&set, Form::Set), format!("*6 $3 SET $1 k $32 {owner} $2 NX $2 PX $4 1000 "));
-    assert_eq!(packed(&set, Form::SetGet), format!("*7 $3 SET $1 k $32 {owner} $2 NX $3 GET $2 PX $4 1000 "));
+    assert_eq!(
+        packed(&set, Form::SetGet),
+        format!("*7 $3 SET $1 k $32 {owner} $2 NX $3 GET $2 PX $4 1000 ")
+    );
     assert_eq!(
         packed(&release, Form::Delete(NativeDelete::Delifeq)),
         format!("*3 $7 DELIFEQ $1 k $32 {owner} ")
@@ -60,10 +63,12 @@ fn set_uses_the_standard_redlock_command() {
 #[test]
 fn native_commands_replace_scripts_where_possible() {
     let [set, claim, extend, release] = operations();
-    let no_scripts = Capabilities { set_get: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
+    let no_scripts =
+        Capabilities { set_get: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
     let able = Capabilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..no_scripts };
-    let forms =
-        |capabilities| [&set, &claim, &extend, &release].map(|operation| form(operation, capabilities));
+    let forms = |capabilities| {
+        [&set, &claim, &extend, &release].map(|operation| form(operation, capabilities))
+    };
     let delete = Form::Delete(NativeDelete::Delifeq);
     assert_eq!(forms(able), [Form::SetGet, Form::SetGet, Form::SetIfEq, delete]);
     assert_eq!(forms(Capabilities { delete: None, ..able })[3], Form::SetIfEq);
@@ -74,7 +79,8 @@ fn native_commands_replace_scripts_where_possible() {
         assert_eq!(Capabilities { no_scripts: None, ..no_scripts }.refuses(operation), None);
     }
     let owner = "07070707070707070707070707070707";
-    let ifeq = |ttl: &str| format!("*8 $3 SET $1 k $32 {owner} $4 IFEQ $32 {owner} $3 GET $2 PX {ttl} ");
+    let ifeq =
+        |ttl: &str| format!("*8 $3 SET $1 k $32 {owner} $4 IFEQ $32 {owner} $3 GET $2 PX {ttl} ");
     assert_eq!(packed(&extend, Form::SetIfEq), ifeq("$4 1000"));
     assert_eq!(packed(&release, Form::SetIfEq), ifeq("$1 1"));
 
@@ -94,8 +100,10 @@ fn native_commands_replace_scripts_where_possible() {
 /// Without scripts, a queue operation is refused with its own reason, but inspection still works.
 #[test]
 fn the_wait_queue_is_unavailable_without_scripts() {
-    let able = Capabilities { set_ifeq: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
-    let refused = |operation: &Operation| able.refuses(operation).unwrap_or_else(|| "nothing".into());
+    let able =
+        Capabilities { set_ifeq: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
+    let refused =
+        |operation: &Operation| able.refuses(operation).unwrap_or_else(|| "nothing".into());
     assert!(refused(&poll()).contains("the wait queue needs scripts"), "{}", refused(&poll()));
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
     assert_eq!(Capabilities { set_ifeq: false, ..able }.refuses(&inspect), None);
@@ -124,12 +132,15 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
     let [_, _, extend, _] = operations();
     let place = |rest: &[Value]| {
         let score = Value::Int(17);
-        let place = [Value::Int(3), score, Value::Int(1), Value::Int(1_000), Value::BulkString(Vec::new())];
+        let place =
+            [Value::Int(3), score, Value::Int(1), Value::Int(1_000), Value::BulkString(Vec::new())];
         decode(&poll(), Form::Digest, &Value::Array([&place, rest].concat()))
     };
     for flags in [[true, false], [false, true]] {
         match place(&flags.map(|flag| Value::Int(flag.into()))) {
-            Reply::Queued(position @ Position { before: 3, score: 17, entered: true, time: 1_000, .. }) => {
+            Reply::Queued(
+                position @ Position { before: 3, score: 17, entered: true, time: 1_000, .. },
+            ) => {
                 assert_eq!([position.unfinished, position.was_in_use], flags)
             }
             reply => panic!("{reply:?}"),
@@ -149,7 +160,8 @@ fn a_waiters_found_reply_is_valid_only_if_the_release_asked_for_it() {
     let [.., release] = operations();
     assert_eq!(decode(&release, Form::Digest, &Value::Int(2)), Reply::Awaited);
     let Operation::Release { key, owner, .. } = release else { panic!("a release") };
-    let silent = decode(&Operation::Release { key, owner, asks: false }, Form::Digest, &Value::Int(2));
+    let silent =
+        decode(&Operation::Release { key, owner, asks: false }, Form::Digest, &Value::Int(2));
     assert!(matches!(silent, Reply::Unknown(Unknown::Garbled(_))), "{silent:?}");
 }
 
@@ -192,12 +204,17 @@ fn a_fenced_set_falls_back_to_a_script_if_the_counter_rejects_its_token() {
     add_rest(&mut pipeline, &set, get, b"app:");
     let rest = String::from_utf8(pipeline.get_packed_pipeline()).unwrap().replace("\r\n", " ");
     let counter = "$23 app:{k}:redquorum:fence";
-    assert_eq!(rest, format!("*6 $4 ZADD {counter} $2 GT $2 CH $4 4711 $1 n *2 $4 PTTL {counter} "));
+    assert_eq!(
+        rest,
+        format!("*6 $4 ZADD {counter} $2 GT $2 CH $4 4711 $1 n *2 $4 PTTL {counter} ")
+    );
     let expiring = form(&set, Capabilities { conditional_expire: true, ..Capabilities::default() });
     add_rest(&mut pipeline, &set, expiring, b"app:");
     let rest = String::from_utf8(pipeline.get_packed_pipeline()).unwrap().replace("\r\n", " ");
-    let expire =
-        format!("$1 n *4 $7 PEXPIRE {counter} $5 {} $2 NX *2 $4 PTTL {counter} ", retention.given_millis());
+    let expire = format!(
+        "$1 n *4 $7 PEXPIRE {counter} $5 {} $2 NX *2 $4 PTTL {counter} ",
+        retention.given_millis()
+    );
     assert!(expiring.commands() == 4 && rest.ends_with(&expire), "{rest}");
 
     let reply = |set, raised, left| joined(set, &[Value::Int(raised), Value::Int(left)]);
@@ -207,7 +224,11 @@ fn a_fenced_set_falls_back_to_a_script_if_the_counter_rejects_its_token() {
         (reply(Value::Nil, 1, -1), &fenced, None),
         (reply(Value::Nil, 1, 60_999), &Reply::Granted, Some(Form::Digest)),
         (reply(Value::Nil, 0, 61_000), &Reply::Granted, Some(Form::Digest)),
-        (joined(Value::Nil, &[Value::Nil, Value::Int(61_000)]), &Reply::Granted, Some(Form::Digest)),
+        (
+            joined(Value::Nil, &[Value::Nil, Value::Int(61_000)]),
+            &Reply::Granted,
+            Some(Form::Digest),
+        ),
     ] {
         assert_eq!(decode(&set, get, &value), *reply, "{value:?}");
         assert_eq!(next_form(&set, get, &value, Capabilities::default()), follows, "{value:?}");
@@ -215,7 +236,8 @@ fn a_fenced_set_falls_back_to_a_script_if_the_counter_rejects_its_token() {
     let held = reply(Value::BulkString(b"theirs".to_vec()), 1, -1);
     assert!(matches!(decode(&set, get, &held), Reply::Held(_)));
     assert_eq!(next_form(&set, get, &held, Capabilities::default()), None);
-    let end = expire_new_counter(&set, &held, b"app:").expect("the counter is new").get_packed_command();
+    let end =
+        expire_new_counter(&set, &held, b"app:").expect("the counter is new").get_packed_command();
     assert!(end.starts_with(b"*3\r\n$7\r\nPEXPIRE\r\n$23\r\napp:{k}:redquorum:fence\r\n"));
     assert!(expire_new_counter(&set, &reply(Value::Nil, 1, 7), b"app:").is_none());
 
@@ -230,9 +252,15 @@ fn refused_scripts_are_not_used_again() {
     let forbidden = error("NOPERM User app has no permissions to run the 'eval' command");
     let mut capabilities = Capabilities { set_ifeq: true, ..Capabilities::default() };
     assert_eq!(without_scripts(&extend, Form::Digest, &forbidden, &mut capabilities), None);
-    assert_eq!(without_scripts(&extend, Form::Text, &error("NOPERM no key"), &mut capabilities), None);
+    assert_eq!(
+        without_scripts(&extend, Form::Text, &error("NOPERM no key"), &mut capabilities),
+        None
+    );
     assert_eq!(capabilities.no_scripts, None);
-    assert_eq!(without_scripts(&extend, Form::Text, &forbidden, &mut capabilities), Some(Form::SetIfEq));
+    assert_eq!(
+        without_scripts(&extend, Form::Text, &forbidden, &mut capabilities),
+        Some(Form::SetIfEq)
+    );
     assert!(capabilities.no_scripts.is_some());
     let mut unable = Capabilities::default();
     assert_eq!(without_scripts(&extend, Form::Text, &forbidden, &mut unable), None);
@@ -280,7 +308,8 @@ fn a_script_error_makes_the_outcome_unknown() {
         "ERR something never heard of",
         // These concern a counter or a queue, and say nothing about the lock's key.
         "WRONGTYPE Operation against a key holding the wrong kind of value",
-        "WRONGTYPE Operation against a key holding the wrong kind of value script: 1234, on @user_script:5.",
+        "WRONGTYPE Operation against a key holding the wrong kind of value script: 1234, on \
+         @user_script:5.",
     ];
     for text in unknown {
         assert!(matches!(decode_error(Form::Text, &error(text)), Reply::Unknown(_)), "{text}");
@@ -296,7 +325,10 @@ fn a_script_error_makes_the_outcome_unknown() {
         (NativeDelete::Delex, "ERR Key should be of string type if conditions are specified"),
     ] {
         let wrong = decode_error(Form::Delete(delete), &error(text));
-        assert!(matches!(wrong, Reply::Held(Holder { value: HolderValue::NotALock, .. })), "{text}");
+        assert!(
+            matches!(wrong, Reply::Held(Holder { value: HolderValue::NotALock, .. })),
+            "{text}"
+        );
     }
 }
 
@@ -360,7 +392,8 @@ fn a_refused_command_variant_falls_back_at_most_once() {
     assert_eq!(other_form(Form::Digest, &error("OOM no"), &mut capabilities), None);
     let only_eval = error("NOPERM this user has no permissions to run the 'evalsha' command");
     assert_eq!(other_form(Form::Digest, &only_eval, &mut capabilities), Some(Form::Text));
-    let no_key = error("NOPERM this user has no permissions to access one of the keys used as arguments");
+    let no_key =
+        error("NOPERM this user has no permissions to access one of the keys used as arguments");
     assert_eq!(other_form(Form::Digest, &no_key, &mut capabilities), None);
 }
 
@@ -377,7 +410,8 @@ fn a_reply_of_an_unexpected_type_makes_the_outcome_unknown() {
         Value::Boolean(true),
         Value::SimpleString("S3ntinel".into()),
     ];
-    let forms = [Form::Set, Form::SetGet, Form::Delete(NativeDelete::Delex), Form::Digest, Form::Text];
+    let forms =
+        [Form::Set, Form::SetGet, Form::Delete(NativeDelete::Delex), Form::Digest, Form::Text];
     let [_, claim, _, release] = operations();
     for form in forms {
         for value in &shapes {
@@ -396,7 +430,10 @@ fn a_reply_of_an_unexpected_type_makes_the_outcome_unknown() {
             && named(Value::Array(vec![])).ends_with("an array of 0")
     );
     let zero = decode(&claim, Form::Digest, &Value::Int(0));
-    assert!(matches!(zero, Reply::Unknown(Unknown::Garbled(_))), "a claim is never answered so: {zero:?}");
+    assert!(
+        matches!(zero, Reply::Unknown(Unknown::Garbled(_))),
+        "a claim is never answered so: {zero:?}"
+    );
 }
 
 /// Rule 10: a server's error is displayed as one line of bounded length.

@@ -31,7 +31,9 @@ impl<T: Send + 'static> Blocking<T> {
             Some(in_progress) => in_progress,
             none => {
                 let (sender, receiver) = oneshot::channel();
-                thread::Builder::new().name(name.into()).spawn(move || drop(sender.send(call())))?;
+                thread::Builder::new()
+                    .name(name.into())
+                    .spawn(move || drop(sender.send(call())))?;
                 none.insert(receiver)
             }
         };
@@ -69,7 +71,8 @@ mod tests {
         let mut resolver = Blocking::default();
         for lookups in 1..=2 {
             for _ in 0..5 {
-                let attempt = tokio::time::timeout(Duration::from_millis(5), resolver.run("test", lookup()));
+                let attempt =
+                    tokio::time::timeout(Duration::from_millis(5), resolver.run("test", lookup()));
                 assert!(attempt.await.is_err(), "it has not answered");
             }
             assert!(resolver.is_pending());

@@ -17,22 +17,24 @@ use smallvec::SmallVec;
 
 use crate::protocol::lock::message::ServerMessage;
 
-/// The longest string that is passed on whole. It fits a wake-up message for the longest lock key. A longer string is
-/// truncated to [`TRUNCATED_LEN`], or emptied if it is in a push message.
+/// The longest string that is passed on whole. It fits a wake-up message for the longest lock key.
+/// A longer string is truncated to [`TRUNCATED_LEN`], or emptied if it is in a push message.
 const MAX_STRING_LEN: usize = (64 << 10) + 64;
 
-/// The length to which an overlong string is truncated. Error reports never show more of a value than this.
+/// The length to which an overlong string is truncated. Error reports never show more of a value
+/// than this.
 pub(crate) const TRUNCATED_LEN: usize = 64;
 
 /// The maximum estimated memory use of one reply. The largest legitimate replies are an `INFO`
 /// section (about 10 KB) and a full batch of failed extensions (about 20 KB).
 const MAX_REPLY_SIZE: usize = 256 << 10;
 
-/// The deepest nesting of a reply. Real ones have a few levels. The parser recurses, and without optimisation it can
-/// overflow a thread's stack before it reaches its own limit.
+/// The deepest nesting of a reply. Real ones have a few levels. The parser recurses, and without
+/// optimisation it can overflow a thread's stack before it reaches its own limit.
 const MAX_DEPTH: usize = 16;
 
-/// The limit on the estimated memory use of all unread replies. The replies of a handshake take about a tenth of this.
+/// The limit on the estimated memory use of all unread replies. The replies of a handshake take
+/// about a tenth of this.
 const MAX_UNREAD_SIZE: usize = 1 << 20;
 
 /// The size limits of one connection, in bytes.
@@ -46,7 +48,8 @@ pub(crate) struct Limits {
 impl Limits {
     /// Larger limits for a short-lived diagnostic connection: `CLIENT LIST` returns about 500 bytes
     /// per client, so this is enough for over 60,000. `doctor` names the limit of a string.
-    pub(crate) const DIAGNOSTIC: Self = Self { string: 32 << 20, reply: 36 << 20, unread: 36 << 20 };
+    pub(crate) const DIAGNOSTIC: Self =
+        Self { string: 32 << 20, reply: 36 << 20, unread: 36 << 20 };
 }
 
 impl Default for Limits {
@@ -90,8 +93,9 @@ enum State {
     /// Before the first byte of a value.
     #[default]
     Start,
-    /// Inside the header line of a value of type `kind`; `text` is the part read so far. A bulk string's header is not
-    /// forwarded until it is complete, because its length may have to be rewritten.
+    /// Inside the header line of a value of type `kind`; `text` is the part read so far. A bulk
+    /// string's header is not forwarded until it is complete, because its length may have to be
+    /// rewritten.
     Header { kind: u8, text: SmallVec<[u8; MAX_HEADER_LEN]>, after_cr: bool },
     /// In the body of a string, with this many bytes left, including the final `\r\n`.
     Body(usize),
@@ -126,7 +130,8 @@ impl Scanner {
                     if *first != b'$' {
                         out.push(*first);
                     }
-                    self.state = State::Header { kind: *first, text: SmallVec::new(), after_cr: false };
+                    self.state =
+                        State::Header { kind: *first, text: SmallVec::new(), after_cr: false };
                     self.add(1 + VALUE_OVERHEAD)?;
                     bytes = rest;
                 }
@@ -196,9 +201,15 @@ impl Scanner {
     }
 
     /// Handles a bulk string's complete header, and rewrites its length if the string is too long.
-    fn begin_string(&mut self, number: Option<i64>, line: &[u8], out: &mut Vec<u8>) -> Result<(), TooLarge> {
-        let too_long =
-            number.and_then(|length| usize::try_from(length).ok()).filter(|n| *n > self.limits.string);
+    fn begin_string(
+        &mut self,
+        number: Option<i64>,
+        line: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), TooLarge> {
+        let too_long = number
+            .and_then(|length| usize::try_from(length).ok())
+            .filter(|n| *n > self.limits.string);
         let Some(length) = too_long else {
             out.push(b'$');
             out.extend_from_slice(line);
@@ -246,8 +257,11 @@ impl Scanner {
             self.value_ended();
             return Ok(());
         }
-        let announced = usize::try_from(values).unwrap_or(usize::MAX).saturating_mul(VALUE_OVERHEAD);
-        if self.size.saturating_add(announced) > self.limits.reply || self.aggregates.len() == MAX_DEPTH {
+        let announced =
+            usize::try_from(values).unwrap_or(usize::MAX).saturating_mul(VALUE_OVERHEAD);
+        if self.size.saturating_add(announced) > self.limits.reply
+            || self.aggregates.len() == MAX_DEPTH
+        {
             return Err(TooLarge);
         }
         self.aggregates.push(values);
@@ -280,12 +294,13 @@ impl Scanner {
 /// status, integer or null.
 fn short_reply_len(bytes: &[u8]) -> Option<usize> {
     let is_line = matches!(bytes.first(), Some(b'+' | b':' | b'_'));
-    let line_end = |bytes: &[u8]| bytes.windows(CRLF_LEN).take(MAX_HEADER_LEN).position(|end| end == b"\r\n");
+    let line_end =
+        |bytes: &[u8]| bytes.windows(CRLF_LEN).take(MAX_HEADER_LEN).position(|end| end == b"\r\n");
     is_line.then(|| line_end(bytes)).flatten().map(|length| length + CRLF_LEN)
 }
 
-/// Returns how many of `bytes` belong to the current line, including its `\r\n`. `after_cr` remembers a trailing `\r`
-/// between calls, since the `\n` may arrive in the next chunk.
+/// Returns how many of `bytes` belong to the current line, including its `\r\n`. `after_cr`
+/// remembers a trailing `\r` between calls, since the `\n` may arrive in the next chunk.
 fn rest_of_line(bytes: &[u8], after_cr: &mut bool) -> usize {
     for (index, byte) in bytes.iter().enumerate() {
         if *after_cr && *byte == b'\n' {
@@ -307,8 +322,8 @@ fn number(line: &[u8]) -> Option<i64> {
 pub(crate) struct Unread {
     limits: Limits,
     size: AtomicUsize,
-    /// Whether a session has started to read replies. Before that, reaching the limit is an error instead of causing
-    /// backpressure, because nothing would make room.
+    /// Whether a session has started to read replies. Before that, reaching the limit is an error
+    /// instead of causing backpressure, because nothing would make room.
     has_session: AtomicBool,
     /// Wakes the socket reader when there is room again.
     receiver: AtomicWaker,
@@ -316,8 +331,8 @@ pub(crate) struct Unread {
     pub(crate) reader: AtomicWaker,
     /// Whether a string in a reply was ever truncated.
     has_truncated: AtomicBool,
-    /// A counter that each connection step and each socket read increments. A connection attempt counts as stalled if
-    /// it stops changing.
+    /// A counter that each connection step and each socket read increments. A connection attempt
+    /// counts as stalled if it stops changing.
     progress: AtomicUsize,
     /// The error, if a size limit closed the connection.
     why: OnceLock<ServerMessage>,
@@ -461,7 +476,11 @@ mod tests {
     /// Like [`scan`], for input that must be forwarded unchanged.
     fn measure(bytes: &[u8]) -> Result<(usize, bool), TooLarge> {
         scan(bytes).map(|(completed, at_start, out)| {
-            assert!(bytes.starts_with(&out) && (!at_start || out == bytes), "{}", bytes.escape_ascii());
+            assert!(
+                bytes.starts_with(&out) && (!at_start || out == bytes),
+                "{}",
+                bytes.escape_ascii()
+            );
             (completed, at_start)
         })
     }
@@ -501,7 +520,10 @@ mod tests {
             let text = String::from_utf8_lossy(reply);
             redis::parse_redis_value(reply).expect(&text);
             let (size, at_start) = measure(reply).expect(&text);
-            assert!(at_start && size >= reply.len().min(VALUE_OVERHEAD), "{text}: {size}, {at_start}");
+            assert!(
+                at_start && size >= reply.len().min(VALUE_OVERHEAD),
+                "{text}: {size}, {at_start}"
+            );
             for cut in 1..reply.len() {
                 assert!(!measure(&reply[..cut]).expect(&text).1, "{text} ends at {cut}");
             }
@@ -532,7 +554,8 @@ mod tests {
         let long = [b"$65000\r\n".to_vec(), vec![b'x'; 65_000], b"\r\n".to_vec()].concat();
         assert_eq!(measure(&[b"*5\r\n".to_vec(), long.repeat(5)].concat()), Err(TooLarge));
         assert!(
-            measure(&[b"*3\r\n".to_vec(), long.repeat(3)].concat()).is_ok_and(|(_, completed)| completed)
+            measure(&[b"*3\r\n".to_vec(), long.repeat(3)].concat())
+                .is_ok_and(|(_, completed)| completed)
         );
         for endless in ["+", ":", "?", "*x\r\n", "%-5\r\n", "$", "$x\r\n"].map(str::as_bytes) {
             let bytes = [endless, &vec![b'x'; MAX_REPLY_SIZE]].concat();
@@ -545,7 +568,8 @@ mod tests {
     /// An overlong length field is forwarded unchanged, for the parser to reject.
     #[test]
     fn overlong_length_fields_are_left_to_the_parser() {
-        let reply = [b"$".to_vec(), vec![b'0'; MAX_HEADER_LEN + 8], b"5\r\nhello\r\n".to_vec()].concat();
+        let reply =
+            [b"$".to_vec(), vec![b'0'; MAX_HEADER_LEN + 8], b"5\r\nhello\r\n".to_vec()].concat();
         let (size, at_start, out) = scan(&reply).expect("short");
         assert!((size, at_start) == (0, false) && out == reply, "{}", out.escape_ascii());
         let mut at_once = Vec::new();
@@ -558,7 +582,8 @@ mod tests {
     #[test]
     fn long_strings_are_truncated() {
         let longest =
-            [format!("${MAX_STRING_LEN}\r\n").into_bytes(), vec![b'x'; MAX_STRING_LEN + 2]].concat();
+            [format!("${MAX_STRING_LEN}\r\n").into_bytes(), vec![b'x'; MAX_STRING_LEN + 2]]
+                .concat();
         assert!(
             measure(&longest).is_ok_and(|(_, at_start)| at_start),
             "one that is just short enough is whole"
@@ -572,7 +597,8 @@ mod tests {
         let (_, at_start, out) = scan(&long).expect("cut");
         assert!(at_start && out == short);
 
-        let push = |payload: &[u8]| [b">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n", payload, b":1\r\n"].concat();
+        let push =
+            |payload: &[u8]| [b">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n", payload, b":1\r\n"].concat();
         let (size, at_start, out) = scan(&push(&long)).expect("cut");
         assert!(at_start && out == push(b"$0\r\n\r\n") && size < 2 * VALUE_OVERHEAD);
 
@@ -591,7 +617,9 @@ mod tests {
         let mut limiter = ReplyLimiter::new(unread.clone());
         limiter.received(b"$2\r\nok\r\n", &mut Vec::new()).expect("short");
         assert!(!unread.has_truncated());
-        limiter.received(format!("${}\r\n", MAX_STRING_LEN + 1).as_bytes(), &mut Vec::new()).expect("cut");
+        limiter
+            .received(format!("${}\r\n", MAX_STRING_LEN + 1).as_bytes(), &mut Vec::new())
+            .expect("cut");
         assert!(unread.has_truncated());
     }
 

@@ -13,15 +13,17 @@ use super::blocking::Blocking;
 use crate::node::topology::Endpoint;
 use crate::protocol::nodes::reconnect::{NAME_EVERY, lookup_pause};
 
-/// The kind of error with which a resolver answers that a name has no address. Any other error is the resolver's failure.
-/// `NotFound` would not do, since the `redis` crate takes it for a refused connection.
+/// The kind of error with which a resolver answers that a name has no address. Any other error is
+/// the resolver's failure. `NotFound` would not do, since the `redis` crate takes it for a refused
+/// connection.
 pub(crate) const NO_SUCH_NAME: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
 
 /// A connection's host name, and the IP address that it resolved to.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) name: Endpoint,
-    /// The address of the connection. There are several if it is unknown which of the resolved addresses is in use.
+    /// The address of the connection. There are several if it is unknown which of the resolved
+    /// addresses is in use.
     pub(crate) addresses: Vec<SocketAddr>,
     /// The resolver that has not answered, if the connection was made to the name's last address.
     pub(crate) unanswered: Option<Resolver>,
@@ -49,9 +51,10 @@ impl Peer {
     }
 }
 
-/// Resolves a host name, with at most one lookup in progress. A slow lookup may outlast the connection attempt that
-/// started it, and the next attempt then waits for it. Clones share that lookup, and take turns: a node's connector lends one to
-/// a connection that was made without an answer.
+/// Resolves a host name, with at most one lookup in progress. A slow lookup may outlast the
+/// connection attempt that started it, and the next attempt then waits for it. Clones share that
+/// lookup, and take turns: a node's connector lends one to a connection that was made without an
+/// answer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Resolver(Arc<Mutex<Lookups>>);
 
@@ -73,7 +76,8 @@ impl Resolver {
         self.0.try_lock().map_or(true, |lookups| lookups.running.is_pending())
     }
 
-    /// Makes `answer` serve in place of the next lookup, so that the next connection need not wait for a slow resolver again.
+    /// Makes `answer` serve in place of the next lookup, so that the next connection need not wait
+    /// for a slow resolver again.
     pub(crate) async fn keep_for_next_lookup(&self, answer: Vec<SocketAddr>) {
         self.0.lock().await.kept = Some((answer, Instant::now()));
     }
@@ -85,7 +89,8 @@ impl Resolver {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
         let mut lookups = self.0.lock().await;
-        // After a failover the host is different, so discard any pending lookup of the previous one.
+        // After a failover the host is different, so discard any pending lookup of the previous
+        // one.
         if lookups.name.as_ref() != Some(name) {
             *lookups = Lookups { name: Some(name.clone()), ..Lookups::default() };
         }
@@ -99,7 +104,8 @@ impl Resolver {
         found
     }
 
-    /// Repeats the lookup, with backoff, until the resolver answers. The only error is [`NO_SUCH_NAME`].
+    /// Repeats the lookup, with backoff, until the resolver answers. The only error is
+    /// [`NO_SUCH_NAME`].
     pub(crate) async fn until_answered(&self, name: &Endpoint) -> io::Result<Vec<SocketAddr>> {
         loop {
             let failures = self.0.lock().await.failures;
@@ -118,11 +124,16 @@ impl Resolver {
 fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
     let mut found = getaddrinfo(Some(host), None, Some(hints));
-    // glibc also says "no address" if one family has none, and the query for the other has failed. A DNS cache that has lost
-    // its upstream causes that, since it remembers "no IPv6 address" for longer than the IPv4 address.
+    // glibc also says "no address" if one family has none, and the query for the other has failed.
+    // A DNS cache that has lost its upstream causes that, since it remembers "no IPv6 address" for
+    // longer than the IPv4 address.
     for family in [AddrFamily::Inet, AddrFamily::Inet6] {
         if found.as_ref().is_err_and(|error| matches!(error.kind(), LookupErrorKind::NoData)) {
-            found = getaddrinfo(Some(host), None, Some(AddrInfoHints { address: family.into(), ..hints }));
+            found = getaddrinfo(
+                Some(host),
+                None,
+                Some(AddrInfoHints { address: family.into(), ..hints }),
+            );
         }
     }
     let found = found.map_err(classify)?;
@@ -134,12 +145,15 @@ fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-/// Tells the resolver's failure from its answer. A code that may be either counts as an answer, so that it cannot lead to a
-/// last address.
+/// Tells the resolver's failure from its answer. A code that may be either counts as an answer, so
+/// that it cannot lead to a last address.
 fn classify(error: LookupError) -> io::Error {
     match error.kind() {
-        LookupErrorKind::Again | LookupErrorKind::Fail | LookupErrorKind::Memory => io::Error::other(error),
-        // If the last module in `nsswitch.conf` is not installed, glibc reports this in place of every other error.
+        LookupErrorKind::Again | LookupErrorKind::Fail | LookupErrorKind::Memory => {
+            io::Error::other(error)
+        }
+        // If the last module in `nsswitch.conf` is not installed, glibc reports this in place of
+        // every other error.
         LookupErrorKind::System => io::Error::new(
             NO_SUCH_NAME,
             format!("failed to lookup address information: system error: {error}"),

@@ -13,7 +13,8 @@ use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::attempt::{Attempt, Event, Step};
 use crate::protocol::nodes::reconnect::Failed;
 
-/// Runs the attempt's `step` beside its timer and the lookup of `name`. A cancelled lookup goes on in the `resolver`.
+/// Runs the attempt's `step` beside its timer and the lookup of `name`. A cancelled lookup goes on
+/// in the `resolver`.
 pub(crate) async fn next_event(
     attempt: &Attempt<'_>,
     started: Instant,
@@ -36,6 +37,11 @@ pub(crate) async fn next_event(
         event = step => return event,
         () = sleep(attempt.poll_timeout().saturating_sub(started.elapsed())) => return Event::Timeout,
     };
-    let failed = Failed::refused(ServerMessage::new(NodeFault::Unresolved, shown(&error.to_string())));
-    if error.kind() == NO_SUCH_NAME { Event::NoSuchName(failed) } else { Event::LookupFailed(failed) }
+    let failed =
+        Failed::refused(ServerMessage::new(NodeFault::Unresolved, shown(&error.to_string())));
+    if error.kind() == NO_SUCH_NAME {
+        Event::NoSuchName(failed)
+    } else {
+        Event::LookupFailed(failed)
+    }
 }

@@ -1,7 +1,7 @@
 //! What a server has sent in place of its first reply.
 //!
-//! A server that turns a client away says why once, and hangs up. If the `redis` crate expects several replies, or is still
-//! writing, it reports only the closed connection.
+//! A server that turns a client away says why once, and hangs up. If the `redis` crate expects
+//! several replies, or is still writing, it reports only the closed connection.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -18,7 +18,8 @@ const TLS_ALERT: [u8; 2] = [21, 3];
 pub(crate) struct FirstError(Arc<OnceLock<RedisError>>);
 
 impl FirstError {
-    /// Takes the result of a stream's first read. Fails if that has failed, or has shown another protocol.
+    /// Takes the result of a stream's first read. Fails if that has failed, or has shown another
+    /// protocol.
     pub(super) fn note(&self, read: io::Result<&[u8]>) -> io::Result<()> {
         let cause = match read {
             Ok(bytes) if bytes.starts_with(b"HTTP/") => {
@@ -29,7 +30,8 @@ impl FirstError {
             }
             Ok(bytes) => {
                 if bytes.starts_with(b"-")
-                    && let Ok(Err(refusal)) = redis::parse_redis_value(bytes).map(redis::Value::extract_error)
+                    && let Ok(Err(refusal)) =
+                        redis::parse_redis_value(bytes).map(redis::Value::extract_error)
                 {
                     self.0.get_or_init(|| refusal);
                 }

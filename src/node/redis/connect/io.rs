@@ -1,7 +1,7 @@
 //! Runs the `redis` crate's connection driver inside the node's task.
 //!
-//! A task of its own would cost two more wake-ups for each request, and could not write the last releases while the runtime
-//! shuts down.
+//! A task of its own would cost two more wake-ups for each request, and could not write the last
+//! releases while the runtime shuts down.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -43,7 +43,8 @@ impl Io {
         Self { is_inline: driver.is_some(), driver, waker: relay.clone().into(), relay }
     }
 
-    /// Whether the node's task drives the I/O itself, so that replies can only arrive during [`Io::poll`].
+    /// Whether the node's task drives the I/O itself, so that replies can only arrive during
+    /// [`Io::poll`].
     pub(crate) fn is_inline(&self) -> bool {
         self.is_inline
     }
@@ -53,8 +54,8 @@ impl Io {
         self.is_inline && self.driver.is_none()
     }
 
-    /// Suppresses the driver's wake-ups while the caller queues commands. The caller must call [`Io::poll`] before it
-    /// yields.
+    /// Suppresses the driver's wake-ups while the caller queues commands. The caller must call
+    /// [`Io::poll`] before it yields.
     pub(crate) fn will_poll(&self) {
         self.relay.is_muted.store(true, Ordering::SeqCst);
     }
@@ -64,7 +65,9 @@ impl Io {
         self.relay.task.register(cx.waker());
         self.relay.is_muted.store(false, Ordering::SeqCst);
         // Drop the driver once it has ended, which fails the commands in flight.
-        self.driver.take_if(|driver| driver.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready());
+        self.driver.take_if(|driver| {
+            driver.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready()
+        });
     }
 
     /// Spawns the driver as a task, which ends when the last connection handle is dropped.

@@ -1,7 +1,7 @@
 //! Opens a connection: DNS, TCP, TLS, and the `redis` crate's `HELLO` or `AUTH`.
 //!
-//! The crate could do all of this itself, but would not limit the size of replies. It is still used for a
-//! `ConnectionInfo` with TLS certificates, because it gives no access to them.
+//! The crate could do all of this itself, but would not limit the size of replies. It is still used
+//! for a `ConnectionInfo` with TLS certificates, because it gives no access to them.
 
 mod blocking;
 mod bounded_stream;
@@ -21,7 +21,9 @@ use futures::FutureExt;
 use futures::future::select_ok;
 use redis::aio::{AsyncStream, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2::SockRef};
-use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisResult};
+use redis::{
+    AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisResult,
+};
 use tokio::net::TcpStream;
 
 use self::bounded_stream::Bounded;
@@ -41,7 +43,8 @@ pub(super) struct Connected {
     pub(super) first_error: FirstError,
 }
 
-/// Opens connections to a node's servers. It keeps nothing but a load of the platform's TLS roots that is still running.
+/// Opens connections to a node's servers. It keeps nothing but a load of the platform's TLS roots
+/// that is still running.
 #[derive(Debug, Default)]
 pub(super) struct Dialer {
     #[cfg(feature = "tls-isolated-no-provider")]
@@ -49,9 +52,11 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    /// Creates a dialer for a node, whose address says which names its servers' certificates may have.
+    /// Creates a dialer for a node, whose address says which names its servers' certificates may
+    /// have.
     pub(super) fn for_node(
-        #[cfg_attr(not(feature = "tls-isolated-no-provider"), expect(unused_variables))] address: &Address,
+        #[cfg_attr(not(feature = "tls-isolated-no-provider"), expect(unused_variables))]
+        address: &Address,
     ) -> Self {
         Self {
             #[cfg(feature = "tls-isolated-no-provider")]
@@ -59,8 +64,8 @@ impl Dialer {
         }
     }
 
-    /// Connects to `info`'s server at these IP `addresses`, and logs in. Without any, it resolves the host name. `unread`
-    /// shows progress from when the socket is connected.
+    /// Connects to `info`'s server at these IP `addresses`, and logs in. Without any, it resolves
+    /// the host name. `unread` shows progress from when the socket is connected.
     pub(super) async fn open(
         &mut self,
         #[cfg_attr(not(feature = "tls-isolated-no-provider"), expect(unused_variables))]
@@ -72,18 +77,24 @@ impl Dialer {
     ) -> RedisResult<Connected> {
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
-                let (stream, peer) = tcp(host, *port, addresses, info.tcp_settings(), unread).boxed().await?;
-                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), peer).boxed().await
+                let (stream, peer) =
+                    tcp(host, *port, addresses, info.tcp_settings(), unread).boxed().await?;
+                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), peer)
+                    .boxed()
+                    .await
             }
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => {
                 let stream = tokio::net::UnixStream::connect(path).await?;
                 unread.note_progress();
-                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), None).boxed().await
+                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), None)
+                    .boxed()
+                    .await
             }
             #[cfg(feature = "tls-isolated-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
-                let (stream, peer) = tcp(host, *port, addresses, info.tcp_settings(), unread).boxed().await?;
+                let (stream, peer) =
+                    tcp(host, *port, addresses, info.tcp_settings(), unread).boxed().await?;
                 let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
                 unread.note_progress();
                 hello(&info, config, Bounded::new(stream, |it| it.get_ref().0.into(), unread), peer)
@@ -93,16 +104,23 @@ impl Dialer {
             address => {
                 #[cfg(feature = "tls-no-provider")]
                 tls::install_provider()?;
-                // The `redis` crate resolves the name again and does not report which address it used, so record all
-                // of the name's addresses.
+                // The `redis` crate resolves the name again and does not report which address it
+                // used, so record all of the name's addresses.
                 let peer = match address {
                     ConnectionAddr::TcpTls { host, .. } => Peer::of(host, addresses),
                     _ => None,
                 };
-                let connection =
-                    Client::open(info)?.get_multiplexed_async_connection_with_config(&config).boxed().await?;
+                let connection = Client::open(info)?
+                    .get_multiplexed_async_connection_with_config(&config)
+                    .boxed()
+                    .await?;
                 unread.note_progress();
-                Ok(Connected { connection, io: Io::new(None), peer, first_error: FirstError::default() })
+                Ok(Connected {
+                    connection,
+                    io: Io::new(None),
+                    peer,
+                    first_error: FirstError::default(),
+                })
             }
         }
     }
@@ -140,7 +158,8 @@ pub(super) async fn open_brief(
     login: &Address,
     addresses: &[SocketAddr],
 ) -> RedisResult<Connected> {
-    let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let config =
+        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let info = login.with_protocol(ProtocolVersion::RESP2);
     Dialer::for_node(login).open(options, info, addresses, config, &Arc::default()).boxed().await
 }
@@ -172,7 +191,8 @@ async fn hello<S: AsyncStream + Send + Sync + Unpin + 'static>(
     peer: Option<Peer>,
 ) -> RedisResult<Connected> {
     let first_error = stream.watch_first_error();
-    // The type that the `redis` crate uses itself, so that its connection code is compiled only once.
+    // The type that the `redis` crate uses itself, so that its connection code is compiled only
+    // once.
     let stream: Pin<Box<dyn AsyncStream + Send + Sync>> = Box::pin(stream);
     match MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await {
         Ok((connection, driver)) => {

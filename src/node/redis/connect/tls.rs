@@ -11,8 +11,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
 use rustls::{
-    AlertDescription as Alert, ClientConfig, DigitallySignedStruct, Error, InvalidMessage, RootCertStore,
-    SignatureScheme,
+    AlertDescription as Alert, ClientConfig, DigitallySignedStruct, Error, InvalidMessage,
+    RootCertStore, SignatureScheme,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -45,7 +45,8 @@ impl Tls {
     }
 
     /// Performs the TLS handshake, and verifies the server's certificate unless `insecure` is set.
-    /// Certificate files and the platform's roots are reloaded each time, because they may have changed.
+    /// Certificate files and the platform's roots are reloaded each time, because they may have
+    /// changed.
     pub(super) async fn connect(
         &mut self,
         host: &str,
@@ -76,15 +77,20 @@ impl Tls {
             }
         };
         let config = match identity {
-            Some(identity) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+            Some(identity) => {
+                config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+            }
             None => config.with_no_client_auth(),
         };
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
-            let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref()) else { return error };
+            let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
+                return error;
+            };
             match TlsOptions::explain(inner) {
-                Some(cause) => {
-                    io::Error::new(io::ErrorKind::InvalidInput, ServerMessage::new(fault(inner), cause))
-                }
+                Some(cause) => io::Error::new(
+                    io::ErrorKind::InvalidInput,
+                    ServerMessage::new(fault(inner), cause),
+                ),
                 None => error,
             }
         })
@@ -110,7 +116,8 @@ pub(crate) fn fault(error: &Error) -> NodeFault {
             | Alert::CertificateUnknown
             | Alert::UnknownCA
             | Alert::UnsupportedCertificate
-            // OpenSSL's alerts for a certificate with a wrong signature, and for a missing one in TLS 1.2.
+            // OpenSSL's alerts for a certificate with a wrong signature, and for a missing one in
+            // TLS 1.2.
             | Alert::DecryptError
             | Alert::HandshakeFailure,
         ) => NodeFault::ClientCertificate,
@@ -122,7 +129,8 @@ pub(crate) fn fault(error: &Error) -> NodeFault {
 /// panics without one, unless exactly one provider is compiled in.
 #[cfg(feature = "tls-no-provider")]
 pub(super) fn install_provider() -> io::Result<()> {
-    let _already_installed = Arc::unwrap_or_clone(TlsOptions::crypto().map_err(invalid)?).install_default();
+    let _already_installed =
+        Arc::unwrap_or_clone(TlsOptions::crypto().map_err(invalid)?).install_default();
     Ok(())
 }
 
@@ -151,9 +159,10 @@ fn roots() -> io::Result<RootCertStore> {
     Ok(roots)
 }
 
-/// A certificate verifier for the two cases that the default one cannot handle: `#insecure` addresses, and group
-/// members that are announced by IP address. Such a member may present a certificate for a seed's host name, since
-/// certificates rarely list IP addresses and the seeds are trusted to name the primary.
+/// A certificate verifier for the two cases that the default one cannot handle: `#insecure`
+/// addresses, and group members that are announced by IP address. Such a member may present a
+/// certificate for a seed's host name, since certificates rarely list IP addresses and the seeds
+/// are trusted to name the primary.
 #[derive(Debug)]
 struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,

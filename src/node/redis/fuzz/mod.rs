@@ -53,8 +53,11 @@ fn check_value(value: Value) -> Vec<Reply> {
         delete: Some(NativeDelete::Delex),
         ..Capabilities::default()
     };
-    let servers =
-        [Capabilities::default(), newest, Capabilities { no_scripts: Some("EVAL"), delete: None, ..newest }];
+    let servers = [
+        Capabilities::default(),
+        newest,
+        Capabilities { no_scripts: Some("EVAL"), delete: None, ..newest },
+    ];
     let Ok(response) = read(Ok(value)) else { return Vec::new() };
     let check = |operation: &Operation, mut capabilities| {
         let form = form(operation, capabilities);
@@ -71,7 +74,10 @@ fn check_value(value: Value) -> Vec<Reply> {
         check_reply(operation, &reply);
         reply
     };
-    operations().iter().flat_map(|operation| servers.map(|server| check(operation, server))).collect()
+    operations()
+        .iter()
+        .flat_map(|operation| servers.map(|server| check(operation, server)))
+        .collect()
 }
 
 /// Checks a series of probes whose `INFO` replies are the parts of `bytes` between zero bytes.
@@ -132,7 +138,9 @@ pub fn address(text: &str) {
     let _ = Address::parse(text);
     let [scheme, before, after, host] = text.splitn(4, '|').collect::<Vec<_>>()[..] else { return };
     let shows_secret = |text: &str| text.to_lowercase().contains(&SECRET.to_lowercase());
-    if shows_secret(text) || !scheme.bytes().all(|byte| byte.is_ascii_lowercase() || b"+ ".contains(&byte)) {
+    if shows_secret(text)
+        || !scheme.bytes().all(|byte| byte.is_ascii_lowercase() || b"+ ".contains(&byte))
+    {
         return;
     }
     let password = format!("{before}{SECRET}{after}");
@@ -192,7 +200,13 @@ fn operations() -> Vec<Operation> {
         hand_over: ttl,
     };
     vec![
-        Operation::SetFenced { key: key.clone(), owner, ttl, candidate: 1_700_000_000_000_000, retention },
+        Operation::SetFenced {
+            key: key.clone(),
+            owner,
+            ttl,
+            candidate: 1_700_000_000_000_000,
+            retention,
+        },
         Operation::Set { key: key.clone(), owner, ttl },
         Operation::Claim { key: key.clone(), owner, ttl, fence: None },
         Operation::Claim { key: key.clone(), owner, ttl, fence },
@@ -243,8 +257,8 @@ fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning
                 [set, Value::Int(raised), Value::Int(left)] => {
                     let first = if get { Form::SetGet } else { Form::Set };
                     match expected_meaning(operation, first, set) {
-                        // The test operations use a retention of one minute, so the counter needs a TTL of at least 61
-                        // s, or none.
+                        // The test operations use a retention of one minute, so the counter needs a
+                        // TTL of at least 61 s, or none.
                         Meaning::Granted if *raised == 1 && (*left == -1 || *left >= 61_000) => {
                             Meaning::Fenced(1_700_000_000_000_000)
                         }
@@ -255,9 +269,12 @@ fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning
             },
             _ => Meaning::Nothing,
         },
-        Form::Set | Form::SetGet | Form::SetIfEq | Form::Get | Form::Record | Form::RecordWhenFull => {
-            Meaning::Nothing
-        }
+        Form::Set
+        | Form::SetGet
+        | Form::SetIfEq
+        | Form::Get
+        | Form::Record
+        | Form::RecordWhenFull => Meaning::Nothing,
         Form::Delete(_) => match number {
             Some(1) => Meaning::Granted,
             Some(0) => Meaning::NotOurs,
@@ -266,7 +283,9 @@ fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning
         Form::Digest | Form::Text | Form::ReleaseAlone => match (operation, number) {
             (_, None) | (Operation::Inspect { .. }, _) => Meaning::Nothing,
             (Operation::Claim { fence: Some(_), .. }, Some(0)) => Meaning::CounterExhausted,
-            (Operation::Claim { fence: Some(_), .. }, Some(number @ 1..)) if (number as u64) < END => {
+            (Operation::Claim { fence: Some(_), .. }, Some(number @ 1..))
+                if (number as u64) < END =>
+            {
                 Meaning::Fenced(number)
             }
             (Operation::Claim { fence: Some(_), .. }, _) => Meaning::Nothing,
@@ -373,10 +392,14 @@ fn text_of(value: &Value) -> String {
 fn check_error(form: Form, error: &ServerError, capabilities: &mut Capabilities) -> Reply {
     let reply = decode_error(form, error);
     match &reply {
-        Reply::Refused(message) | Reply::Forbidden(message) | Reply::Unknown(Unknown::Error(message)) => {
+        Reply::Refused(message)
+        | Reply::Forbidden(message)
+        | Reply::Unknown(Unknown::Error(message)) => {
             assert!(is_displayable(message), "{message:?}");
         }
-        Reply::Held(holder) => assert!(error.is_of_wrong_type() && holder.value == HolderValue::NotALock),
+        Reply::Held(holder) => {
+            assert!(error.is_of_wrong_type() && holder.value == HolderValue::NotALock)
+        }
         Reply::Found(_) if form == Form::Get && error.is_of_wrong_type() => {}
         other => panic!("{error:?} is {other:?}"),
     }

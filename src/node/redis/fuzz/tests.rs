@@ -12,7 +12,8 @@ use super::*;
 
 fn check<S: Strategy>(inputs: S, property: impl Fn(S::Value)) {
     let config = Config { cases: 3_000, failure_persistence: None, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::XorShift));
+    let mut runner =
+        TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::XorShift));
     runner
         .run(&inputs, |input| {
             property(input);
@@ -32,7 +33,8 @@ fn sample_replies() -> Vec<Vec<u8>> {
     let marker = bulk("0123abcd:1700000000000000");
     let wake = bulk(&format!("{OWN}the key"));
     let config =
-        [bulk("appendfsync"), bulk("always"), bulk("no-appendfsync-on-rewrite"), bulk("no")].concat();
+        [bulk("appendfsync"), bulk("always"), bulk("no-appendfsync-on-rewrite"), bulk("no")]
+            .concat();
     let texts = [
         "+OK\r\n".to_owned(),
         "$-1\r\n".to_owned(),
@@ -92,23 +94,27 @@ fn token() -> impl Strategy<Value = &'static str> {
 /// Picks one of `inputs`, and applies up to three random edits.
 fn mutated(inputs: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![token().prop_map(Vec::from), vec(any::<u8>(), 0..2)];
-    (select(inputs), vec((any::<Index>(), 0..4_usize, piece), 0..4)).prop_map(|(mut bytes, edits)| {
-        for (at, length, piece) in edits {
-            let at = at.index(bytes.len() + 1);
-            bytes.splice(at..bytes.len().min(at + length), piece);
-        }
-        bytes
-    })
+    (select(inputs), vec((any::<Index>(), 0..4_usize, piece), 0..4)).prop_map(
+        |(mut bytes, edits)| {
+            for (at, length, piece) in edits {
+                let at = at.index(bytes.len() + 1);
+                bytes.splice(at..bytes.len().min(at + length), piece);
+            }
+            bytes
+        },
+    )
 }
 
 fn parsed(containing: &str) -> impl Strategy<Value = Value> + use<> {
-    let inputs =
-        sample_replies().into_iter().filter(|bytes| String::from_utf8_lossy(bytes).contains(containing));
+    let inputs = sample_replies()
+        .into_iter()
+        .filter(|bytes| String::from_utf8_lossy(bytes).contains(containing));
     mutated(inputs.collect()).prop_map(|bytes| parse_redis_value(&bytes).unwrap_or(Value::Nil))
 }
 
 fn value() -> impl Strategy<Value = Value> {
-    let number = || select(vec![-2, -1, 0, 1, 2, 60_999, 61_000, i64::MAX, i64::MIN]).prop_map(Value::Int);
+    let number =
+        || select(vec![-2, -1, 0, 1, 2, 60_999, 61_000, i64::MAX, i64::MIN]).prop_map(Value::Int);
     let text = vec(token(), 0..3).prop_map(|tokens| Value::BulkString(tokens.concat().into()));
     let leaf = prop_oneof![3 => parsed(""), 1 => number(), 1 => text].boxed();
     prop_oneof![
@@ -151,8 +157,9 @@ fn arbitrary_info_replies_do_not_produce_invented_server_info() {
 #[test]
 fn addresses_hide_their_password() {
     let piece = r"(host|127\.0\.0\.1|\[::1]|:6379|:99999|/3|\?db=1|\?protocol=resp3|#insecure|%41|%zz|[:/?#%é \\\x00\n;&])";
-    let pattern =
-        format!(r"(rediss?|valkeys?|redis\+unix|unix|http|re dis)(\|{piece}{{0,2}}){{2}}\|{piece}{{0,5}}");
+    let pattern = format!(
+        r"(rediss?|valkeys?|redis\+unix|unix|http|re dis)(\|{piece}{{0,2}}){{2}}\|{piece}{{0,5}}"
+    );
     check(proptest::string::string_regex(&pattern).unwrap(), |text| address(&text));
 }
 

@@ -34,7 +34,8 @@ const WRITE_WHEN_FULL: &str =
 
 /// The advice for a server that lacks what `confirm` needs. A missing permission has a safe cure.
 const WITHOUT_CONFIRM: &str = "If this server cannot provide that, use independent servers. Or \
-    write confirm=0, and accept that a failover can give a lock two holders";
+                               write confirm=0, and accept that a failover can give a lock two \
+                               holders";
 
 /// Why a confirmation failed.
 #[derive(Clone, Debug)]
@@ -87,7 +88,11 @@ impl Confirming {
     }
 
     /// Runs round trips until the confirmation succeeds or fails.
-    pub(crate) async fn run(&mut self, settings: &Settings, address: &Address) -> RedisResult<Verdict> {
+    pub(crate) async fn run(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+    ) -> RedisResult<Verdict> {
         loop {
             if let Some(verdict) = self.step(settings, address).await? {
                 return Ok(verdict);
@@ -116,7 +121,8 @@ impl Confirming {
                     Outcome::Failed(why) => Err(Refusal::new(Kind::Temporary, why.to_string())),
                     Outcome::Again => return Ok(None),
                     Outcome::AskReplicas => {
-                        let uptimes = replicas::uptimes(&self.connection, settings, address, &self.history);
+                        let uptimes =
+                            replicas::uptimes(&self.connection, settings, address, &self.history);
                         self.confirmer.handle_uptimes(uptimes.await);
                         return Ok(None);
                     }
@@ -146,7 +152,15 @@ impl Confirming {
         let timeout = ACK_TIMEOUT.min(settings.stall_timeout() / 2).as_millis().max(1) as u64;
         let write = |name: &str, key: &[u8], arguments: &[&str]| match self.is_full {
             false => command!(name, key, arguments),
-            true => command!("EVAL", WRITE_WHEN_FULL, 2, key, names::none(&settings.prefix), name, arguments),
+            true => command!(
+                "EVAL",
+                WRITE_WHEN_FULL,
+                2,
+                key,
+                names::none(&settings.prefix),
+                name,
+                arguments
+            ),
         };
         [
             record.map(|term| write("SET", &key, &[&format_term(&self.history, term)])),
@@ -185,8 +199,13 @@ fn read(
         record => parse_term(&value("GET", record)?),
     };
     let time = micros(&value("TIME", time)?);
-    let (Value::Int(acks @ 0..), Some(Role::Primary), Some(history), Some((syncs, full_syncs)), Some(time)) =
-        (acks, info.role, info.replication.clone(), info.syncs().zip(info.full_syncs), time)
+    let (
+        Value::Int(acks @ 0..),
+        Some(Role::Primary),
+        Some(history),
+        Some((syncs, full_syncs)),
+        Some(time),
+    ) = (acks, info.role, info.replication.clone(), info.syncs().zip(info.full_syncs), time)
     else {
         return Err(Refusal::new(
             Kind::Unsupported,
@@ -196,7 +215,9 @@ fn read(
             ),
         ));
     };
-    settings.node_table.update_group(settings.node, |group| group.replicas.clone_from(&info.replicas));
+    settings
+        .node_table
+        .update_group(settings.node, |group| group.replicas.clone_from(&info.replicas));
     let counters = Counters {
         history: Id::of(history.as_bytes()),
         syncs,
@@ -217,7 +238,8 @@ fn read(
 }
 
 fn format_term(history: &str, Term { links, since, verified, .. }: Term) -> String {
-    let verified = verified.map(|it| format!(":{}:{}", it.full_syncs, it.newest_link)).unwrap_or_default();
+    let verified =
+        verified.map(|it| format!(":{}:{}", it.full_syncs, it.newest_link)).unwrap_or_default();
     format!("{history}:{links}:{since}{verified}")
 }
 
@@ -229,8 +251,9 @@ fn parse_term(record: &Value) -> Option<Term> {
     let mut number = || fields.next()?.parse::<u64>().ok();
     let links = number()?;
     let since = number()?;
-    let verified =
-        number().zip(number()).map(|(full_syncs, newest_link)| Verified { full_syncs, newest_link });
+    let verified = number()
+        .zip(number())
+        .map(|(full_syncs, newest_link)| Verified { full_syncs, newest_link });
     Some(Term { history, links, since, verified })
 }
 
@@ -269,8 +292,12 @@ mod tests {
     #[test]
     fn term_records_are_parsed() {
         let parse = |text: &str| parse_term(&Value::BulkString(text.into()));
-        let term =
-            Term { history: Id::of(b"8371b4fb"), links: 2, since: 1_700_000_000_000_000, verified: None };
+        let term = Term {
+            history: Id::of(b"8371b4fb"),
+            links: 2,
+            since: 1_700_000_000_000_000,
+            verified: None,
+        };
         assert_eq!(parse("8371b4fb:2:1700000000000000"), Some(term));
         assert_eq!(parse("8371b4fb:2:1700000000000000:later"), Some(term));
         let term = Term { verified: Some(Verified { full_syncs: 3, newest_link: 17 }), ..term };

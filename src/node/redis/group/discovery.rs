@@ -1,4 +1,5 @@
-//! Searches for a group's primary, and checks that a server belongs to the seeds' cluster (rule G6).
+//! Searches for a group's primary, and checks that a server belongs to the seeds' cluster (rule
+//! G6).
 //!
 //! [`crate::protocol::nodes::group::discovery`] decides what follows from the seeds' replies.
 
@@ -33,7 +34,8 @@ pub(crate) struct Named {
     pub(crate) server: Server,
     /// One of the seeds that named it.
     pub(crate) seed: Server,
-    /// The cluster node IDs of those seeds, one of which the primary must know. Empty if nothing can be checked.
+    /// The cluster node IDs of those seeds, one of which the primary must know. Empty if nothing
+    /// can be checked.
     pub(crate) seed_ids: Vec<Id>,
 }
 
@@ -62,7 +64,8 @@ struct State {
 /// Why the seeds are asked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// The client has no working primary. It also asks remembered replicas, and does not wait for silent seeds.
+    /// The client has no working primary. It also asks remembered replicas, and does not wait for
+    /// silent seeds.
     Connect,
     /// Check that a working primary is still the right one. Only the configured seeds are asked.
     Recheck,
@@ -93,7 +96,11 @@ impl Locator {
     }
 
     /// The server to connect to. `address` has the current credentials.
-    pub(crate) async fn primary(&self, settings: &Settings, address: &Address) -> Result<Named, Failed> {
+    pub(crate) async fn primary(
+        &self,
+        settings: &Settings,
+        address: &Address,
+    ) -> Result<Named, Failed> {
         let hint = self.state.lock().hint.take();
         match hint {
             Some(named) => Ok(named),
@@ -102,7 +109,12 @@ impl Locator {
     }
 
     /// Keeps asking, and resolves once the seeds name a primary other than `current`.
-    pub(crate) async fn successor(&self, settings: &Settings, address: &Address, current: &Server) -> Named {
+    pub(crate) async fn successor(
+        &self,
+        settings: &Settings,
+        address: &Address,
+        current: &Server,
+    ) -> Named {
         let began = TokioInstant::now();
         loop {
             tokio::time::sleep(discovery_pause(began.elapsed())).await;
@@ -124,7 +136,8 @@ impl Locator {
     ) -> bool {
         let (verdict, seeds) = self.poll(settings, address, Purpose::Recheck).await;
         let mut state = self.state.lock();
-        // After a redirect, `last` is not `current`: seeds that lag behind still name the server that redirected.
+        // After a redirect, `last` is not `current`: seeds that lag behind still name the server
+        // that redirected.
         let is_overruled =
             state.last.as_ref().is_some_and(|last| verdict.overrules(last, state.is_established));
         match verdict {
@@ -160,7 +173,8 @@ impl Locator {
         let mut names = self.names.lock().await;
         self.remember_replicas(&mut names, settings);
         let timeout = settings.stall_timeout();
-        let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout };
+        let asker =
+            Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout };
         let asks_replicas = purpose == Purpose::Connect && self.state.lock().last.is_some();
         let asked = names.iter_mut().filter(|name| name.is_configured || asks_replicas);
         let mut poll = Poll::start(asker, asked);
@@ -170,7 +184,8 @@ impl Locator {
             let has_votes = self.verdict(poll.seeds(), 0, purpose, settings) != Verdict::NoVotes;
             let skips_silent = has_votes && purpose == Purpose::Connect;
             let is_awaited = |seed: &&Seed| {
-                seed.result.is_none() && !(skips_silent && self.state.lock().is_silent(&seed.server))
+                seed.result.is_none()
+                    && !(skips_silent && self.state.lock().is_silent(&seed.server))
             };
             let awaited = if is_over { 0 } else { poll.seeds().filter(is_awaited).count() };
             match self.verdict(poll.seeds(), awaited, purpose, settings) {
@@ -178,7 +193,8 @@ impl Locator {
                 verdict => break verdict,
             }
             is_over = if has_votes {
-                let deadline = *deadline.get_or_insert_with(|| TokioInstant::now() + straggler_wait(timeout));
+                let deadline =
+                    *deadline.get_or_insert_with(|| TokioInstant::now() + straggler_wait(timeout));
                 tokio::time::timeout_at(deadline, poll.advance()).await != Ok(true)
             } else {
                 !poll.advance().await
@@ -219,33 +235,50 @@ impl Locator {
             (Some(Err(failed)), _) => format!("{}: {}", seed.server, failed.reason),
             (None, _) => format!("{}: no reply", seed.server),
             (_, None) => format!(
-                "{}: the name was not resolved, and at its last address a seed can only confirm the last primary",
+                "{}: the name was not resolved, and at its last address a seed can only confirm \
+                 the last primary",
                 seed.server
             ),
             (_, Some(vote)) if vote.is_foreign => {
                 format!("{} is not in the cluster of the last primary", seed.server)
             }
             (_, Some(vote)) => {
-                let remark = if vote.is_suspect(state.last.as_ref()) { ", which is out of date" } else { "" };
-                format!("{} names {}{remark}", seed.server, address.redact(&vote.primary.to_string()))
+                let remark = if vote.is_suspect(state.last.as_ref()) {
+                    ", which is out of date"
+                } else {
+                    ""
+                };
+                format!(
+                    "{} names {}{remark}",
+                    seed.server,
+                    address.redact(&vote.primary.to_string())
+                )
             }
         };
         let reasons: Vec<_> = seeds.iter().map(describe).collect();
         let kind = if self.discovery.sentinel.is_some() { "Sentinel" } else { "cluster seed" };
-        let failures: Vec<_> = seeds.iter().filter_map(|seed| seed.result.as_ref()?.as_ref().err()).collect();
+        let failures: Vec<_> =
+            seeds.iter().filter_map(|seed| seed.result.as_ref()?.as_ref().err()).collect();
         if seeds.iter().any(|seed| state.vote(seed, settings).is_some()) {
-            return Failed::away(format!("the {kind}s do not agree on a primary ({})", reasons.join("; ")));
+            return Failed::away(format!(
+                "the {kind}s do not agree on a primary ({})",
+                reasons.join("; ")
+            ));
         }
         let is_refused = failures.iter().all(|failed| failed.failure == Failure::Refused);
         // A reply without a vote has come from a last address.
         let unresolved = seeds.iter().filter_map(Seed::reply).map(|_| NodeFault::Unresolved);
-        let fault = match failures.iter().map(|failed| failed.reason.fault()).chain(unresolved).min() {
-            Some(NodeFault::NobodyListens) => NodeFault::NoSeedListens,
-            Some(fault) => fault,
-            None => NodeFault::Other,
-        };
+        let fault =
+            match failures.iter().map(|failed| failed.reason.fault()).chain(unresolved).min() {
+                Some(NodeFault::NobodyListens) => NodeFault::NoSeedListens,
+                Some(fault) => fault,
+                None => NodeFault::Other,
+            };
         Failed {
-            reason: ServerMessage::new(fault, format!("no {kind} named a primary ({})", reasons.join("; "))),
+            reason: ServerMessage::new(
+                fault,
+                format!("no {kind} named a primary ({})", reasons.join("; ")),
+            ),
             failure: if is_refused { Failure::Refused } else { Failure::Away },
         }
     }
@@ -257,8 +290,10 @@ impl Locator {
             return;
         }
         let replicas = settings.node_table.group(settings.node).replicas;
-        let replicas: Vec<_> =
-            replicas.iter().filter_map(|replica| Endpoint::announced(&replica.announced, "")).collect();
+        let replicas: Vec<_> = replicas
+            .iter()
+            .filter_map(|replica| Endpoint::announced(&replica.announced, ""))
+            .collect();
         names.retain(|name| name.is_configured || replicas.contains(&name.endpoint));
         for replica in replicas {
             if names.iter().all(|name| name.endpoint != replica) {
@@ -273,7 +308,8 @@ impl State {
     /// last primary's cluster. A configured seed is trusted unless its ID shows otherwise.
     fn vote(&self, seed: &Seed, settings: &Settings) -> Option<Vote<Server>> {
         let reply = seed.reply()?;
-        let is_member = reply.id.filter(|_| !self.members.is_empty()).map(|id| self.members.contains(&id));
+        let is_member =
+            reply.id.filter(|_| !self.members.is_empty()).map(|id| self.members.contains(&id));
         let is_foreign = if seed.is_configured {
             is_member == Some(false)
         } else {
@@ -287,7 +323,8 @@ impl State {
             is_foreign,
         };
         if seed.is_configured && seed.server.required_run.is_some() {
-            return vote.at_last_address(self.last.as_ref(), !settings.address.topology().is_cluster());
+            return vote
+                .at_last_address(self.last.as_ref(), !settings.address.topology().is_cluster());
         }
         Some(vote)
     }
@@ -299,8 +336,9 @@ impl State {
     /// Updates the list of unresponsive seeds. Seeds are added only if `has_waited`, that is, if
     /// the search gave them their full timeout.
     fn update_silent(&mut self, seeds: &[Seed], has_waited: bool) {
-        let silent =
-            seeds.iter().filter(|seed| seed.result.is_none() && (has_waited || self.is_silent(&seed.server)));
+        let silent = seeds
+            .iter()
+            .filter(|seed| seed.result.is_none() && (has_waited || self.is_silent(&seed.server)));
         self.silent = silent.map(|seed| seed.server.clone()).collect();
     }
 }
@@ -318,7 +356,8 @@ fn named(choice: Choice<Server>, seeds: &[Seed]) -> Named {
     // Skip the membership check if the primary is itself a seed. A hosted cluster's proxy might
     // fail it.
     let is_seed = supporters.iter().any(|(seed, _)| seed.shares_address(&choice.primary));
-    let seed_ids = supporters.iter().filter(|_| !is_seed).filter_map(|(_, reply)| reply.id).collect();
+    let seed_ids =
+        supporters.iter().filter(|_| !is_seed).filter_map(|(_, reply)| reply.id).collect();
     Named { server: choice.primary.clone(), choice, seed, seed_ids }
 }
 
@@ -327,16 +366,21 @@ fn named(choice: Choice<Server>, seeds: &[Seed]) -> Named {
 pub(crate) async fn resolve_primaries(seeds: &mut [Seed]) {
     let primaries =
         seeds.iter_mut().filter_map(|seed| Some(&mut seed.result.as_mut()?.as_mut().ok()?.primary));
-    let lookups = primaries.filter(|primary| primary.addresses.is_empty()).map(|primary| async move {
-        primary.addresses = Resolver::default().resolve(&primary.endpoint).boxed().await.unwrap_or_default();
-    });
+    let lookups =
+        primaries.filter(|primary| primary.addresses.is_empty()).map(|primary| async move {
+            primary.addresses =
+                Resolver::default().resolve(&primary.endpoint).boxed().await.unwrap_or_default();
+        });
     join_all(lookups).await;
 }
 
 /// Returns the IDs of the cluster nodes that a server knows, or none if it refuses `CLUSTER NODES`.
 /// Fails if none of `seed_ids` is among them: a cluster keeps announcing a dead node's address,
 /// which may since have been assigned to another cluster.
-pub(crate) async fn members(connection: &MultiplexedConnection, seed_ids: &[Id]) -> Result<Vec<Id>, Aborted> {
+pub(crate) async fn members(
+    connection: &MultiplexedConnection,
+    seed_ids: &[Id],
+) -> Result<Vec<Id>, Aborted> {
     let list = match query(connection, command!("CLUSTER", "NODES")).await? {
         Ok(Value::BulkString(list)) => String::from_utf8_lossy(&list).into_owned(),
         Ok(Value::VerbatimString { text, .. }) => text,
@@ -345,7 +389,8 @@ pub(crate) async fn members(connection: &MultiplexedConnection, seed_ids: &[Id])
     };
     // A huge cluster's list is truncated to less than one line, so use only complete lines.
     let lines = list.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-    let members: Vec<_> = lines.filter_map(|line| Some(Id::of(line.split_once(' ')?.0.as_bytes()))).collect();
+    let members: Vec<_> =
+        lines.filter_map(|line| Some(Id::of(line.split_once(' ')?.0.as_bytes()))).collect();
     if members.is_empty() || seed_ids.is_empty() || seed_ids.iter().any(|id| members.contains(id)) {
         return Ok(members);
     }
@@ -368,7 +413,10 @@ mod tests {
             (true, false, false),
         ] {
             let result = has_result.then(|| Err(Failed::away(String::new())));
-            state.update_silent(&[Seed { server: server.clone(), is_configured: true, result }], has_waited);
+            state.update_silent(
+                &[Seed { server: server.clone(), is_configured: true, result }],
+                has_waited,
+            );
             assert_eq!(state.is_silent(&server), expected, "{has_result} {has_waited}");
         }
     }

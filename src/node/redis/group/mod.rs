@@ -1,6 +1,7 @@
 //! A replicated group as one node: finding its primary, and confirming that a majority follows it.
 //!
-//! These modules know the commands. [`crate::protocol::nodes::group`] decides what follows from the replies.
+//! These modules know the commands. [`crate::protocol::nodes::group`] decides what follows from the
+//! replies.
 
 pub(super) mod confirm;
 pub(super) mod discovery;

@@ -20,9 +20,11 @@ use crate::protocol::nodes::group::{ACK_TIMEOUT, Confirmation, Schedule};
 pub(crate) enum Leave {
     /// Another server is the primary.
     Replaced,
-    /// Confirmations keep failing, and a new connection may reach another server. The cause has been logged.
+    /// Confirmations keep failing, and a new connection may reach another server. The cause has
+    /// been logged.
     Unconfirmed(ServerMessage),
-    /// The same, but for lack of replies. The network may be at fault, so nothing speaks against this server.
+    /// The same, but for lack of replies. The network may be at fault, so nothing speaks against
+    /// this server.
     Unanswered(ServerMessage),
 }
 
@@ -99,7 +101,8 @@ impl<'a> Monitor<'a> {
         self.confirm_if_due(link);
         let now = self.settings.clock.now();
         if self.schedule.is_failing(now) {
-            let reason = self.failure.clone().unwrap_or_else(|| "the primary does not reply".into());
+            let reason =
+                self.failure.clone().unwrap_or_else(|| "the primary does not reply".into());
             self.publish(Some(reason.clone()));
             if link.discovered.is_none() && self.schedule.should_reconnect(now) {
                 return Err(match self.failure {
@@ -125,7 +128,9 @@ impl<'a> Monitor<'a> {
             }
             match result {
                 Ok(None) => self.start_step(confirming, address),
-                Ok(Some(Err(refusal))) if refusal.kind == Kind::NotPrimary => return Err(Leave::Replaced),
+                Ok(Some(Err(refusal))) if refusal.kind == Kind::NotPrimary => {
+                    return Err(Leave::Replaced);
+                }
                 Ok(Some(verdict)) => {
                     self.confirming = confirming;
                     self.handle_verdict(verdict);
@@ -138,7 +143,8 @@ impl<'a> Monitor<'a> {
         Ok(())
     }
 
-    /// Keeps a correction of the client's clock from shortening the wait for a new primary (G4 and G5).
+    /// Keeps a correction of the client's clock from shortening the wait for a new primary (G4 and
+    /// G5).
     fn follow_clock(&mut self) {
         let Settings { node, node_table, clock, .. } = self.settings;
         let by = clock.correction().saturating_sub(self.correction);
@@ -163,8 +169,9 @@ impl<'a> Monitor<'a> {
             self.blocked_until = TokioInstant::now() + ACK_TIMEOUT;
         }
         let settings = self.settings;
-        self.job =
-            Some(async move { (confirming.step(settings, &address).await, confirming, address) }.boxed());
+        self.job = Some(
+            async move { (confirming.step(settings, &address).await, confirming, address) }.boxed(),
+        );
     }
 
     /// Warns when the primary gains more replicas than `confirm` can safely cover (T1).
@@ -191,19 +198,24 @@ impl<'a> Monitor<'a> {
         if verdict.is_ok() {
             node_table.update_group(*node, |group| *group.first_confirmed.get_or_insert(now));
         }
-        self.failure =
-            verdict.map(|confirmation| self.confirmation = confirmation).err().map(|refusal| refusal.reason);
+        self.failure = verdict
+            .map(|confirmation| self.confirmation = confirmation)
+            .err()
+            .map(|refusal| refusal.reason);
         self.publish(self.failure.clone());
         self.warn_of_surplus_replicas();
     }
 
-    /// Publishes the confirmation, or the `failure` once the confirmation has expired. Logs each change between the two.
+    /// Publishes the confirmation, or the `failure` once the confirmation has expired. Logs each
+    /// change between the two.
     fn publish(&mut self, failure: Option<ServerMessage>) {
         let Settings { node, node_table, clock, address, .. } = self.settings;
         let unconfirmed = failure.filter(|_| clock.now() >= self.confirmation.until);
-        let confirmation = if unconfirmed.is_some() { Confirmation::default() } else { self.confirmation };
-        let before = node_table
-            .update_group(*node, |group| std::mem::replace(&mut group.unconfirmed, unconfirmed.clone()));
+        let confirmation =
+            if unconfirmed.is_some() { Confirmation::default() } else { self.confirmation };
+        let before = node_table.update_group(*node, |group| {
+            std::mem::replace(&mut group.unconfirmed, unconfirmed.clone())
+        });
         node_table.set_confirmation(*node, confirmation);
         let address = address.name();
         match (before.flatten(), unconfirmed) {

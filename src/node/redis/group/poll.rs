@@ -49,7 +49,9 @@ impl Name {
     pub(super) fn remember(&mut self, seeds: &[Seed]) {
         for seed in seeds {
             let Some(reply) = seed.reply() else { continue };
-            for address in seed.server.addresses.iter().filter(|address| self.addresses.contains(address)) {
+            for address in
+                seed.server.addresses.iter().filter(|address| self.addresses.contains(address))
+            {
                 self.past.last.handle_connected(*address, reply.run);
             }
         }
@@ -65,8 +67,9 @@ pub(crate) struct Seed {
 }
 
 enum Event {
-    /// The servers behind a name. If it did not resolve, they are those of its last answer. One that could not be recognised
-    /// there is `unknown`, and counts as a failed seed, so that the others need the same majority as before.
+    /// The servers behind a name. If it did not resolve, they are those of its last answer. One
+    /// that could not be recognised there is `unknown`, and counts as a failed seed, so that the
+    /// others need the same majority as before.
     Located { known: Vec<Server>, unknown: Vec<Server> },
     /// The seed has replied, or it or its lookup has failed.
     Ended(Result<Reply, Failed>),
@@ -124,23 +127,33 @@ impl<'a> Poll<'a> {
 
     /// Queries a server, unless it is already being queried under another host name.
     fn ask(&mut self, server: Server, is_configured: bool) {
-        if self.seeds().any(|seed| seed.is_configured == is_configured && seed.server.shares_address(&server))
+        if self
+            .seeds()
+            .any(|seed| seed.is_configured == is_configured && seed.server.shares_address(&server))
         {
             return;
         }
         let asker = self.asker;
         let asked = server.clone();
-        self.add(server, is_configured, async move { Event::Ended(asker.ask(&asked, is_configured).await) });
+        self.add(server, is_configured, async move {
+            Event::Ended(asker.ask(&asked, is_configured).await)
+        });
     }
 
-    fn add(&mut self, server: Server, is_configured: bool, event: impl Future<Output = Event> + Send + 'a) {
+    fn add(
+        &mut self,
+        server: Server,
+        is_configured: bool,
+        event: impl Future<Output = Event> + Send + 'a,
+    ) {
         let index = self.seeds.len();
         self.seeds.push(Some(Seed { server, is_configured, result: None }));
         self.events.push(event.map(move |event| (index, event)).boxed());
     }
 }
 
-/// Finds the servers behind a seed's name. This is a connection attempt up to where it knows whom it may ask.
+/// Finds the servers behind a seed's name. This is a connection attempt up to where it knows whom
+/// it may ask.
 async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
     let Name { endpoint, is_configured, resolver, addresses, past } = name;
     let started = Instant::now();
@@ -170,14 +183,20 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
     }
     let mut servers = Server::behind(endpoint, addresses.clone());
     for server in &mut servers {
-        server.required_run = server.addresses.iter().find_map(|address| past.last.run_at(*address));
+        server.required_run =
+            server.addresses.iter().find_map(|address| past.last.run_at(*address));
     }
     let (known, unknown) = servers.into_iter().partition(|server| server.required_run.is_some());
     Event::Located { known, unknown }
 }
 
 /// Asks the servers at all last addresses who they are, until one of them is known.
-async fn identify(seed: &Server, target: &Target, is_configured: bool, asker: Asker<'_>) -> attempt::Event {
+async fn identify(
+    seed: &Server,
+    target: &Target,
+    is_configured: bool,
+    asker: Asker<'_>,
+) -> attempt::Event {
     let sight = async |address: SocketAddr| {
         let mut server = seed.clone();
         server.addresses = vec![address];
@@ -187,7 +206,8 @@ async fn identify(seed: &Server, target: &Target, is_configured: bool, asker: As
             Err(_) => (address, Sighting::Unidentified),
         }
     };
-    let mut asked: FuturesUnordered<_> = target.addresses.iter().map(|address| sight(*address)).collect();
+    let mut asked: FuturesUnordered<_> =
+        target.addresses.iter().map(|address| sight(*address)).collect();
     let mut seen = Vec::new();
     while !target.is_among(&seen)
         && let Some(next) = asked.next().await

@@ -1,4 +1,5 @@
-//! Optional evidence for dating a term (rule G3): the primary's links to its replicas, and the replicas' uptimes.
+//! Optional evidence for dating a term (rule G3): the primary's links to its replicas, and the
+//! replicas' uptimes.
 //!
 //! Missing evidence is safe: the term is then assumed to have begun later.
 
@@ -32,7 +33,8 @@ pub(super) fn links(response: Response) -> Option<Vec<Link>> {
     let link = |line| {
         Some(Link {
             id: field(line, "id")?.parse().ok()?,
-            age: Duration::from_secs(field(line, "age")?.parse().ok()?).saturating_sub(UPTIME_ROUNDING),
+            age: Duration::from_secs(field(line, "age")?.parse().ok()?)
+                .saturating_sub(UPTIME_ROUNDING),
             // A replica that has finished synchronising would show `REPLCONF ACK` as its last
             // command.
             is_syncing: matches!(field(line, "cmd"), Some("sync" | "psync")),
@@ -41,7 +43,8 @@ pub(super) fn links(response: Response) -> Option<Vec<Link>> {
     text.lines().map(link).collect()
 }
 
-/// Lower bounds for the uptimes of the primary's replicas that reply in time and have the replication ID `history`.
+/// Lower bounds for the uptimes of the primary's replicas that reply in time and have the
+/// replication ID `history`.
 pub(super) async fn uptimes(
     primary: &MultiplexedConnection,
     settings: &Settings,
@@ -52,15 +55,21 @@ pub(super) async fn uptimes(
     let is_discovered = address.topology().discovery.is_some();
     let is_verified = address.is_tls() && !address.is_insecure();
     let may_connect = async {
-        is_discovered || is_verified || !address.has_password() || shares_network(primary, address).await
+        is_discovered
+            || is_verified
+            || !address.has_password()
+            || shares_network(primary, address).await
     };
     if tokio::time::timeout(limit, may_connect).await != Ok(true) {
         return Vec::new();
     }
     let replicas = settings.node_table.group(settings.node).replicas;
-    let endpoints =
-        replicas.iter().filter(|it| it.is_in_sync()).filter_map(|it| Endpoint::announced(&it.address, ""));
-    let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout: limit };
+    let endpoints = replicas
+        .iter()
+        .filter(|it| it.is_in_sync())
+        .filter_map(|it| Endpoint::announced(&it.address, ""));
+    let asker =
+        Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout: limit };
     // Without discovery, a replica's certificate may only be valid for the node's host name, so try
     // that name too.
     let name = address.endpoint().filter(|_| is_verified && !is_discovered);
@@ -84,14 +93,16 @@ pub(super) async fn uptimes(
     by_server.values().map(|uptime| uptime.saturating_sub(UPTIME_ROUNDING)).collect()
 }
 
-/// Whether the replicas reach the primary at the same address as this client. Otherwise a proxy or NAT lies in between, and
-/// the replicas' addresses may mean other machines here, which must not be sent the password.
+/// Whether the replicas reach the primary at the same address as this client. Otherwise a proxy or
+/// NAT lies in between, and the replicas' addresses may mean other machines here, which must not be
+/// sent the password.
 async fn shares_network(primary: &MultiplexedConnection, address: &Address) -> bool {
     let Some(name) = address.endpoint() else { return false };
     let own = Resolver::default().resolve(&name).boxed().await.unwrap_or_default();
     let Some(text) = query(primary, list()).await.ok().and_then(text) else { return false };
     let local = |line| field(line, "laddr")?.parse::<SocketAddr>().ok();
-    !text.is_empty() && text.lines().all(|line| local(line).is_some_and(|local| own.contains(&local)))
+    !text.is_empty()
+        && text.lines().all(|line| local(line).is_some_and(|local| own.contains(&local)))
 }
 
 async fn info(asker: Asker<'_>, replica: Server) -> Option<Info> {
@@ -122,15 +133,19 @@ mod tests {
     #[test]
     fn a_truncated_client_list_of_replicas_is_rejected() {
         let parse = |text: &str| links(Ok(Value::BulkString(text.into())));
-        let link = |id, seconds, is_syncing| Link { id, age: Duration::from_secs(seconds), is_syncing };
+        let link =
+            |id, seconds, is_syncing| Link { id, age: Duration::from_secs(seconds), is_syncing };
 
-        let listed =
-            "id=3 age=10 cmd=replconf\nid=9 age=1 cmd=sync\nid=11 age=2 cmd=psync\nid=12 age=0 cmd=ping\n";
+        let listed = "id=3 age=10 cmd=replconf\nid=9 age=1 cmd=sync\nid=11 age=2 cmd=psync\nid=12 \
+                      age=0 cmd=ping\n";
         assert_eq!(
             parse(listed),
             Some(vec![link(3, 9, false), link(9, 0, true), link(11, 1, true), link(12, 0, false)])
         );
         assert_eq!(parse(""), Some(Vec::new()));
-        assert_eq!([parse("id=3 age=10 cmd=replc"), parse("id=3 age=10\nid=4 cmd=replconf\n")], [None, None]);
+        assert_eq!(
+            [parse("id=3 age=10 cmd=replc"), parse("id=3 age=10\nid=4 cmd=replconf\n")],
+            [None, None]
+        );
     }
 }

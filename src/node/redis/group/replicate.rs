@@ -1,4 +1,5 @@
-//! The commands of [`Auxiliary::AwaitReplicas`]. [`Followers`] decides what follows from the replies.
+//! The commands of [`Auxiliary::AwaitReplicas`]. [`Followers`] decides what follows from the
+//! replies.
 //!
 //! `WAIT` covers everything up to the connection's last write. That includes the value being
 //! checked, which was written either on this connection or before its first confirmation. So a
@@ -70,7 +71,9 @@ impl<'a> Replicator<'a> {
         let Settings { node, node_table, clock, .. } = self.settings;
         match node_table.last_eligibility(*node) {
             // The reply would not count, and a `WAIT` would delay the next confirmation.
-            Eligibility::Unconfirmed => call.finish(Reply::Refused("not confirmed".into()), clock.now()),
+            Eligibility::Unconfirmed => {
+                call.finish(Reply::Refused("not confirmed".into()), clock.now())
+            }
             _ => self.queued.push(call),
         }
     }
@@ -107,7 +110,11 @@ impl<'a> Replicator<'a> {
             reads.map(|(key, _)| command!("GETRANGE", key.as_bytes(), 0, MAX_RECORD - 1)).collect();
         commands.extend([
             command!("WAIT", self.confirm, (ACK_TIMEOUT - STRAGGLER_TIMEOUT).as_millis() as u64),
-            command!("WAIT", responsive.max(self.confirm.into()), STRAGGLER_TIMEOUT.as_millis() as u64),
+            command!(
+                "WAIT",
+                responsive.max(self.confirm.into()),
+                STRAGGLER_TIMEOUT.as_millis() as u64
+            ),
             command!("INFO", "replication"),
             command!("INFO", "stats"),
         ]);
@@ -119,7 +126,8 @@ impl<'a> Replicator<'a> {
 
     fn finish(&mut self, check: Check, responses: RedisResult<Vec<Response>>, address: &Address) {
         let now = self.settings.clock.now();
-        let values = responses.and_then(|responses| responses.into_iter().collect::<RedisResult<Vec<_>>>());
+        let values =
+            responses.and_then(|responses| responses.into_iter().collect::<RedisResult<Vec<_>>>());
         let values = match values {
             Ok(values) => values,
             Err(error) => {
@@ -129,7 +137,9 @@ impl<'a> Replicator<'a> {
         };
         let verdict = match self.read_acks(&values, address) {
             Some(acks) => self.followers.handle_acks(acks, check.sent, now),
-            None => Reply::Unknown(Unknown::Garbled("the server did not report its replicas".into())),
+            None => {
+                Reply::Unknown(Unknown::Garbled("the server did not report its replicas".into()))
+            }
         };
         for (call, found) in check.calls.into_iter().zip(&values) {
             let has_value = matches!(
@@ -147,7 +157,9 @@ impl<'a> Replicator<'a> {
         let info = Info::of([replication, stats], address);
         let replicas = info.replicas.iter().filter(|replica| !replica.is_syncing).count() as u64;
         let acks = Acks { acks: u64::try_from(*acks).ok()?, replicas, syncs: info.syncs()? };
-        self.settings.node_table.update_group(self.settings.node, |group| group.replicas = info.replicas);
+        self.settings
+            .node_table
+            .update_group(self.settings.node, |group| group.replicas = info.replicas);
         Some(acks)
     }
 }
@@ -155,7 +167,9 @@ impl<'a> Replicator<'a> {
 /// The key and value that a call asks about; `None` for any other operation.
 fn expected(call: &Call) -> Option<(&Key, &Arc<[u8]>)> {
     match call.operation()? {
-        Operation::Auxiliary { key, request: Auxiliary::AwaitReplicas { value } } => Some((key, value)),
+        Operation::Auxiliary { key, request: Auxiliary::AwaitReplicas { value } } => {
+            Some((key, value))
+        }
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! Asks one Sentinel or cluster node for a group's primary.
 //!
-//! The `redis` crate's own Sentinel and cluster clients are not used, because they bypass the limits on replies and resend
-//! commands to other servers.
+//! The `redis` crate's own Sentinel and cluster clients are not used, because they bypass the
+//! limits on replies and resend commands to other servers.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -34,7 +34,8 @@ pub(crate) struct Server {
     is_one_of_several: bool,
     /// Its cluster node ID. This is known only for a seed that reported itself as the primary.
     id: Option<Id>,
-    /// The run ID that a connection must find. It is set if `addresses` come from memory, since the name did not resolve.
+    /// The run ID that a connection must find. It is set if `addresses` come from memory, since the
+    /// name did not resolve.
     pub(crate) required_run: Option<Id>,
 }
 
@@ -55,7 +56,8 @@ impl Server {
     pub(super) fn behind(endpoint: &Endpoint, addresses: Vec<SocketAddr>) -> Vec<Self> {
         let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
         let is_one_of_several = ipv4 > 1 || addresses.len() - ipv4 > 1;
-        let server = |addresses| Self { addresses, is_one_of_several, ..Self::new(endpoint.clone()) };
+        let server =
+            |addresses| Self { addresses, is_one_of_several, ..Self::new(endpoint.clone()) };
         if is_one_of_several {
             addresses.into_iter().map(|address| server(vec![address])).collect()
         } else {
@@ -73,7 +75,8 @@ impl Server {
         Event::Found(self.to_string().into(), location)
     }
 
-    /// The command that reads a seed's run ID. Only a seed with a host name may have to be recognised later.
+    /// The command that reads a seed's run ID. Only a seed with a host name may have to be
+    /// recognised later.
     fn run_query(&self) -> Option<Cmd> {
         self.endpoint.host.parse::<IpAddr>().is_err().then(|| command!("INFO", "server"))
     }
@@ -167,17 +170,21 @@ impl Asker<'_> {
                 self.send(seed, login, [primary, state, seed.run_query()]).boxed().await?;
             RedisResult::Ok((primary.unwrap_or(Ok(Value::Nil))?, value(state), value(server)))
         };
-        let mut login = self.address.with_login(sentinel.user.as_deref(), sentinel.password.as_deref());
+        let mut login =
+            self.address.with_login(sentinel.user.as_deref(), sentinel.password.as_deref());
         let mut replies = ask(&login).await;
-        if replies.as_ref().is_err_and(|error| error.code() == Some("NOAUTH")) && self.address.has_password()
+        if replies.as_ref().is_err_and(|error| error.code() == Some("NOAUTH"))
+            && self.address.has_password()
         {
             let (user, password) = self.address.credentials();
             login = self.address.with_login(user, password);
             replies = ask(&login).await;
         }
-        let (primary, state, server) = replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
+        let (primary, state, server) =
+            replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
         if primary == Value::Nil {
-            let listed = self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).boxed().await;
+            let listed =
+                self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).boxed().await;
             let info = Info::of([&value(listed.ok().and_then(|[listed]| listed))], &login);
             let known = if info.groups.is_empty() {
                 String::new()
@@ -260,21 +267,25 @@ fn value(response: Option<Response>) -> Value {
     response.and_then(Result::ok).unwrap_or(Value::Nil)
 }
 
-/// The failure of a seed whose name does not resolve, and which cannot be recognised at its last address.
+/// The failure of a seed whose name does not resolve, and which cannot be recognised at its last
+/// address.
 pub(super) fn not_at_last_address() -> Failed {
     Failed::unresolved("the seed was not found at its last address")
 }
 
 fn sentinel_failure(error: &RedisError, login: &Address, sentinel: &Sentinel) -> Failed {
     if is_unknown_command(error) {
-        return Failed::misconfigured("it is not a Sentinel; those usually listen on port 26379".into());
+        return Failed::misconfigured(
+            "it is not a Sentinel; those usually listen on port 26379".into(),
+        );
     }
     let failed = Failed::of(error, login, true);
     let hint = match sentinel.password {
         _ if failed.reason.fault() != NodeFault::LoginRefused => "",
         None => "; a Sentinel's own are set with sentinel_user and sentinel_pass",
         Some(_) => {
-            "; the Sentinel got sentinel_user and sentinel_pass: correct them, or remove them if it needs none"
+            "; the Sentinel got sentinel_user and sentinel_pass: correct them, or remove them if \
+             it needs none"
         }
     };
     Failed { reason: failed.reason.reworded(format!("{}{hint}", failed.reason)), ..failed }
@@ -282,7 +293,8 @@ fn sentinel_failure(error: &RedisError, login: &Address, sentinel: &Sentinel) ->
 
 /// The target of a `MOVED` error from the server `from`.
 pub(crate) fn redirect(error: &RedisError, from: &Server) -> Option<Server> {
-    let (_slot, target) = error.detail().filter(|_| error.code() == Some("MOVED"))?.split_once(' ')?;
+    let (_slot, target) =
+        error.detail().filter(|_| error.code() == Some("MOVED"))?.split_once(' ')?;
     Endpoint::announced(target, &from.own_endpoint().host).map(Server::new)
 }
 
@@ -304,7 +316,11 @@ mod tests {
         ] {
             let parsed = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes());
             let error = parsed.and_then(Value::extract_error).unwrap_err();
-            assert_eq!(redirect(&error, &from).map(|it| it.to_string()).as_deref(), target, "{reply}");
+            assert_eq!(
+                redirect(&error, &from).map(|it| it.to_string()).as_deref(),
+                target,
+                "{reply}"
+            );
         }
     }
 
@@ -343,10 +359,15 @@ mod tests {
     fn a_sentinels_credentials_are_mentioned_only_if_it_rejected_them() {
         let login = Address::parse("redis://192.0.2.1").unwrap();
         let sentinel = Sentinel { group: "locks".into(), user: None, password: None };
-        for (reply, expected) in [("NOAUTH Authentication required.", true), ("LOADING the dataset", false)] {
+        for (reply, expected) in
+            [("NOAUTH Authentication required.", true), ("LOADING the dataset", false)]
+        {
             let parsed = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes());
-            let failed =
-                sentinel_failure(&parsed.and_then(Value::extract_error).unwrap_err(), &login, &sentinel);
+            let failed = sentinel_failure(
+                &parsed.and_then(Value::extract_error).unwrap_err(),
+                &login,
+                &sentinel,
+            );
             assert_eq!(failed.reason.contains("sentinel_pass"), expected, "{}", failed.reason);
         }
     }

@@ -1,4 +1,5 @@
-//! Discovery against scripted seeds on the loopback interface. The primaries that they name are never contacted.
+//! Discovery against scripted seeds on the loopback interface. The primaries that they name are
+//! never contacted.
 
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
@@ -28,7 +29,8 @@ const AT_ONCE: Duration = Duration::ZERO;
 const LATER: Duration = Duration::from_millis(20);
 const NEVER: Duration = Duration::from_secs(3_600);
 
-/// How long a server waits before it reads a new connection, and its replies by the start of the command.
+/// How long a server waits before it reads a new connection, and its replies by the start of the
+/// command.
 type Script = (Duration, Vec<(&'static str, String)>);
 
 struct Scripted {
@@ -39,7 +41,8 @@ struct Scripted {
 
 impl Scripted {
     async fn start() -> Self {
-        // The paused clock moves in small steps, with a turn for the sockets in each. So a stalled machine ends no timeout.
+        // The paused clock moves in small steps, with a turn for the sockets in each. So a stalled
+        // machine ends no timeout.
         tokio::spawn(async {
             loop {
                 std::thread::sleep(ms(1) / 4);
@@ -52,7 +55,8 @@ impl Scripted {
         let (script, received) = (this.script.clone(), this.received.clone());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let ((delay, replies), received) = (script.lock().unwrap().clone(), received.clone());
+                let ((delay, replies), received) =
+                    (script.lock().unwrap().clone(), received.clone());
                 let reply = move |command: &str| {
                     received.lock().unwrap().push(command.to_owned());
                     let reply = replies.iter().find(|(start, _)| command.starts_with(start));
@@ -75,12 +79,16 @@ impl Scripted {
     /// Makes it a Sentinel that names this host and port. With port 0 it fails instead.
     fn names(&self, delay: Duration, host: &str, port: u16) {
         let primary = format!("*2\r\n{}\r\n:{port}", bulk(host));
-        self.replies(delay, &[("SENTINEL GET", if port == 0 { "-LOADING data" } else { &primary })]);
+        self.replies(
+            delay,
+            &[("SENTINEL GET", if port == 0 { "-LOADING data" } else { &primary })],
+        );
     }
 
     /// Makes it a cluster node that redirects to port 1.
     fn redirects(&self, id: &str, info: &str) {
-        let replies = [("GET", "-MOVED 7 127.0.0.1:1"), ("CLUSTER MYID", &bulk(id)), ("INFO", &bulk(info))];
+        let replies =
+            [("GET", "-MOVED 7 127.0.0.1:1"), ("CLUSTER MYID", &bulk(id)), ("INFO", &bulk(info))];
         self.replies(AT_ONCE, &replies);
     }
 
@@ -103,7 +111,8 @@ impl Group {
         let seeds = [Scripted::start().await, Scripted::start().await, Scripted::start().await];
         let hosts = seeds.each_ref().map(|seed| format!("127.0.0.1:{}", seed.port)).join(",");
         let settings = settings(&address.replace("SEEDS", &hosts));
-        let locator = Arc::new(Locator::new(settings.address.topology().discovery.clone().unwrap()));
+        let locator =
+            Arc::new(Locator::new(settings.address.topology().discovery.clone().unwrap()));
         Self { seeds, settings, locator }
     }
 
@@ -119,7 +128,10 @@ impl Group {
     }
 
     fn name(&self, ports: [u16; 3]) {
-        self.seeds.iter().zip(ports).for_each(|(seed, port)| seed.names(AT_ONCE, "127.0.0.1", port));
+        self.seeds
+            .iter()
+            .zip(ports)
+            .for_each(|(seed, port)| seed.names(AT_ONCE, "127.0.0.1", port));
     }
 
     async fn search(&self) -> Result<Named, Failed> {
@@ -155,7 +167,12 @@ fn server(port: u16) -> Server {
 }
 
 fn asker(settings: &Settings) -> Asker<'_> {
-    Asker { address: &settings.address, options: &settings.connection, prefix: b"", timeout: ms(30_000) }
+    Asker {
+        address: &settings.address,
+        options: &settings.connection,
+        prefix: b"",
+        timeout: ms(30_000),
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -223,8 +240,9 @@ async fn two_names_of_one_server_are_no_disagreement_and_no_second_seed() {
     assert_eq!(group.port().await, Ok(1));
 
     let [first, second, _] = group.seeds.each_ref().map(|seed| seed.port);
-    let twice =
-        settings(&format!("redis+sentinel://127.0.0.1:{first},localhost:{first},127.0.0.1:{second}/locks"));
+    let twice = settings(&format!(
+        "redis+sentinel://127.0.0.1:{first},localhost:{first},127.0.0.1:{second}/locks"
+    ));
     assert_eq!(ask_all(asker(&twice)).await.len(), 2);
 }
 
@@ -234,7 +252,10 @@ async fn a_failed_search_tells_a_wrong_group_name_from_an_outage() {
     let unknown = [("SENTINEL", "$-1"), ("INFO", "+master0:name=other")];
     group.seeds.iter().for_each(|seed| seed.replies(AT_ONCE, &unknown));
     let failed = group.search().await.unwrap_err();
-    assert_eq!((failed.reason.fault().is_misconfigured(), failed.failure), (true, Failure::Refused));
+    assert_eq!(
+        (failed.reason.fault().is_misconfigured(), failed.failure),
+        (true, Failure::Refused)
+    );
     assert!(failed.reason.contains("no group named locks, only other"), "{}", failed.reason);
 
     group.name([1, 2, 0]);
@@ -263,7 +284,11 @@ async fn a_cluster_seed_owns_the_slot_unless_it_redirects() {
     for reply in ["$-1", "-ASK 7 127.0.0.1:1", "-WRONGTYPE a list"] {
         seed.replies(AT_ONCE, &[("GET", reply), ("CLUSTER MYID", &bulk("a"))]);
         let named = group.search().await.ok().unwrap();
-        assert_eq!((named.choice.primary, named.seed_ids), (server(seed.port), Vec::new()), "{reply}");
+        assert_eq!(
+            (named.choice.primary, named.seed_ids),
+            (server(seed.port), Vec::new()),
+            "{reply}"
+        );
     }
 
     seed.redirects("a", "");
@@ -277,7 +302,8 @@ async fn a_cluster_seed_owns_the_slot_unless_it_redirects() {
 async fn owners_behind_one_name_are_told_apart_by_their_ids() {
     let group = Group::cluster().await;
     let addresses = group.seeds.iter().flat_map(|seed| server(seed.port).addresses).collect();
-    let servers = Server::behind(&Endpoint::new("localhost", group.seeds[0].port).unwrap(), addresses);
+    let servers =
+        Server::behind(&Endpoint::new("localhost", group.seeds[0].port).unwrap(), addresses);
     let mut owners = Vec::new();
     for ((seed, server), id) in group.seeds.iter().zip(&servers).zip(["a", "a", "b"]) {
         seed.replies(AT_ONCE, &[("CLUSTER MYID", &bulk(id))]);
@@ -339,7 +365,8 @@ async fn a_primary_must_know_one_of_the_seeds_unless_that_cannot_be_checked() {
     }
 }
 
-/// Ticks a new watch until it finds the primary replaced, or the first seed has been asked `searches` times.
+/// Ticks a new watch until it finds the primary replaced, or the first seed has been asked
+/// `searches` times.
 async fn is_replaced(group: &Group, is_failing: bool, searches: usize) -> bool {
     let discovered = Discovered { locator: group.locator.clone(), primary: server(9) };
     let mut watch = Watch::new(&group.settings, discovered);
@@ -376,7 +403,8 @@ async fn a_watch_searches_for_the_successor_of_a_failing_primary() {
     assert_eq!(group.port().await, Ok(2));
 }
 
-/// G3. Behind a proxy or NAT, a replica's address may mean another machine, which must not get the password.
+/// G3. Behind a proxy or NAT, a replica's address may mean another machine, which must not get the
+/// password.
 #[tokio::test(start_paused = true)]
 async fn only_the_primarys_own_replicas_are_asked_and_believed_about_their_uptime() {
     const OWN: &str = "role:slave\nmaster_replid:ours";
@@ -393,8 +421,13 @@ async fn only_the_primarys_own_replicas_are_asked_and_believed_about_their_uptim
     ] {
         let settings = settings(address);
         let replica = Scripted::start().await;
-        replica.replies(AT_ONCE, &[("INFO", &bulk(&format!("{info}\nrun_id:a\nuptime_in_seconds:9")))]);
-        settings.node_table.update_group(settings.node, |group| group.replicas = vec![replica.as_replica()]);
+        replica.replies(
+            AT_ONCE,
+            &[("INFO", &bulk(&format!("{info}\nrun_id:a\nuptime_in_seconds:9")))],
+        );
+        settings
+            .node_table
+            .update_group(settings.node, |group| group.replicas = vec![replica.as_replica()]);
         let (primary, _) = connected(move |command| match command {
             "CLIENT LIST TYPE replica" => format!("={}\r\ntxt:{links}", 4 + links.len()),
             _ => "-ERR no".into(),
@@ -403,20 +436,27 @@ async fn only_the_primarys_own_replicas_are_asked_and_believed_about_their_uptim
 
         let found = uptimes(&primary, &settings, &settings.address, "ours").await;
 
-        assert_eq!(found, Vec::from_iter(is_believed.then_some(ms(8_000))), "{address} {links} {info}");
+        assert_eq!(
+            found,
+            Vec::from_iter(is_believed.then_some(ms(8_000))),
+            "{address} {links} {info}"
+        );
         assert_eq!(count(&replica.received, "") > 0, is_asked, "{address} {links}");
     }
 }
 
-/// "Nobody listens" shortens cleanups (rule 4), but the primary may still run and execute an unanswered set.
+/// "Nobody listens" shortens cleanups (rule 4), but the primary may still run and execute an
+/// unanswered set.
 #[tokio::test(start_paused = true)]
 async fn a_sentinel_that_is_down_does_not_show_that_its_primary_is() {
     // A connection's own port has no listener, and no other test can take it.
     let seed = Scripted::start().await;
     let socket = std::net::TcpStream::connect(("127.0.0.1", seed.port)).unwrap();
     let closed = socket.local_addr().unwrap();
-    let settings =
-        Settings { connect_timeout: Some(NEVER), ..settings(&format!("redis+sentinel://{closed}/locks")) };
+    let settings = Settings {
+        connect_timeout: Some(NEVER),
+        ..settings(&format!("redis+sentinel://{closed}/locks"))
+    };
     let locator = Locator::new(settings.address.topology().discovery.clone().unwrap());
 
     let failed = locator.primary(&settings, &settings.address).await.unwrap_err();

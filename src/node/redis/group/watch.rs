@@ -34,7 +34,14 @@ pub(crate) struct Watch<'a> {
 impl<'a> Watch<'a> {
     pub(crate) fn new(settings: &'a Settings, discovered: Discovered) -> Self {
         let now = TokioInstant::now();
-        Self { settings, discovered, connected: now, last_check: now, is_failing: false, search: None }
+        Self {
+            settings,
+            discovered,
+            connected: now,
+            last_check: now,
+            is_failing: false,
+            search: None,
+        }
     }
 
     /// Starts a search if one is due: continuously while the primary `is_failing`, and periodically
@@ -64,7 +71,9 @@ impl<'a> Watch<'a> {
     /// Whether the session should disconnect because the seeds no longer name this server as the
     /// primary.
     pub(crate) fn poll_replaced(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(Poll::Ready(is_replaced)) = self.search.as_mut().map(|search| search.poll_unpin(cx)) else {
+        let Some(Poll::Ready(is_replaced)) =
+            self.search.as_mut().map(|search| search.poll_unpin(cx))
+        else {
             return false;
         };
         self.search = None;

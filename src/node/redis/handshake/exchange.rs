@@ -33,25 +33,27 @@ use crate::node::redis::settings::Settings;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::restart::{Adoption, Role};
 
-/// If only some nodes have a marker, wait this long before writing a missing one. Another client may be in the middle
-/// of writing them all.
+/// If only some nodes have a marker, wait this long before writing a missing one. Another client
+/// may be in the middle of writing them all.
 const CONCURRENT_MARKING_WAIT: Duration = Duration::from_millis(200);
 
-const NOT_THE_PRIMARY: &str = "the server is a replica, but the address must lead to the group's primary";
+const NOT_THE_PRIMARY: &str =
+    "the server is a replica, but the address must lead to the group's primary";
 
 /// What the handshake found out about a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Negotiated {
     pub(crate) capabilities: Capabilities,
-    /// Whether the handshake skipped its second round trip. The session must then check the capabilities and increment
-    /// the probe counter before its first request.
+    /// Whether the handshake skipped its second round trip. The session must then check the
+    /// capabilities and increment the probe counter before its first request.
     pub(crate) defers_checks: bool,
     pub(crate) subscription: Subscription,
     /// Whether the server sends an invalidation message when the marker changes.
     pub(crate) tracked: bool,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) client_id: Option<u64>,
-    /// For a replicated group with `confirm`: the state and the result of the first confirmation of its primary.
+    /// For a replicated group with `confirm`: the state and the result of the first confirmation of
+    /// its primary.
     pub(crate) confirmation: Option<(Confirming, Verdict)>,
 }
 
@@ -64,8 +66,8 @@ struct Greeting {
     needs_scripts: bool,
 }
 
-/// Runs the handshake. `polls` is the reason why waiters must poll, if that is already known. The connection then does
-/// not subscribe to wake-ups.
+/// Runs the handshake. `polls` is the reason why waiters must poll, if that is already known. The
+/// connection then does not subscribe to wake-ups.
 pub(super) async fn run(
     connection: &MultiplexedConnection,
     settings: &Settings,
@@ -74,16 +76,18 @@ pub(super) async fn run(
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
-    // This precedes the greeting, whose tracking would leave an entry on a replica, where the client cannot rewrite the marker.
+    // This precedes the greeting, whose tracking would leave an entry on a replica, where the
+    // client cannot rewrite the marker.
     if findings.demotion.awaits_primary()
         && read_info(connection, "replication", address).await?.role == Some(Role::Replica)
     {
         return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));
     }
-    // On the client's first connection, incrementing the probe counter can be deferred. There is no earlier value to
-    // compare with, so it could not reveal a rollback.
+    // On the client's first connection, incrementing the probe counter can be deferred. There is no
+    // earlier value to compare with, so it could not reveal a rollback.
     let is_first = findings.run_to_count().is_none() && !findings.has_marker();
-    // Subscribe last. Some servers deliver a pub/sub message like a reply, which would misalign all replies after it.
+    // Subscribe last. Some servers deliver a pub/sub message like a reply, which would misalign all
+    // replies after it.
     let subscribe = async {
         match (pushes, polls) {
             _ if !settings.in_queue => Ok(Subscription::Ready),
@@ -126,12 +130,14 @@ pub(super) async fn run(
 
     let by_version = probe.info.capabilities();
     let sent = settings.clock.now();
-    let lacks_canary = !needs_marker && findings.may_leave_canary() && probe.has_canary == Some(false);
+    let lacks_canary =
+        !needs_marker && findings.may_leave_canary() && probe.has_canary == Some(false);
     let has_set_get = by_version.set_get && findings.has_marker();
     let untested = pushes.filter(|_| matches!(subscription, Subscription::Untested));
     let has_more_to_send = needs_marker || lacks_canary || needs_scripts || untested.is_some();
     let defers_checks = is_first && permissions.allow_scripts() && !has_more_to_send;
-    let mut capabilities = Capabilities { set_get: has_set_get, ..permissions.capabilities(by_version) };
+    let mut capabilities =
+        Capabilities { set_get: has_set_get, ..permissions.capabilities(by_version) };
     if defers_checks {
         settings.node_table.note_round_trip(settings.node, round_trip);
     } else {
@@ -142,22 +148,26 @@ pub(super) async fn run(
                     .run_to_count()
                     .map(|run| counter::increment(connection, settings, run, true).boxed()),
             ),
-            OptionFuture::from(has_set_get.then(|| query(connection, holder_probe(&settings.prefix)))),
+            OptionFuture::from(
+                has_set_get.then(|| query(connection, holder_probe(&settings.prefix))),
+            ),
             query_all(
                 connection,
                 sources().filter(|_| needs_scripts).map(|code| command!("SCRIPT", "LOAD", code)),
             ),
             async {
-                // Check the permissions again, because a user who may run only `EVALSHA` can use scripts now that they
-                // are loaded.
+                // Check the permissions again, because a user who may run only `EVALSHA` can use
+                // scripts now that they are loaded.
                 if needs_scripts && !permissions.allow_scripts() {
-                    permissions = Permissions::check(connection, &settings.prefix, settings.in_queue).await?;
+                    permissions =
+                        Permissions::check(connection, &settings.prefix, settings.in_queue).await?;
                 }
                 permissions.check_native(connection, &settings.prefix, by_version).await
             },
         );
         let test = untested.map(|pushes| pushes.test_without_script(connection, settings, address));
-        let ((_, count, set_get, loaded, checked), tested) = join(checks, OptionFuture::from(test)).await;
+        let ((_, count, set_get, loaded, checked), tested) =
+            join(checks, OptionFuture::from(test)).await;
         subscription = tested.transpose()?.unwrap_or(subscription);
         if matches!(subscription, Subscription::Unproven(_)) {
             return Ok(Negotiated { subscription, ..Negotiated::default() });
@@ -210,7 +220,8 @@ async fn supports_confirm(connection: &MultiplexedConnection) -> RedisResult<boo
     Ok(info.syncs().is_some() && !matches!(wait, Some(Err(error)) if error.code() == Some("ERR")))
 }
 
-/// Fails if the server is a Sentinel, or is a replica although the address should lead to a group's primary.
+/// Fails if the server is a Sentinel, or is a replica although the address should lead to a group's
+/// primary.
 pub(super) async fn check_role(
     connection: &MultiplexedConnection,
     settings: &Settings,
@@ -225,13 +236,16 @@ pub(super) async fn check_role(
     let topology = address.topology();
     Err(Aborted::Unusable(match info.role {
         _ if info.is_sentinel => Failed::misconfigured(
-            "this is a Sentinel, which stores no locks: use one redis+sentinel://host:port/NAME address"
+            "this is a Sentinel, which stores no locks: use one redis+sentinel://host:port/NAME \
+             address"
                 .into(),
         )
         .with_fault(NodeFault::Sentinel),
-        // With Sentinel or cluster discovery, the new primary will soon be found, so retry quickly. A fixed address may
-        // keep leading to the replica, so back off.
-        Some(Role::Replica) if topology.discovery.is_some() => Failed::away("the server is a replica".into()),
+        // With Sentinel or cluster discovery, the new primary will soon be found, so retry quickly.
+        // A fixed address may keep leading to the replica, so back off.
+        Some(Role::Replica) if topology.discovery.is_some() => {
+            Failed::away("the server is a replica".into())
+        }
         Some(Role::Replica) if topology.is_group() => Failed::refused(NOT_THE_PRIMARY.into()),
         _ => return Ok(()),
     }))
@@ -247,8 +261,8 @@ async fn greet(
     let plan = findings.plan(settings, true, resp3);
     let setup = [
         Some(command!("CLIENT", "SETNAME", &settings.client_name)),
-        // `HELLO` returns the connection ID. Pass the protocol version, because some servers would otherwise switch
-        // back to RESP2.
+        // `HELLO` returns the connection ID. Pass the protocol version, because some servers would
+        // otherwise switch back to RESP2.
         Some(command!("HELLO", if resp3 { 3 } else { 2 })),
         // Must precede the probe, because a write ends the tracking of its key.
         marker::occasional_rewrite(settings).filter(|_| plan.tracked),
@@ -258,8 +272,8 @@ async fn greet(
         Some(command!("SCRIPT", "LOAD", "return 1")),
     ];
     let (ping, setup, releases, probe, permissions) = join5(
-        // Send `PING` as a separate query, so that its error is seen even if the server rejects the client with one
-        // error and disconnects.
+        // Send `PING` as a separate query, so that its error is seen even if the server rejects the
+        // client with one error and disconnects.
         query_unproven(connection, command!("PING")),
         query_some(connection, setup),
         query_all(connection, release_probes(&names::none(&settings.prefix))),
@@ -268,7 +282,8 @@ async fn greet(
     )
     .await;
     let ping = match ping? {
-        // LOADING, MASTERDOWN or NOAUTH: the server is not ready, so the other replies do not matter.
+        // LOADING, MASTERDOWN or NOAUTH: the server is not ready, so the other replies do not
+        // matter.
         Err(error) if !is_forbidden(&error) => return Err(error),
         ping => Some(ping),
     };
@@ -284,30 +299,31 @@ async fn greet(
         probe.forbidden.push("CLIENT TRACKING (RESP2 only)");
     }
     let may_load = matches!(load, Some(Ok(_)));
-    // A missing canary script is evidence only if this user may load scripts. Otherwise no client with this user could
-    // have loaded it.
+    // A missing canary script is evidence only if this user may load scripts. Otherwise no client
+    // with this user could have loaded it.
     probe.has_served = probe.has_canary.filter(|_| may_load);
     let has_scripts = permissions.runs_scripts && releases?.iter().all(Result::is_ok);
     let client_id = hello.and_then(|hello| old_connections::number(&hello.ok()?));
     Ok(Greeting { probe, permissions, client_id, needs_scripts: may_load && !has_scripts })
 }
 
-/// Writes the node's marker, if the other nodes' probes already show whether this node is new or has lost data.
-/// Otherwise the session writes it later, and the node cannot vote until then.
+/// Writes the node's marker, if the other nodes' probes already show whether this node is new or
+/// has lost data. Otherwise the session writes it later, and the node cannot vote until then.
 async fn mark(
     connection: &MultiplexedConnection,
     settings: &Settings,
     findings: &mut Findings,
     tracked: bool,
 ) -> RedisResult<()> {
-    // A client without a restart delay ignores the marker's timestamp. It uses the current time, which is the safe
-    // choice for other clients.
+    // A client without a restart delay ignores the marker's timestamp. It uses the current time,
+    // which is the safe choice for other clients.
     let mut adoption = Adoption::Renew;
     if settings.delay.is_some() && !findings.has_marker() {
-        // Limit the wait for the other nodes' probes. Otherwise, with a long connect timeout, one hung node would hold
-        // up this handshake.
+        // Limit the wait for the other nodes' probes. Otherwise, with a long connect timeout, one
+        // hung node would hold up this handshake.
         let limit = settings.stall_timeout().min(LONGEST_CONNECT);
-        adoption = settings.node_table.adopt_within(settings.node, limit / 2, &settings.clock).await;
+        adoption =
+            settings.node_table.adopt_within(settings.node, limit / 2, &settings.clock).await;
         if adoption == Adoption::Renew {
             tokio::time::sleep(CONCURRENT_MARKING_WAIT.min(limit / 4)).await;
         }

@@ -39,11 +39,13 @@ pub(super) struct Connector {
 impl Connector {
     pub(super) fn new(settings: &Settings) -> Self {
         let address = &settings.address;
-        let locator = address.topology().discovery.clone().map(|seeds| Arc::new(Locator::new(seeds)));
+        let locator =
+            address.topology().discovery.clone().map(|seeds| Arc::new(Locator::new(seeds)));
         Self { dialer: Dialer::for_node(address), locator, ..Self::default() }
     }
 
-    /// Makes one attempt. `old_login` has the credentials that the last connection's server has last accepted.
+    /// Makes one attempt. `old_login` has the credentials that the last connection's server has
+    /// last accepted.
     pub(super) async fn connect(
         &mut self,
         settings: &Settings,
@@ -60,9 +62,15 @@ impl Connector {
         let mut interruption = pending().boxed();
         let mut link = loop {
             let login = visit.address(attempt.refusal().and(old_login).unwrap_or(&newest));
+            let step = visit.perform(
+                &attempt,
+                &login,
+                self.resolver.is_pending(),
+                &mut self.dialer,
+                findings,
+            );
             let step =
-                visit.perform(&attempt, &login, self.resolver.is_pending(), &mut self.dialer, findings);
-            let step = select(step.boxed(), &mut interruption).map(|first| first.factor_first().0).boxed();
+                select(step.boxed(), &mut interruption).map(|first| first.factor_first().0).boxed();
             let name = login.endpoint();
             let event = next_event(&attempt, started, &self.resolver, name.as_ref(), step).await;
             match event {
@@ -70,7 +78,9 @@ impl Connector {
                 Event::Resolved(_) => visit.unread.note_progress(),
                 _ => {}
             }
-            attempt.handle(event, started.elapsed()).map_err(|failed| visit.explain(failed, &login))?;
+            attempt
+                .handle(event, started.elapsed())
+                .map_err(|failed| visit.explain(failed, &login))?;
             if let Some(link) = visit.link.take() {
                 break link;
             }

@@ -1,11 +1,13 @@
 //! RESP3 pushes, and the subscription to wake-ups.
 //!
-//! Replies are matched to requests by their order alone. Some servers deliver messages as plain arrays even in RESP3, and each
-//! such message would shift all later replies by one. So a subscribed connection carries requests only after a test message
-//! has arrived as a push. That test needs no numbered `PING`, whose reply such a message would displace.
+//! Replies are matched to requests by their order alone. Some servers deliver messages as plain
+//! arrays even in RESP3, and each such message would shift all later replies by one. So a
+//! subscribed connection carries requests only after a test message has arrived as a push. That
+//! test needs no numbered `PING`, whose reply such a message would displace.
 //!
-//! Redis 7.2+ accepts `PUBLISH` while it loads data, and crashes on a message to its sender if a command or a
-//! module is doing the loading. It refuses scripts at that time, so a script publishes the test message.
+//! Redis 7.2+ accepts `PUBLISH` while it loads data, and crashes on a message to its sender if a
+//! command or a module is doing the loading. It refuses scripts at that time, so a script publishes
+//! the test message.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,9 +29,9 @@ use crate::protocol::lock::message::{Key, Owner, OwnerHex, ServerMessage};
 /// How long after the reply to `PUBLISH` the test message may arrive.
 const TEST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Valkey 9 with many I/O threads splits a message to its own sender from 128 bytes on, and one part then looks like a reply
-/// (valkey-io/valkey#4231). Its default settings split only from 16 KiB on. A test of that length would cost all its users their
-/// wake-ups.
+/// Valkey 9 with many I/O threads splits a message to its own sender from 128 bytes on, and one
+/// part then looks like a reply (valkey-io/valkey#4231). Its default settings split only from
+/// 16 KiB on. A test of that length would cost all its users their wake-ups.
 const TEST_MESSAGE: &[u8] = &[b' '; 256];
 
 /// Publishes the message `ARGV[2]` on the channel `ARGV[1]`.
@@ -51,7 +53,8 @@ pub(crate) enum Subscription {
     Ready,
     /// Wake-ups are unavailable for this reason, so waiters must poll.
     Absent(ServerMessage),
-    /// The connection is subscribed, but the server refused the script. [`Pushes::test_without_script`] decides.
+    /// The connection is subscribed, but the server refused the script.
+    /// [`Pushes::test_without_script`] decides.
     Untested,
     /// The connection is subscribed, but the test message did not arrive as a push. It must not
     /// carry requests.
@@ -72,8 +75,8 @@ impl Pushes {
             match (&push.kind, wake_up(&push)) {
                 (_, Some((owner, key))) => wakeups.heard(node, owner, key),
                 (PushKind::Message, None) => self.test_message.notify_one(),
-                // Pushes and replies are processed in arrival order, so the node's vote is suspended before any later
-                // grant is counted.
+                // Pushes and replies are processed in arrival order, so the node's vote is
+                // suspended before any later grant is counted.
                 (PushKind::Invalidate, _) => node_table.doubt(node),
                 (PushKind::Disconnection, _) => {
                     self.disconnected.store(true, Ordering::SeqCst);
@@ -85,8 +88,8 @@ impl Pushes {
         }
     }
 
-    /// Subscribes to the client's wake-up channel and publishes a test message on it, in one round trip. Replies to
-    /// later commands can be trusted only after this has returned.
+    /// Subscribes to the client's wake-up channel and publishes a test message on it, in one round
+    /// trip. Replies to later commands can be trusted only after this has returned.
     pub(super) async fn subscribe(
         &self,
         connection: &MultiplexedConnection,
@@ -96,8 +99,14 @@ impl Pushes {
         let channel = channel(settings);
         let subscribe = query_unproven(connection, command!("SUBSCRIBE", &channel));
         // Some services reject a script without a key.
-        let publish =
-            command!("EVAL", PUBLISH_SCRIPT, 1, names::none(&settings.prefix), &channel, TEST_MESSAGE);
+        let publish = command!(
+            "EVAL",
+            PUBLISH_SCRIPT,
+            1,
+            names::none(&settings.prefix),
+            &channel,
+            TEST_MESSAGE
+        );
         Ok(match try_join(subscribe, query_unproven(connection, publish)).await? {
             (Err(error), _) => Subscription::Absent(server_error::describe(&error, address)),
             (_, Err(error)) if error.code() == Some("LOADING") => return Err(error),
@@ -106,8 +115,8 @@ impl Pushes {
         })
     }
 
-    /// Publishes the test message with a plain `PUBLISH`. Call it only after a reply has shown that the server is not
-    /// loading.
+    /// Publishes the test message with a plain `PUBLISH`. Call it only after a reply has shown that
+    /// the server is not loading.
     pub(super) async fn test_without_script(
         &self,
         connection: &MultiplexedConnection,
@@ -115,17 +124,21 @@ impl Pushes {
         address: &Address,
     ) -> RedisResult<Subscription> {
         let published =
-            query_unproven(connection, command!("PUBLISH", channel(settings), TEST_MESSAGE)).await?;
+            query_unproven(connection, command!("PUBLISH", channel(settings), TEST_MESSAGE))
+                .await?;
         Ok(self.await_test_message(published, address).await)
     }
 
     async fn await_test_message(&self, published: Response, address: &Address) -> Subscription {
-        let arrives =
-            async || tokio::time::timeout(TEST_MESSAGE_TIMEOUT, self.test_message.notified()).await.is_ok();
+        let arrives = async || {
+            tokio::time::timeout(TEST_MESSAGE_TIMEOUT, self.test_message.notified()).await.is_ok()
+        };
         match published {
             Err(error) => Subscription::Unproven(server_error::describe(&error, address)),
             Ok(Value::Int(1..)) if arrives().await => Subscription::Ready,
-            Ok(_) => Subscription::Unproven("the server does not deliver messages as RESP3 pushes".into()),
+            Ok(_) => Subscription::Unproven(
+                "the server does not deliver messages as RESP3 pushes".into(),
+            ),
         }
     }
 }
@@ -137,7 +150,8 @@ fn channel(settings: &Settings) -> Vec<u8> {
 
 /// Parses a wake-up message into the waiter's owner and the lock's key.
 pub(crate) fn wake_up(push: &PushInfo) -> Option<(Owner, Key)> {
-    let (PushKind::Message, [_, Value::BulkString(payload)]) = (&push.kind, push.data.as_slice()) else {
+    let (PushKind::Message, [_, Value::BulkString(payload)]) = (&push.kind, push.data.as_slice())
+    else {
         return None;
     };
     let (owner, key) = payload.split_at_checked(size_of::<OwnerHex>())?;

@@ -1,4 +1,5 @@
-//! Performs the steps of a connection attempt on one server, and reports each result as an [`Event`]. It repeats nothing.
+//! Performs the steps of a connection attempt on one server, and reports each result as an
+//! [`Event`]. It repeats nothing.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -49,7 +50,8 @@ pub(super) struct Visit<'a> {
     is_first: bool,
     /// The primary, once a group's seeds have named it.
     named: Option<Named>,
-    /// The cluster node IDs that the server has reported on this connection. Empty until the handshake.
+    /// The cluster node IDs that the server has reported on this connection. Empty until the
+    /// handshake.
     members: Vec<Id>,
     pub(super) unread: Arc<Unread>,
     /// The progress of `unread` at the start of the last dial.
@@ -62,9 +64,24 @@ pub(super) struct Visit<'a> {
 }
 
 impl<'a> Visit<'a> {
-    pub(super) fn new(settings: &'a Settings, locator: Option<&'a Arc<Locator>>, is_first: bool) -> Self {
+    pub(super) fn new(
+        settings: &'a Settings,
+        locator: Option<&'a Arc<Locator>>,
+        is_first: bool,
+    ) -> Self {
         let (named, members, unread, dialed_at, pushes, connected, link) = Default::default();
-        Self { settings, locator, is_first, named, members, unread, dialed_at, pushes, connected, link }
+        Self {
+            settings,
+            locator,
+            is_first,
+            named,
+            members,
+            unread,
+            dialed_at,
+            pushes,
+            connected,
+            link,
+        }
     }
 
     /// The destination's address, with the credentials of `login`.
@@ -103,8 +120,9 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Resolves if the visit stalls. It also keeps asking a group's seeds, or a frozen primary would delay the failover by a
-    /// whole timeout. They may be out of date, so their word counts only while the visit makes no progress.
+    /// Resolves if the visit stalls. It also keeps asking a group's seeds, or a frozen primary
+    /// would delay the failover by a whole timeout. They may be out of date, so their word counts
+    /// only while the visit makes no progress.
     pub(super) fn interruption(&self, login: &Address) -> impl Future<Output = Event> + use<'a> {
         let Self { settings, locator, .. } = *self;
         let (named, unread, login) = (self.named.clone(), self.unread.clone(), login.clone());
@@ -133,14 +151,18 @@ impl<'a> Visit<'a> {
         self.members.clear();
         self.dialed_at = self.unread.progress();
         self.pushes = target.hello_error.is_none().then(Arc::default);
-        let protocol = if self.pushes.is_some() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
+        let protocol =
+            if self.pushes.is_some() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
         let config = config(self.settings, self.pushes.as_ref());
         let info = login.with_protocol(protocol);
-        let opened = dialer.open(options, info, &target.addresses, config, &self.unread).boxed().await;
-        // A Sentinel rejects `SELECT`, which ends the attempt before the handshake's check of the role.
+        let opened =
+            dialer.open(options, info, &target.addresses, config, &self.unread).boxed().await;
+        // A Sentinel rejects `SELECT`, which ends the attempt before the handshake's check of the
+        // role.
         if !target.requires_run_id() && opened.as_ref().is_err_and(lacks_select) {
             let (user, password) = login.credentials();
-            let mut brief = open_brief(options, &login.with_login(user, password), &target.addresses).await?;
+            let mut brief =
+                open_brief(options, &login.with_login(user, password), &target.addresses).await?;
             let info = brief.io.run(read_info(&brief.connection, "server", login)).await?;
             brief.io.run(check_role(&brief.connection, self.settings, login, &info)).await?;
         }
@@ -153,37 +175,57 @@ impl<'a> Visit<'a> {
         Ok(Event::Sighted(target.addresses.iter().map(|address| (*address, sighting)).collect()))
     }
 
-    async fn greet(&mut self, findings: &mut Findings, login: &Address, target: &Target) -> Performed {
+    async fn greet(
+        &mut self,
+        findings: &mut Findings,
+        login: &Address,
+        target: &Target,
+    ) -> Performed {
         let Some(mut connected) = self.connected.take() else { return pending().await };
         let Connected { connection, io, peer, .. } = &mut connected;
         if let Some(named) = self.named.as_ref().filter(|_| login.topology().is_cluster()) {
             self.members = io.run(members(connection, &named.seed_ids)).await?;
         }
         let (pushes, polls) = (self.pushes.take(), target.wakeup_error.clone());
-        let exchange = exchange::run(connection, self.settings, login, findings, pushes.as_deref(), polls);
+        let exchange =
+            exchange::run(connection, self.settings, login, findings, pushes.as_deref(), polls);
         let negotiated = io.run(exchange.boxed()).await?;
         if let Subscription::Unproven(reason) = negotiated.subscription {
             return Ok(Event::Failed(Setback::NoWakeups, Failed::refused(reason)));
         }
-        // If the `redis` crate drives the connection, it has also opened it, and cannot be given an address.
-        let address = peer.as_ref().filter(|_| io.is_inline()).and_then(|it| it.addresses.first().copied());
+        // If the `redis` crate drives the connection, it has also opened it, and cannot be given an
+        // address.
+        let address =
+            peer.as_ref().filter(|_| io.is_inline()).and_then(|it| it.addresses.first().copied());
         let run = negotiated.run_id.as_ref().map(|run| Id::of(run.as_bytes()));
         let discovered = self.publish_primary();
         let unread = self.unread.clone();
-        self.link = Some(Link { connected, address: login.clone(), unread, pushes, negotiated, discovered });
+        self.link = Some(Link {
+            connected,
+            address: login.clone(),
+            unread,
+            pushes,
+            negotiated,
+            discovered,
+        });
         Ok(Event::Connected(address, run))
     }
 
-    /// Records that the seeds' choice has led to a working primary. `None` if the node has no seeds.
+    /// Records that the seeds' choice has led to a working primary. `None` if the node has no
+    /// seeds.
     fn publish_primary(&mut self) -> Option<Discovered> {
         let Settings { node, node_table, .. } = self.settings;
         let locator = self.locator?.clone();
         let Named { choice, server: primary, .. } = self.named.take()?;
-        // The announced host name has led to a server, so it cannot be an echoed password and is shown unmasked.
+        // The announced host name has led to a server, so it cannot be an echoed password and is
+        // shown unmasked.
         node_table.update_group(*node, |group| group.primary = Some(primary.to_string().into()));
         if !choice.has_majority && self.is_first {
-            Hazard::SeedFailed.report(Details { primary: Some(&primary), ..self.settings.details() }, "no majority of the seeds has named this primary: if the others are down, and one that replied \
-                 has been given to another group, a lock can have two holders");
+            Hazard::SeedFailed.report(
+                Details { primary: Some(&primary), ..self.settings.details() },
+                "no majority of the seeds has named this primary: if the others are down, and one \
+                 that replied has been given to another group, a lock can have two holders",
+            );
         }
         locator.handle_connected(choice, std::mem::take(&mut self.members));
         Some(Discovered { locator, primary })
@@ -196,17 +238,24 @@ impl<'a> Visit<'a> {
 
     fn failed(&self, aborted: Aborted, login: &Address) -> Event {
         let error = match (aborted, self.unread.why()) {
-            (_, Some(too_much)) => return Event::Failed(Setback::Other, Failed::refused(too_much.clone())),
+            (_, Some(too_much)) => {
+                return Event::Failed(Setback::Other, Failed::refused(too_much.clone()));
+            }
             (Aborted::Unusable(failed), None) => return Event::Failed(Setback::Unusable, failed),
             (Aborted::Error(error), None) => error,
         };
         if let (Some(locator), Some(named)) = (self.locator, &self.named)
-            && let Some(server) = redirect(&error, &named.server).filter(|_| login.topology().is_cluster())
+            && let Some(server) =
+                redirect(&error, &named.server).filter(|_| login.topology().is_cluster())
         {
-            // Follow a redirect only from a server that is known to belong to the seeds' cluster. One that has not shown a
-            // required run ID gets no handshake, and so has reported no members.
+            // Follow a redirect only from a server that is known to belong to the seeds' cluster.
+            // One that has not shown a required run ID gets no handshake, and so has reported no
+            // members.
             if named.seed_ids.is_empty() || self.members.is_empty() {
-                return Event::Failed(Setback::Other, Failed::away("it does not own the slot".into()));
+                return Event::Failed(
+                    Setback::Other,
+                    Failed::away("it does not own the slot".into()),
+                );
             }
             locator.redirect_to(Named { server, ..named.clone() });
             return Event::Replaced;
@@ -215,16 +264,19 @@ impl<'a> Visit<'a> {
         Event::Failed(setback(&error, login, self.is_accepted()), failed)
     }
 
-    /// Adds to the attempt's error what a timeout has waited for, and which seed has announced the server.
+    /// Adds to the attempt's error what a timeout has waited for, and which seed has announced the
+    /// server.
     pub(super) fn explain(&self, mut failed: Failed, login: &Address) -> Failed {
         let mut reason = failed.reason.to_string();
         let is_timeout = failed.reason.fault() == NodeFault::Timeout;
         if is_timeout && self.is_accepted() {
-            // The server may be overloaded, and immediate retries from all clients would keep it so.
+            // The server may be overloaded, and immediate retries from all clients would keep it
+            // so.
             failed.failure = Failure::Refused;
             // A plain-text server reads a TLS hello as an incomplete command, and never replies.
             if login.is_tls() && self.is_first {
-                reason += " (does this port speak TLS? servers have one of their own for it, tls-port)";
+                reason +=
+                    " (does this port speak TLS? servers have one of their own for it, tls-port)";
                 failed = failed.with_fault(NodeFault::TlsTimeout);
             } else if self.is_first {
                 failed = failed.with_fault(NodeFault::HandshakeTimeout);
@@ -255,8 +307,9 @@ fn announcement_advice(address: &Address) -> String {
     let scheme = if address.is_tls() { "rediss" } else { "redis" };
     let confirm = address.topology().confirm.unwrap_or(1);
     format!(
-        " (if it has failed, locks resume after its failover. If it runs, but clients need another address for it, as with \
-         published container ports: set {settings}, or give the primary as {scheme}://HOST:PORT?confirm={confirm})"
+        " (if it has failed, locks resume after its failover. If it runs, but clients need \
+         another address for it, as with published container ports: set {settings}, or give the \
+         primary as {scheme}://HOST:PORT?confirm={confirm})"
     )
 }
 
@@ -265,8 +318,9 @@ fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionC
         // The handshake and the session enforce their own timeouts.
         .set_connection_timeout(None)
         .set_response_timeout(None)
-        // The crate's command buffer must never fill up, or calls could be written out of order. A node accepts up to
-        // twice its backlog limit, and twice that leaves room for probes and fallbacks.
+        // The crate's command buffer must never fill up, or calls could be written out of order. A
+        // node accepts up to twice its backlog limit, and twice that leaves room for probes and
+        // fallbacks.
         .set_pipeline_buffer_size(4 * settings.backlog + 16);
     match pushes {
         Some(pushes) => config.set_push_sender(pushes.clone().handler(settings)),

@@ -40,14 +40,21 @@ impl Pipeline<'_> {
             _ if self.capabilities.cannot_batch() => None,
             // A release without a cleanup targets a key known to hold another value, which may be
             // too long to read in a batch.
-            Operation::Release { .. } if can_batch => request.cleanup.as_ref().map(|_| Batch::Releases),
-            Operation::SetFenced { .. } if can_batch && !self.capabilities.no_time => Some(Batch::Counters),
-            Operation::Extend { carry: None, .. } if can_batch && self.capabilities.conditional_expire => {
+            Operation::Release { .. } if can_batch => {
+                request.cleanup.as_ref().map(|_| Batch::Releases)
+            }
+            Operation::SetFenced { .. } if can_batch && !self.capabilities.no_time => {
+                Some(Batch::Counters)
+            }
+            Operation::Extend { carry: None, .. }
+                if can_batch && self.capabilities.conditional_expire =>
+            {
                 Some(Batch::PlainExtensions)
             }
             Operation::Extend { .. } => Some(Batch::Extensions),
             Operation::Set { .. } => {
-                let first = self.batches.calls[Batch::Sets as usize].first().and_then(Call::operation);
+                let first =
+                    self.batches.calls[Batch::Sets as usize].first().and_then(Call::operation);
                 self.set_batching.may_join(&request.operation, first).then_some(Batch::Sets)
             }
             _ => {
@@ -95,7 +102,8 @@ impl Pipeline<'_> {
         }
         let prefix = &self.settings.prefix;
         let mut form = if batch == Batch::Sets { Form::Set } else { Form::Digest };
-        let operations: SmallVec<[_; MAX_BATCH]> = calls.iter().filter_map(Call::operation).collect();
+        let operations: SmallVec<[_; MAX_BATCH]> =
+            calls.iter().filter_map(Call::operation).collect();
         if batch == Batch::Counters {
             for operation in &operations {
                 form = command::form(operation, self.capabilities);
@@ -119,13 +127,16 @@ impl Pipeline<'_> {
         address: &Address,
         at: Instant,
     ) -> Result<(), OutOfSync> {
-        let sets: Vec<_> = replies.by_ref().take(if batch == Batch::Counters { count } else { 0 }).collect();
+        let sets: Vec<_> =
+            replies.by_ref().take(if batch == Batch::Counters { count } else { 0 }).collect();
         let each = match replies.next().ok_or(OutOfSync)? {
             Value::ServerError(error) => {
                 self.batches.is_loaded[batch as usize] = false;
                 match (batch, error.code()) {
                     (Batch::Extensions, code) => self.capabilities.one_slot |= code == "CROSSSLOT",
-                    (_, code) => self.capabilities.batches &= !matches!(code, "ERR" | "NOPERM" | "CROSSSLOT"),
+                    (_, code) => {
+                        self.capabilities.batches &= !matches!(code, "ERR" | "NOPERM" | "CROSSSLOT")
+                    }
                 }
                 Vec::new()
             }
@@ -135,9 +146,11 @@ impl Pipeline<'_> {
         let mut each = each.into_iter();
         for _ in 0..count {
             match (sets.next(), each.next()) {
-                (Some(set), raised) => self.handle_reply(command::counted_set(set, raised), address, at)?,
-                // The script failed as a whole, or returned this key's error as text. Releases and extensions are
-                // idempotent, so the call is repeated alone and gets its own error.
+                (Some(set), raised) => {
+                    self.handle_reply(command::counted_set(set, raised), address, at)?
+                }
+                // The script failed as a whole, or returned this key's error as text. Releases and
+                // extensions are idempotent, so the call is repeated alone and gets its own error.
                 (None, None | Some(Value::BulkString(_))) => match self.pending.pop_front() {
                     Some(Pending::Call(call, _)) => self.send(call),
                     _ => return Err(OutOfSync),

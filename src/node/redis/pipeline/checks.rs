@@ -1,7 +1,8 @@
 //! Capability checks that are deferred from the handshake, to share a round trip with the first
 //! requests.
 //!
-//! They are the first commands in the pipeline, so their results are known before the reply to any request is read.
+//! They are the first commands in the pipeline, so their results are known before the reply to any
+//! request is read.
 
 use redis::Value;
 
@@ -37,7 +38,9 @@ impl Pipeline<'_> {
                 self.distrusts_set_get = !matches!(reply, Value::BulkString(_));
                 self.capabilities.set_get &= !self.distrusts_set_get;
             }
-            Check::NativeDelete if reply.extract_error().is_err_and(|error| is_forbidden(&error)) => {
+            Check::NativeDelete
+                if reply.extract_error().is_err_and(|error| is_forbidden(&error)) =>
+            {
                 self.capabilities.delete = None;
             }
             Check::NativeDelete => {}

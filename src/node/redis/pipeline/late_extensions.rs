@@ -52,7 +52,9 @@ impl LateExtensions {
     /// Downgrades a granted extension or claim to "unknown" if a shorter one may still overwrite
     /// it.
     pub(crate) fn qualify(&self, operation: &Operation, reply: Reply) -> Reply {
-        let (Some((owner, ttl)), Reply::Granted) = (owner_and_ttl(operation), &reply) else { return reply };
+        let (Some((owner, ttl)), Reply::Granted) = (owner_and_ttl(operation), &reply) else {
+            return reply;
+        };
         let shortest = self.owners.get(&owner).copied().into_iter().chain(self.overflow).min();
         if shortest.is_some_and(|shortest| shortest < ttl) {
             let why: ServerMessage =
@@ -65,7 +67,9 @@ impl LateExtensions {
 
 fn owner_and_ttl(operation: &Operation) -> Option<(Owner, Ttl)> {
     match operation {
-        Operation::Extend { owner, ttl, .. } | Operation::Claim { owner, ttl, .. } => Some((*owner, *ttl)),
+        Operation::Extend { owner, ttl, .. } | Operation::Claim { owner, ttl, .. } => {
+            Some((*owner, *ttl))
+        }
         _ => None,
     }
 }
@@ -79,8 +83,15 @@ mod tests {
     use crate::protocol::lock::message::Key;
 
     fn extend(byte: u8, seconds: u64) -> Operation {
-        let ttl = Ttl::new(Duration::from_secs(seconds), Drift::default(), Duration::from_secs(100)).unwrap();
-        Operation::Extend { key: Key::new(&b"k"[..]), owner: Owner::from_bytes([byte; 16]), ttl, carry: None }
+        let ttl =
+            Ttl::new(Duration::from_secs(seconds), Drift::default(), Duration::from_secs(100))
+                .unwrap();
+        Operation::Extend {
+            key: Key::new(&b"k"[..]),
+            owner: Owner::from_bytes([byte; 16]),
+            ttl,
+            carry: None,
+        }
     }
 
     fn is_granted(late: &LateExtensions, operation: &Operation) -> bool {

@@ -19,7 +19,12 @@ pub(crate) struct LongValues {
 impl LongValues {
     /// Records the end of a connection. It takes two in a row that end during a `SET … GET`, on the
     /// same server run, since a single one could be a restart.
-    pub(crate) fn handle_end(&mut self, run_id: Option<Arc<str>>, lived: Duration, was_fetching: bool) {
+    pub(crate) fn handle_end(
+        &mut self,
+        run_id: Option<Arc<str>>,
+        lived: Duration,
+        was_fetching: bool,
+    ) {
         let before = std::mem::replace(&mut self.suspected, was_fetching.then_some(run_id));
         self.are_present |= was_fetching && lived < SHORT_LIVED && before == self.suspected;
     }

@@ -1,4 +1,5 @@
-//! The request pipeline of one connection: encodes calls, matches replies to them by order, and falls back to other forms.
+//! The request pipeline of one connection: encodes calls, matches replies to them by order, and
+//! falls back to other forms.
 //!
 //! The pipeline owns each call until its reply arrives, even if the caller has been dropped.
 
@@ -75,12 +76,13 @@ pub(super) struct Pipeline<'a> {
     settings: &'a Settings,
     pub(super) capabilities: Capabilities,
     pub(super) late: &'a mut LateExtensions,
-    /// Set when a reply suggests that the server's role has changed, or that it has begun or ceased to refuse writes.
+    /// Set when a reply suggests that the server's role has changed, or that it has begun or ceased
+    /// to refuse writes.
     pub(super) wants_probe: bool,
     /// What acquires have shown since the session last took this.
     pub(super) lock_replies: LockReplies,
-    /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to that command is then no
-    /// proof of a grant.
+    /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to
+    /// that command is then no proof of a grant.
     distrusts_set_get: bool,
     wire: Wire,
     pending: VecDeque<Pending>,
@@ -164,21 +166,24 @@ impl<'a> Pipeline<'a> {
             .count()
     }
 
-    /// Asks the server to close the connection after all earlier commands. Any user may. If the client closed
-    /// it instead, the server would stop reading at the first reply that it cannot deliver, and miss the later releases.
+    /// Asks the server to close the connection after all earlier commands. Any user may. If the
+    /// client closed it instead, the server would stop reading at the first reply that it cannot
+    /// deliver, and miss the later releases.
     pub(super) fn quit(&mut self) {
         self.wire.next.add_command(command!("QUIT"));
         self.wire.flush_last();
     }
 
-    /// Repeats the unanswered releases, with each script's text on its first use, in case the server has lost its scripts.
-    /// This is for a connection whose replies will never be read. The text comes last, because an exit may cut a long
-    /// write short.
+    /// Repeats the unanswered releases, with each script's text on its first use, in case the
+    /// server has lost its scripts. This is for a connection whose replies will never be read. The
+    /// text comes last, because an exit may cut a long write short.
     pub(super) fn repeat_releases_as_text(&mut self) {
         let mut loaded = Vec::new();
         for pending in &self.pending {
             let Pending::Call(call, Form::Digest) = pending else { continue };
-            let Some(release) = call.operation().filter(|operation| operation.releases()) else { continue };
+            let Some(release) = call.operation().filter(|operation| operation.releases()) else {
+                continue;
+            };
             let digest = command::digest(release);
             let mut form = Form::Digest;
             if !loaded.contains(&digest) {
@@ -201,8 +206,8 @@ impl<'a> Pipeline<'a> {
                 self.settings.clock.now(),
             ),
             (None, Form::Digest) => {
-                // A release that checks for waiters is a script anyway. The hand-over script costs no more if
-                // nobody waits, and otherwise saves the waiter a round trip.
+                // A release that checks for waiters is a script anyway. The hand-over script costs
+                // no more if nobody waits, and otherwise saves the waiter a round trip.
                 call.hand_over_at_once();
                 self.send_as(call, Form::Digest);
             }
@@ -210,9 +215,12 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    /// Adds the server's own words to the client's reason for not sending, since a quota can look like a lack of scripts.
+    /// Adds the server's own words to the client's reason for not sending, since a quota can look
+    /// like a lack of scripts.
     fn with_write_refusal(&self, why: ServerMessage) -> ServerMessage {
-        let Some(refusal) = self.settings.node_table.refusal(self.settings.node) else { return why };
+        let Some(refusal) = self.settings.node_table.refusal(self.settings.node) else {
+            return why;
+        };
         if self.capabilities.refuses_all_locks().as_ref() == Some(&refusal) {
             return why;
         }
@@ -231,14 +239,19 @@ impl<'a> Pipeline<'a> {
         let Some(operation) = call.operation() else { return };
         let mut first = command::with_room_for(operation, form);
         command::encode(&mut first, operation, form, &self.settings.prefix);
-        // A scan reads the application's strings too, and must not make them look recently used. The client's own keys
-        // should, so the setting lasts for this command only.
+        // A scan reads the application's strings too, and must not make them look recently used.
+        // The client's own keys should, so the setting lasts for this command only.
         let spares_keys = self.capabilities.no_touch
             && matches!(operation, Operation::Auxiliary { request: Auxiliary::Scan { .. }, .. });
         if spares_keys {
             self.push_no_touch("ON");
         }
-        command::add_rest(self.wire.next.add_command(first), operation, form, &self.settings.prefix);
+        command::add_rest(
+            self.wire.next.add_command(first),
+            operation,
+            form,
+            &self.settings.prefix,
+        );
         self.pending.push_back(Pending::Call(call, form));
         if spares_keys {
             self.push_no_touch("OFF");
@@ -258,20 +271,26 @@ impl<'a> Pipeline<'a> {
         self.wire.waiting_since()
     }
 
-    /// The replies to the oldest write, for [`Pipeline::handle_replies`] or [`Pipeline::handle_refused_ping`].
+    /// The replies to the oldest write, for [`Pipeline::handle_replies`] or
+    /// [`Pipeline::handle_refused_ping`].
     pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<RedisResult<Replies>> {
         self.wire.poll_replies(cx)
     }
 
     /// Matches each reply to its request, and masks the password of `address` in it.
-    pub(super) fn handle_replies(&mut self, replies: Vec<Value>, address: &Address) -> Result<(), OutOfSync> {
+    pub(super) fn handle_replies(
+        &mut self,
+        replies: Vec<Value>,
+        address: &Address,
+    ) -> Result<(), OutOfSync> {
         let mut replies = replies.into_iter();
         let at = self.settings.clock.now();
         let is_count = |reply: &Value| matches!(reply, Value::Int(_) | Value::ServerError(_));
         while let Some(reply) = replies.next() {
             match self.pending.front() {
                 Some(&Pending::Call(_, form)) if form.commands() > 1 => {
-                    let rest: SmallVec<[Value; 3]> = replies.by_ref().take(form.commands() - 1).collect();
+                    let rest: SmallVec<[Value; 3]> =
+                        replies.by_ref().take(form.commands() - 1).collect();
                     if !rest.iter().all(is_count) {
                         return Err(OutOfSync);
                     }
@@ -289,7 +308,8 @@ impl<'a> Pipeline<'a> {
                     }
                     Some(Pending::Check(check)) => self.handle_check(&check, reply),
                     Some(Pending::Housekeeping) if is_count(&reply) => {}
-                    Some(Pending::Setting) if matches!(reply, Value::Okay | Value::ServerError(_)) => {}
+                    Some(Pending::Setting)
+                        if matches!(reply, Value::Okay | Value::ServerError(_)) => {}
                     Some(Pending::Lists(time))
                         if matches!(reply, Value::Array(_) | Value::ServerError(_)) =>
                     {
@@ -312,7 +332,12 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Completes or resends the oldest pending call.
-    fn handle_reply(&mut self, reply: Value, address: &Address, at: Instant) -> Result<(), OutOfSync> {
+    fn handle_reply(
+        &mut self,
+        reply: Value,
+        address: &Address,
+        at: Instant,
+    ) -> Result<(), OutOfSync> {
         let Some(Pending::Call(mut call, form)) = self.pending.pop_front() else {
             return Err(OutOfSync);
         };
@@ -329,12 +354,19 @@ impl<'a> Pipeline<'a> {
 
     /// Decides whether a reply completes its call or needs a resend. Returns `None` if it is
     /// malformed.
-    fn interpret(&mut self, call: &Call, form: Form, value: Value, address: &Address) -> Option<Next> {
+    fn interpret(
+        &mut self,
+        call: &Call,
+        form: Form,
+        value: Value,
+        address: &Address,
+    ) -> Option<Next> {
         let operation = call.operation()?;
         if form == Form::Text {
             self.reloads.handle_reply(operation);
         }
-        if let Some(expire) = command::expire_new_counter(operation, &value, &self.settings.prefix) {
+        if let Some(expire) = command::expire_new_counter(operation, &value, &self.settings.prefix)
+        {
             self.push_housekeeping(expire);
         }
         let value = match server_error::read(Ok(value)).ok()? {
@@ -347,8 +379,8 @@ impl<'a> Pipeline<'a> {
         if let Some(next) = self.after_failed_check(form, call.may_repeat()) {
             return Some(next);
         }
-        if let Some(form) =
-            command::next_form(operation, form, &value, self.capabilities).filter(|_| call.may_repeat())
+        if let Some(form) = command::next_form(operation, form, &value, self.capabilities)
+            .filter(|_| call.may_repeat())
         {
             return Some(Next::Resend(form));
         }
@@ -383,7 +415,11 @@ impl<'a> Pipeline<'a> {
             error.fault().stops_all_writes() || (form.only_creates() && error.lacks("SET"));
         self.wants_probe |=
             may_stop_all_locks && !self.settings.node_table.refuses_writes(self.settings.node);
-        Next::Finish(command::with_earlier_form(operation, form, command::decode_error(form, error)))
+        Next::Finish(command::with_earlier_form(
+            operation,
+            form,
+            command::decode_error(form, error),
+        ))
     }
 
     fn finish(&mut self, call: &mut Call, reply: Reply, at: Instant) {
@@ -392,7 +428,8 @@ impl<'a> Pipeline<'a> {
             self.set_batching.handle_reply(operation, &reply);
             self.lock_replies.handle_reply(operation, &reply);
             if operation.creates() && reply.is_granted() {
-                // A grant suggests that a replica has been promoted, or that a full node has room again.
+                // A grant suggests that a replica has been promoted, or that a full node has room
+                // again.
                 self.wants_probe |= node_table.last_eligibility(*node) == Eligibility::Replica
                     || node_table.refuses_writes(*node);
             }
@@ -407,6 +444,8 @@ impl<'a> Pipeline<'a> {
 
     /// Whether a `SET … GET` is in flight.
     pub(super) fn fetches_holder(&self) -> bool {
-        self.pending.iter().any(|pending| matches!(pending, Pending::Call(_, form) if form.asks_for_holder()))
+        self.pending
+            .iter()
+            .any(|pending| matches!(pending, Pending::Call(_, form) if form.asks_for_holder()))
     }
 }

@@ -1,4 +1,5 @@
-//! Tests `MSETEX`, and applies its reply to each set of a batch. [`SetBatching`] makes the decisions.
+//! Tests `MSETEX`, and applies its reply to each set of a batch. [`SetBatching`] makes the
+//! decisions.
 //!
 //! [`SetBatching`]: crate::protocol::nodes::set_batching::SetBatching
 
@@ -36,9 +37,11 @@ impl Pipeline<'_> {
         tracing::trace!(node = %self.settings.node, ?outcome, "batch of sets");
         self.set_batching.handle_batch(&outcome);
         for _ in 0..count {
-            let Some(Pending::Call(mut call, _)) = self.pending.pop_front() else { return Err(OutOfSync) };
-            // If the owner is released after this check, the release is still in the inbox, and so is
-            // written after the set.
+            let Some(Pending::Call(mut call, _)) = self.pending.pop_front() else {
+                return Err(OutOfSync);
+            };
+            // If the owner is released after this check, the release is still in the inbox, and so
+            // is written after the set.
             match outcome.reply_to_set(call.may_repeat()) {
                 Some(reply) => self.finish(&mut call, reply, at),
                 None => self.send(call),
@@ -50,5 +53,7 @@ impl Pipeline<'_> {
 
 /// What the reply to an `MSETEX` means; `None` if it is malformed.
 fn outcome(reply: Value, address: &Address) -> Option<Outcome> {
-    decode_multi_set(server_error::read(Ok(reply)).ok()?.map_err(|error| error.without_password(address)))
+    decode_multi_set(
+        server_error::read(Ok(reply)).ok()?.map_err(|error| error.without_password(address)),
+    )
 }

@@ -1,16 +1,17 @@
-//! Sends the text of a script that the server has lost only once, however many calls in flight need it.
+//! Sends the text of a script that the server has lost only once, however many calls in flight need
+//! it.
 
 use crate::node::redis::command::{self, Form};
 use crate::protocol::lock::message::Operation;
 
-/// The digests of the scripts that were sent again since the pipeline was last empty, and whether the text has been
-/// answered.
+/// The digests of the scripts that were sent again since the pipeline was last empty, and whether
+/// the text has been answered.
 #[derive(Default)]
 pub(super) struct Reloads(Vec<(Option<&'static str>, bool)>);
 
 impl Reloads {
-    /// The form in which to repeat an operation after `NOSCRIPT`. A digest is enough behind a text in flight. If the
-    /// script is still missing after that text, the server may never keep it.
+    /// The form in which to repeat an operation after `NOSCRIPT`. A digest is enough behind a text
+    /// in flight. If the script is still missing after that text, the server may never keep it.
     pub(super) fn form(&mut self, operation: &Operation) -> Form {
         match self.is_answered(operation).copied() {
             Some(false) => return Form::Digest,

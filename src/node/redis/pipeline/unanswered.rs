@@ -1,4 +1,5 @@
-//! Fails the calls that get no usable reply. Their outcome is unknown, since the server may have executed them.
+//! Fails the calls that get no usable reply. Their outcome is unknown, since the server may have
+//! executed them.
 
 use redis::{RedisError, Value};
 
@@ -22,7 +23,11 @@ impl Pipeline<'_> {
     }
 
     /// Fails the calls and checks of the oldest write, whose `PING` got this error.
-    pub(in crate::node::redis) fn handle_refused_ping(&mut self, error: &RedisError, address: &Address) {
+    pub(in crate::node::redis) fn handle_refused_ping(
+        &mut self,
+        error: &RedisError,
+        address: &Address,
+    ) {
         let reason = server_error::describe(error, address);
         while let Some(pending) = self.pending.pop_front() {
             match pending {
@@ -30,7 +35,10 @@ impl Pipeline<'_> {
                 Pending::Call(call, form) => self.fail(call, form, Unknown::Error(reason.clone())),
                 Pending::Check(check) => self.handle_check(&check, Value::Nil),
                 Pending::MultiSetProbe => self.handle_multi_set_probe(Value::Nil, address),
-                Pending::Batch(..) | Pending::Housekeeping | Pending::Setting | Pending::Lists(_) => {}
+                Pending::Batch(..)
+                | Pending::Housekeeping
+                | Pending::Setting
+                | Pending::Lists(_) => {}
             }
         }
         // A script's text may have been in this write.

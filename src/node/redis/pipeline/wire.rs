@@ -38,13 +38,19 @@ pub(super) struct Wire {
     /// The commands collected for the next write.
     pub(super) next: Pipeline,
     writes: VecDeque<Write>,
-    /// That of the latest write. Only the first is drawn, since a session can outlive its thread's random generator.
+    /// That of the latest write. Only the first is drawn, since a session can outlive its thread's
+    /// random generator.
     ping: NumberedPing,
 }
 
 impl Wire {
     pub(super) fn new(connection: MultiplexedConnection) -> Self {
-        Self { connection, next: Pipeline::new(), writes: VecDeque::new(), ping: NumberedPing::new() }
+        Self {
+            connection,
+            next: Pipeline::new(),
+            writes: VecDeque::new(),
+            ping: NumberedPing::new(),
+        }
     }
 
     /// Queues the collected commands on the connection, followed by a numbered `PING`.
@@ -54,7 +60,8 @@ impl Wire {
         self.write();
     }
 
-    /// Queues the collected commands as the connection's last ones. Their replies are never read, so they need no `PING`.
+    /// Queues the collected commands as the connection's last ones. Their replies are never read,
+    /// so they need no `PING`.
     pub(super) fn flush_last(&mut self) {
         if !self.next.is_empty() {
             self.write();
@@ -66,10 +73,13 @@ impl Wire {
         let commands = std::mem::replace(&mut self.next, next);
         let mut connection = self.connection.clone();
         let mut replies: BoxFuture<'static, _> =
-            Box::pin(async move { connection.send_packed_commands(&commands, 0, commands.len()).await });
+            Box::pin(
+                async move { connection.send_packed_commands(&commands, 0, commands.len()).await },
+            );
         // The first poll can complete if the connection is dead, or its driver runs on another
         // thread.
-        if let Poll::Ready(result) = replies.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        if let Poll::Ready(result) = replies.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
             replies = Box::pin(std::future::ready(result));
         }
         self.writes.push_back(Write { replies, ping: self.ping, sent: TokioInstant::now() });
@@ -82,7 +92,9 @@ impl Wire {
 
     /// The replies to the oldest write.
     pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<RedisResult<Replies>> {
-        let Some(Write { replies, ping, sent }) = self.writes.front_mut() else { return Poll::Pending };
+        let Some(Write { replies, ping, sent }) = self.writes.front_mut() else {
+            return Poll::Pending;
+        };
         let result = ready!(replies.as_mut().poll(cx));
         let result = result.map(|values| Replies { values: ping.verify(values), sent: *sent });
         self.writes.pop_front();

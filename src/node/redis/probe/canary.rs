@@ -75,7 +75,8 @@ mod tests {
     fn only_noscript_proves_that_the_canary_is_missing() {
         let replies = ["$1\r\nx", "-NOSCRIPT no such script", "-NOPERM evalsha"].map(|text| {
             is_loaded(
-                &redis::parse_redis_value(format!("{text}\r\n").as_bytes()).and_then(Value::extract_error),
+                &redis::parse_redis_value(format!("{text}\r\n").as_bytes())
+                    .and_then(Value::extract_error),
             )
         });
         assert_eq!(replies, [Some(true), Some(false), None]);

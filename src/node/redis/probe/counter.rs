@@ -35,7 +35,8 @@ pub(crate) async fn increment(
     prune: bool,
 ) -> RedisResult<Count> {
     let name = names::probe_counters(&settings.prefix);
-    let commands = [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
+    let commands =
+        [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
     let [count, runs] = query_some(connection, commands).await?;
     let received = settings.clock.now();
     let writes = match &count {

@@ -56,7 +56,10 @@ impl ServerHazards {
              its address"
                 .into()
         } else {
-            format!("add confirm={} to the query of its address, or confirm=0", replicas.div_ceil(2))
+            format!(
+                "add confirm={} to the query of its address, or confirm=0",
+                replicas.div_ceil(2)
+            )
         };
         let message = format!(
             "this node has replicas, so a failover can give a lock two holders: {advice} to \
@@ -70,7 +73,8 @@ impl ServerHazards {
         let advice = if is_info_forbidden {
             "allow INFO, or add confirm=0 to the query of its address if it has none"
         } else {
-            "its INFO hides replication; add confirm=0 to the query of its address to accept the risk"
+            "its INFO hides replication; add confirm=0 to the query of its address to accept the \
+             risk"
         };
         let message = format!(
             "cannot check this node for replicas, with which a failover can give a lock two \

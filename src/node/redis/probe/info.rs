@@ -38,7 +38,8 @@ pub(crate) struct Info {
     pub(crate) fsync: Option<Arc<str>>,
     /// Whether the append-only file is also synced during a rewrite.
     syncs_in_rewrite: bool,
-    /// How many commands failed while the server loaded its append-only file or replicated. Each may be a lost write.
+    /// How many commands failed while the server loaded its append-only file or replicated. Each
+    /// may be a lost write.
     replay_errors: Option<u64>,
     /// Whether it is a node of a cluster, so that the keys of one command must share a slot.
     cluster: bool,
@@ -112,14 +113,17 @@ impl Info {
             }
         }
         if let Some(seconds) = seconds {
-            // The server counts from the whole second in which it started to the current whole second. Adding the current
-            // fraction lets all clients find the same start. Kvrocks reads its clock separately for the two fields.
+            // The server counts from the whole second in which it started to the current whole
+            // second. Adding the current fraction lets all clients find the same start. Kvrocks
+            // reads its clock separately for the two fields.
             let fraction = time.filter(|_| self.kvrocks.is_none()).unwrap_or(0) % 1_000_000;
-            self.uptime = Some(Duration::from_secs(seconds).saturating_add(Duration::from_micros(fraction)));
+            self.uptime =
+                Some(Duration::from_secs(seconds).saturating_add(Duration::from_micros(fraction)));
         }
     }
 
-    /// Whether the server may be a primary with replicas, although it lists none. Azure Cache reports only its role.
+    /// Whether the server may be a primary with replicas, although it lists none. Azure Cache
+    /// reports only its role.
     pub(crate) fn may_hide_replicas(&self) -> bool {
         match self.role {
             Some(Role::Primary) => self.replicas.is_empty() && self.replica_count != Some(0),
@@ -140,14 +144,20 @@ impl Info {
             _ => None,
         };
         let pairs: Vec<(Option<String>, Option<String>)> = match config {
-            Value::Map(pairs) => pairs.iter().map(|(name, value)| (text(name), text(value))).collect(),
-            Value::Array(flat) => flat.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect(),
+            Value::Map(pairs) => {
+                pairs.iter().map(|(name, value)| (text(name), text(value))).collect()
+            }
+            Value::Array(flat) => {
+                flat.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
+            }
             _ => return,
         };
         for pair in pairs {
             match (pair.0.as_deref(), pair.1.as_deref()) {
                 (Some("appendfsync"), Some(value)) => self.fsync = Some(word(value)),
-                (Some("no-appendfsync-on-rewrite"), Some(value)) => self.syncs_in_rewrite = value == "no",
+                (Some("no-appendfsync-on-rewrite"), Some(value)) => {
+                    self.syncs_in_rewrite = value == "no"
+                }
                 _ => {}
             }
         }
@@ -155,35 +165,50 @@ impl Info {
 
     /// Masks the node's password in the text fields.
     pub(crate) fn redact(&mut self, address: &Address) {
-        let words =
-            [&mut self.run_id, &mut self.replication, &mut self.former, &mut self.eviction, &mut self.fsync];
-        let listed = self.replicas.iter_mut().map(|replica| &mut replica.address).chain(&mut self.groups);
+        let words = [
+            &mut self.run_id,
+            &mut self.replication,
+            &mut self.former,
+            &mut self.eviction,
+            &mut self.fsync,
+        ];
+        let listed =
+            self.replicas.iter_mut().map(|replica| &mut replica.address).chain(&mut self.groups);
         for word in words.into_iter().flatten().chain(listed).filter(|_| address.has_password()) {
             *word = address.redact(word);
         }
     }
 
-    /// Whether the server syncs every write to disk before the reply, and has loaded all of them at its start.
+    /// Whether the server syncs every write to disk before the reply, and has loaded all of them at
+    /// its start.
     ///
-    /// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that user may not write.
+    /// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that
+    /// user may not write.
     pub(crate) fn is_durable(&self) -> bool {
         let syncs = self.append_only == Some(true) && self.fsync.as_deref() == Some("always");
         syncs && self.syncs_in_rewrite && self.replay_errors == Some(0)
     }
 
     pub(crate) fn capabilities(&self) -> Capabilities {
-        let at_least =
-            |version: Option<Version>, (major, minor): (u16, u16)| version >= Some((major, minor, 0));
+        let at_least = |version: Option<Version>, (major, minor): (u16, u16)| {
+            version >= Some((major, minor, 0))
+        };
         let delete = if self.valkey.is_some() {
             at_least(self.valkey, (9, 0)).then_some(NativeDelete::Delifeq)
         } else {
             at_least(self.redis, (8, 4)).then_some(NativeDelete::Delex)
         };
         // Every Valkey reports a Redis version of 7.2 or newer here.
-        let set_ifeq =
-            if self.valkey.is_some() { at_least(self.valkey, (8, 1)) } else { at_least(self.redis, (8, 4)) };
-        let multi_set =
-            if self.valkey.is_some() { at_least(self.valkey, (9, 1)) } else { at_least(self.redis, (8, 4)) };
+        let set_ifeq = if self.valkey.is_some() {
+            at_least(self.valkey, (8, 1))
+        } else {
+            at_least(self.redis, (8, 4))
+        };
+        let multi_set = if self.valkey.is_some() {
+            at_least(self.valkey, (9, 1))
+        } else {
+            at_least(self.redis, (8, 4))
+        };
         Capabilities {
             multi_set,
             set_get: at_least(self.redis, (7, 0)),
@@ -290,16 +315,37 @@ mod tests {
             ("redis_version:7.0.15\r\n", true, None, false),
             ("redis_version:8.2.1\r\n", true, None, false),
             ("redis_version:8.4.0\r\n", true, Some(NativeDelete::Delex), true),
-            ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.3\r\n", true, None, false),
-            ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.1.3\r\n", true, None, true),
-            ("redis_version:7.2.4\r\nvalkey_version:9.0.1\r\n", true, Some(NativeDelete::Delifeq), true),
-            ("redis_version:7.2.4\r\nvalkey_version:9.1.0\r\n", true, Some(NativeDelete::Delifeq), true),
+            (
+                "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.3\r\n",
+                true,
+                None,
+                false,
+            ),
+            (
+                "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.1.3\r\n",
+                true,
+                None,
+                true,
+            ),
+            (
+                "redis_version:7.2.4\r\nvalkey_version:9.0.1\r\n",
+                true,
+                Some(NativeDelete::Delifeq),
+                true,
+            ),
+            (
+                "redis_version:7.2.4\r\nvalkey_version:9.1.0\r\n",
+                true,
+                Some(NativeDelete::Delifeq),
+                true,
+            ),
             ("", false, None, false),
             ("redis_version:nonsense\r\n", false, None, false),
         ];
         for (text, set_get, delete, set_ifeq) in cases {
             let multi_set = text.contains(":8.4.") || text.contains(":9.1.");
-            let expected = Capabilities { set_get, delete, set_ifeq, multi_set, ..Capabilities::default() };
+            let expected =
+                Capabilities { set_get, delete, set_ifeq, multi_set, ..Capabilities::default() };
             assert_eq!(info(text).capabilities(), expected, "{text}");
         }
         assert!(info("redis_version:7.0.15\r\nredis_mode:cluster\r\n").capabilities().one_slot);
@@ -325,7 +371,10 @@ mod tests {
             info.is_durable()
         };
         let good = config("always", "no");
-        let map = Value::Map(vec![(good[0].clone(), good[1].clone()), (good[2].clone(), good[3].clone())]);
+        let map = Value::Map(vec![
+            (good[0].clone(), good[1].clone()),
+            (good[2].clone(), good[3].clone()),
+        ]);
         let good = Value::Array(good.to_vec());
 
         assert!(is_durable("aof_enabled:1\r\n", &good) && is_durable("aof_enabled:1\r\n", &map));
@@ -338,9 +387,11 @@ mod tests {
     #[test]
     fn durability_requires_a_replay_without_errors() {
         let config = ["no-appendfsync-on-rewrite", "no", "appendfsync", "always"].map(bulk);
-        for (stats, expected) in
-            [("unexpected_error_replies:0", true), ("unexpected_error_replies:2", false), ("", false)]
-        {
+        for (stats, expected) in [
+            ("unexpected_error_replies:0", true),
+            ("unexpected_error_replies:2", false),
+            ("", false),
+        ] {
             let mut info = info(&format!("aof_enabled:1\r\n{stats}"));
             info.read_config(&Value::Array(config.to_vec()));
             assert_eq!(info.is_durable(), expected, "{stats}");
@@ -356,20 +407,25 @@ mod tests {
         );
         let replicas: Vec<_> =
             found.replicas.iter().map(|it| (&*it.address, it.is_syncing, it.is_silent)).collect();
-        assert_eq!(replicas, [("10.0.0.2:1", false, false), ("[::1]:2", true, false), ("c:3", false, true)]);
+        assert_eq!(
+            replicas,
+            [("10.0.0.2:1", false, false), ("[::1]:2", true, false), ("c:3", false, true)]
+        );
         assert_eq!((found.groups.join(","), found.syncs()), ("locks".to_owned(), Some(5)));
     }
 
     #[test]
     fn lists_are_bounded_and_take_only_numbered_fields() {
         let lines = (0..40).map(|n| format!("slave{n}:lag=2\nmaster{n}:name=a\n"));
-        let found = info(&format!("redis_mode:sentinel\nother:name=b\n{}", String::from_iter(lines)));
+        let found =
+            info(&format!("redis_mode:sentinel\nother:name=b\n{}", String::from_iter(lines)));
         assert_eq!(found.groups, vec![Arc::from("a"); MAX_LISTED]);
         assert_eq!(found.replicas.iter().filter(|replica| !replica.is_silent).count(), MAX_LISTED);
         assert!(found.is_sentinel && !info("redis_mode:standalone").is_sentinel);
     }
 
-    /// Otherwise a node that one client finds old enough could be too young for a client that starts later.
+    /// Otherwise a node that one client finds old enough could be too young for a client that
+    /// starts later.
     #[test]
     fn uptime_has_subsecond_precision_if_the_server_reports_its_time() {
         let uptime = |text: &str| info(text).uptime.map(|uptime| uptime.as_millis());

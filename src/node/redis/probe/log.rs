@@ -12,8 +12,8 @@ use crate::protocol::nodes::restart::{Eligibility, Episode, Evidence};
 
 const REFUSES_WRITES: &str = "this node refuses writes: it does not vote on new locks";
 
-/// A server at its memory limit refuses and accepts writes in turn. It causes another warning only after it has accepted
-/// them for this long.
+/// A server at its memory limit refuses and accepts writes in turn. It causes another warning only
+/// after it has accepted them for this long.
 const REFUSAL_EPISODE_GAP: Duration = Duration::from_secs(60);
 
 /// What has been logged about one node.
@@ -59,7 +59,8 @@ impl Log {
         if std::mem::take(is_in_outage) {
             tracing::info!(%node, %address, %server, "connected");
         } else {
-            // The application may hold its log's stream, and a line that has to wait for it stops all renewal.
+            // The application may hold its log's stream, and a line that has to wait for it stops
+            // all renewal.
             tracing::debug!(%node, %address, %server, "connected");
         }
         if let Some(why) = polls.filter(|_| !last.polls) {
@@ -70,8 +71,10 @@ impl Log {
 
     pub(crate) fn note_missing(&mut self, permissions: &[&'static str]) {
         for &what in permissions {
-            // If a whole command is forbidden, do not also list its specific uses, such as "SET of the marker".
-            let command = USES.iter().find(|(usage, _)| *usage == what).map_or(what, |(_, command)| command);
+            // If a whole command is forbidden, do not also list its specific uses, such as "SET of
+            // the marker".
+            let command =
+                USES.iter().find(|(usage, _)| *usage == what).map_or(what, |(_, command)| command);
             if !self.last.missing.contains(&what) && !self.last.missing.contains(&command) {
                 self.last.missing.push(what);
             }
@@ -116,16 +119,19 @@ impl Log {
         }
     }
 
-    /// Quotes an acquire's unknown error, once for each episode. A caller that gives up its wait never sees it.
+    /// Quotes an acquire's unknown error, once for each episode. A caller that gives up its wait
+    /// never sees it.
     pub(super) fn lock_error(&mut self, why: &ServerMessage, now: Instant) {
-        let is_recent = self.last.lock_error_at.is_some_and(|at| now.since(at) < REFUSAL_EPISODE_GAP);
+        let is_recent =
+            self.last.lock_error_at.is_some_and(|at| now.since(at) < REFUSAL_EPISODE_GAP);
         self.last.lock_error_at = Some(now);
         if !is_recent && !self.last.refuses_writes {
             tracing::warn!(node = %self.node, address = %self.address, %why, "this node replied to an acquire with an error");
         }
     }
 
-    /// Logs changes in the vote eligibility. `cause` is the evidence, if any, that has just postponed the node's vote.
+    /// Logs changes in the vote eligibility. `cause` is the evidence, if any, that has just
+    /// postponed the node's vote.
     pub(super) fn vote(&mut self, eligibility: Eligibility, cause: Option<Evidence>, now: Instant) {
         let Self { node, address, last, .. } = self;
         match eligibility {
@@ -144,18 +150,21 @@ impl Log {
             if last.has_voted {
                 tracing::info!(%node, %address, "this node votes again");
             } else {
-                // On new servers the first lock is granted just before this, and its work may hold the log's stream.
+                // On new servers the first lock is granted just before this, and its work may hold
+                // the log's stream.
                 tracing::debug!(%node, %address, "this node votes now");
             }
         }
-        // A client that may not write the marker misses it for one round trip after every probe. That is no news.
+        // A client that may not write the marker misses it for one round trip after every probe.
+        // That is no news.
         let only_lacks_marker =
             cause.is_none() && eligibility == Eligibility::CountsFrom(Instant::FAR_FUTURE);
         last.is_excluded = !votes && (last.is_excluded || !only_lacks_marker);
         last.has_voted |= votes;
         let is_change = last.episode.handle(cause, eligibility, now);
         let (Some(cause), Eligibility::CountsFrom(_)) = (cause, eligibility) else { return };
-        let remaining = eligibility.remaining(now).map(|left| tracing::field::display(format!("{left:.1?}")));
+        let remaining =
+            eligibility.remaining(now).map(|left| tracing::field::display(format!("{left:.1?}")));
         if is_change {
             metrics::too_young(address);
             tracing::warn!(

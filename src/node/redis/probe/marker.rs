@@ -22,12 +22,14 @@ use crate::protocol::nodes::restart::{Id, Marker, MarkerSeen, marker_date};
 const REPLACE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('SET', KEYS[1], ARGV[2]) end";
 
-/// Gives the key the value that it has. As a script it is atomic, so it cannot bring back a lost or replaced marker.
+/// Gives the key the value that it has. As a script it is atomic, so it cannot bring back a lost or
+/// replaced marker.
 const REWRITE: &str =
     "local value = redis.call('GET', KEYS[1]) if value then redis.call('SET', KEYS[1], value) end";
 
-/// Writes a marker whose timestamp lies `age` in the past, if the node has no usable one, and then loads the canary
-/// script. The marker is read back for the result, since another client may have written one first.
+/// Writes a marker whose timestamp lies `age` in the past, if the node has no usable one, and then
+/// loads the canary script. The marker is read back for the result, since another client may have
+/// written one first.
 pub(crate) async fn set(
     connection: &MultiplexedConnection,
     clock: &Clock,
@@ -40,10 +42,13 @@ pub(crate) async fn set(
     let mut timed = Probe::received(plan, sent, clock);
     // Without the server's time the marker cannot be dated, so do not write one.
     let Some(now) = micros(&timed.unless_withheld("TIME", Some(time))?) else { return Ok(timed) };
-    let value = format!("{}:{}", Uuid::new_v4().simple(), marker_date(now, age, plan.replaces.is_some()));
+    let value =
+        format!("{}:{}", Uuid::new_v4().simple(), marker_date(now, age, plan.replaces.is_some()));
     let written = write(connection, &name, &value, plan.replaces.as_deref()).await?;
-    let [tracked, marker] = query_some(connection, [plan.track_next(), Some(command!("GET", &name))]).await?;
-    let mut probe = Probe { time: Some(now), follows_write: true, ..Probe::received(plan, sent, clock) };
+    let [tracked, marker] =
+        query_some(connection, [plan.track_next(), Some(command!("GET", &name))]).await?;
+    let mut probe =
+        Probe { time: Some(now), follows_write: true, ..Probe::received(plan, sent, clock) };
     probe.take_marker(tracked, marker)?;
     if written.as_ref().is_err_and(is_forbidden) || probe.marker == MarkerValue::Unread {
         probe.forbidden.push(SET_MARKER);
@@ -51,8 +56,11 @@ pub(crate) async fn set(
             probe.marker = MarkerValue::Unread;
         }
     }
-    query_some(connection, [matches!(probe.marker, MarkerValue::Found(_)).then(|| plan.canary.load())])
-        .await?;
+    query_some(
+        connection,
+        [matches!(probe.marker, MarkerValue::Found(_)).then(|| plan.canary.load())],
+    )
+    .await?;
     Ok(probe)
 }
 
@@ -63,13 +71,16 @@ async fn write(
     value: &str,
     replaces: Option<&[u8]>,
 ) -> RedisResult<Response> {
-    let Some(old) = replaces else { return query(connection, command!("SET", name, value, "NX")).await };
+    let Some(old) = replaces else {
+        return query(connection, command!("SET", name, value, "NX")).await;
+    };
     // A value this long may have been truncated on reading, so it cannot be compared. Real markers
     // are shorter.
     if old.len() < TRUNCATED_LEN {
-        for form in
-            [command!("EVAL", REPLACE, 1, name, old, value), command!("SET", name, value, "IFEQ", old)]
-        {
+        for form in [
+            command!("EVAL", REPLACE, 1, name, old, value),
+            command!("SET", name, value, "IFEQ", old),
+        ] {
             if let Ok(reply) = query(connection, form).await? {
                 return Ok(Ok(reply));
             }
@@ -78,8 +89,9 @@ async fn write(
     query(connection, command!("SET", name, value)).await
 }
 
-/// For a few connections, a command that makes the server forget who has tracked the marker. They are drawn at random, because
-/// a process may connect only once, and so that a client does not rewrite the markers of all nodes at once.
+/// For a few connections, a command that makes the server forget who has tracked the marker. They
+/// are drawn at random, because a process may connect only once, and so that a client does not
+/// rewrite the markers of all nodes at once.
 pub(crate) fn occasional_rewrite(settings: &Settings) -> Option<Cmd> {
     let is_drawn = draws_rewrite(&settings.connection, &mut rand::rng());
     is_drawn.then(|| command!("EVAL", REWRITE, 1, names::marker(&settings.prefix)))
@@ -111,7 +123,9 @@ pub(crate) fn seen(value: &MarkerValue) -> MarkerSeen {
     match value {
         MarkerValue::Unread => MarkerSeen::Unread,
         MarkerValue::Absent => MarkerSeen::Absent,
-        MarkerValue::Found(marker) => MarkerSeen::Found(Marker { id: Id::of(marker), since: since(marker) }),
+        MarkerValue::Found(marker) => {
+            MarkerSeen::Found(Marker { id: Id::of(marker), since: since(marker) })
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Probes: what the client asks a server about itself, in the handshake and regularly afterwards.
 //!
-//! These modules know the commands and their replies. [`crate::protocol::nodes::restart`] decides what follows from them.
+//! These modules know the commands and their replies. [`crate::protocol::nodes::restart`] decides
+//! what follows from them.
 
 pub(super) mod canary;
 pub(super) mod counter;

@@ -31,17 +31,18 @@ impl OldConnections {
         if self.abandoned.len() < MAX_CONNECTIONS {
             return self.abandoned.push(Abandoned { run, number });
         }
-        // The list is full. Make its last entry stand for all untracked connections, by removing its ID so that only a
-        // server restart can clear it.
+        // The list is full. Make its last entry stand for all untracked connections, by removing
+        // its ID so that only a server restart can clear it.
         if let Some(last) = self.abandoned.last_mut() {
             *last = Abandoned { run, number: None };
         }
     }
 
-    /// Forgets the connections to earlier server processes, which a restart has closed. Returns `true` if no earlier
-    /// connection can still execute a command.
+    /// Forgets the connections to earlier server processes, which a restart has closed. Returns
+    /// `true` if no earlier connection can still execute a command.
     ///
-    /// That is news even if none was abandoned: a cleanup may wait for a write whose reply came, but which its owner never saw.
+    /// That is news even if none was abandoned: a cleanup may wait for a write whose reply came,
+    /// but which its owner never saw.
     pub(crate) fn handle_connected(&mut self, run: Option<&Arc<str>>) -> bool {
         self.abandoned.retain(|abandoned| {
             abandoned.run.as_ref().zip(run).is_none_or(|(abandoned, run)| abandoned == run)
@@ -91,7 +92,9 @@ pub(crate) fn number(hello: &Value) -> Option<u64> {
     };
     let value = match hello {
         Value::Map(fields) => fields.iter().find(|(name, _)| is_id(name)).map(|(_, value)| value),
-        Value::Array(fields) => fields.chunks_exact(2).find(|field| is_id(&field[0])).map(|field| &field[1]),
+        Value::Array(fields) => {
+            fields.chunks_exact(2).find(|field| is_id(&field[0])).map(|field| &field[1])
+        }
         _ => None,
     };
     match value {
@@ -111,7 +114,10 @@ mod tests {
     #[test]
     fn old_connections_are_forgotten_once_all_are_closed_or_the_server_restarts() {
         let mut earlier = OldConnections::default();
-        assert!(earlier.handle_connected(run("a").as_ref()), "a connection that ended idle is closed");
+        assert!(
+            earlier.handle_connected(run("a").as_ref()),
+            "a connection that ended idle is closed"
+        );
         assert!(!earlier.handle_closed(3), "there was nothing to forget");
 
         earlier.add(run("a"), Some(3));
@@ -163,7 +169,11 @@ mod tests {
             ("%2\r\n+proto\r\n:3\r\n+id\r\n:7\r\n", Some(7)),
             ("%1\r\n+proto\r\n:3\r\n", None),
         ] {
-            assert_eq!(number(&redis::parse_redis_value(hello.as_bytes()).unwrap()), expected, "{hello:?}");
+            assert_eq!(
+                number(&redis::parse_redis_value(hello.as_bytes()).unwrap()),
+                expected,
+                "{hello:?}"
+            );
         }
     }
 }

@@ -21,13 +21,15 @@ use crate::protocol::nodes::lists_in_use::Record;
 pub(crate) struct Plan {
     /// The prefix of the marker and the counters, if the client needs them.
     pub(crate) prefix: Option<Arc<[u8]>>,
-    /// Whether to read the persistence and memory settings and the statistics too, as on a new connection.
+    /// Whether to read the persistence and memory settings and the statistics too, as on a new
+    /// connection.
     pub(crate) whole: bool,
     /// Whether to ask for an invalidation message when the marker changes.
     pub(crate) tracked: bool,
     /// The run ID whose probe counter is to be read: the one that the client incremented last.
     pub(crate) run: Option<Arc<str>>,
-    /// How many marker invalidations the node had sent when the probe began. The probe clears only those.
+    /// How many marker invalidations the node had sent when the probe began. The probe clears only
+    /// those.
     pub(crate) doubts: u64,
     /// The value of an unusable marker, which may be overwritten with a new one.
     pub(crate) replaces: Option<Arc<[u8]>>,
@@ -42,7 +44,8 @@ pub(crate) struct Plan {
 pub(crate) struct Probe {
     pub(crate) sent: Instant,
     pub(crate) received: Instant,
-    /// The number of corrections for pauses that the client's clock had received when `received` was read.
+    /// The number of corrections for pauses that the client's clock had received when `received`
+    /// was read.
     pub(crate) put_forward: u64,
     /// Whether this is the full probe of a new connection.
     pub(crate) whole: bool,
@@ -60,10 +63,11 @@ pub(crate) struct Probe {
     pub(crate) lists: Option<Record>,
     /// Whether the canary script is cached; `None` if unknown.
     pub(crate) has_canary: Option<bool>,
-    /// Like `has_canary`, but `None` unless a missing canary would be evidence of a promotion. That requires a new
-    /// connection whose user may load scripts.
+    /// Like `has_canary`, but `None` unless a missing canary would be evidence of a promotion. That
+    /// requires a new connection whose user may load scripts.
     pub(crate) has_served: Option<bool>,
-    /// How many marker invalidations the node had sent when the probe began. The probe clears only those.
+    /// How many marker invalidations the node had sent when the probe began. The probe clears only
+    /// those.
     pub(crate) doubts: u64,
     pub(crate) writes: Writes,
     /// The commands that the server refused to this user.
@@ -90,8 +94,9 @@ pub(crate) async fn read(
     let prefix = plan.prefix.as_deref();
     let whole = plan.whole;
     let commands = [
-        // Read the canary before the marker. A client that initializes a node writes the marker first, so this order
-        // never sees a new canary without its marker, which would look like a flush.
+        // Read the canary before the marker. A client that initializes a node writes the marker
+        // first, so this order never sees a new canary without its marker, which would look like a
+        // flush.
         prefix.filter(|_| plan.checks_canary).map(|prefix| plan.canary.run(prefix)),
         prefix
             .zip(plan.run.as_deref())
@@ -130,8 +135,8 @@ pub(crate) async fn read(
     let mut probe = Probe::received(plan, sent, clock);
     probe.writes = Writes::of_trial(trial.as_ref());
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
-    probe.probe_count =
-        probe_count.and_then(|probe_count| counter::parse(probe_count, READ_COUNTER, &mut probe.forbidden));
+    probe.probe_count = probe_count
+        .and_then(|probe_count| counter::parse(probe_count, READ_COUNTER, &mut probe.forbidden));
     probe.take_marker(tracked, marker)?;
     if prefix.is_some() && probe.marker == MarkerValue::Unread {
         probe.forbidden.push(GET_MARKER);
@@ -181,7 +186,11 @@ impl Probe {
 
     /// Passes a response through, but returns nil if the command was not sent or is permanently
     /// refused. A refusal is recorded in `forbidden`.
-    pub(super) fn unless_withheld(&mut self, name: &'static str, response: Option<Response>) -> Response {
+    pub(super) fn unless_withheld(
+        &mut self,
+        name: &'static str,
+        response: Option<Response>,
+    ) -> Response {
         match response {
             Some(Err(error)) if is_withheld(&error) => {
                 if !self.forbidden.contains(&name) {
@@ -199,7 +208,9 @@ pub(crate) fn read_marker(reply: RedisResult<Value>) -> RedisResult<MarkerValue>
         Ok(Value::BulkString(marker)) => Ok(MarkerValue::Found(marker.into())),
         Ok(_) => Ok(MarkerValue::Absent),
         // The key is forbidden, or holds foreign data that the client must not overwrite.
-        Err(error) if is_forbidden(&error) || error.code() == Some("WRONGTYPE") => Ok(MarkerValue::Unread),
+        Err(error) if is_forbidden(&error) || error.code() == Some("WRONGTYPE") => {
+            Ok(MarkerValue::Unread)
+        }
         Err(error) => Err(error),
     }
 }

@@ -1,7 +1,8 @@
-//! Whether a server accepts writes. One whose memory or disk is full still replies to everything else.
+//! Whether a server accepts writes. One whose memory or disk is full still replies to everything
+//! else.
 //!
-//! This is only reported: no vote depends on it, since such a server refuses new locks by itself, and the extensions
-//! that it confirms are sound.
+//! This is only reported: no vote depends on it, since such a server refuses new locks by itself,
+//! and the extensions that it confirms are sound.
 
 use redis::{Cmd, RedisError};
 
@@ -23,19 +24,23 @@ pub(crate) enum Writes {
 }
 
 impl Writes {
-    /// Reads the reply to a [`trial`]. A forbidden key is no refusal, because an ACL may allow only the locks' names.
+    /// Reads the reply to a [`trial`]. A forbidden key is no refusal, because an ACL may allow only
+    /// the locks' names.
     pub(super) fn of_trial(response: Option<&Response>) -> Self {
         let Some(response) = response else { return Self::Unknown };
         let Err(error) = response else { return Self::Accepted };
         match NodeFault::of_error(error) {
             NodeFault::Denied(Denial::Key) => Self::Accepted,
-            NodeFault::UnknownCommand | NodeFault::Denied(Denial::Command) => Self::Refused(error.clone()),
+            NodeFault::UnknownCommand | NodeFault::Denied(Denial::Command) => {
+                Self::Refused(error.clone())
+            }
             fault if fault.stops_all_writes() => Self::Refused(error.clone()),
             _ => Self::Inconclusive(error.clone()),
         }
     }
 
-    /// Reads the error of any other command. Its success would not show that `SET` can create a key.
+    /// Reads the error of any other command. Its success would not show that `SET` can create a
+    /// key.
     pub(super) fn of_error(error: &RedisError) -> Self {
         if NodeFault::of_error(error).stops_all_writes() {
             Self::Refused(error.clone())
@@ -62,7 +67,8 @@ impl LockReplies {
             *self = Self { has_grant: true, error: None };
         } else if let Reply::Unknown(Unknown::Error(error)) = reply {
             // A script wraps known errors too.
-            let is_known = error.fault().stops_all_writes() || matches!(error.fault(), NodeFault::Denied(_));
+            let is_known =
+                error.fault().stops_all_writes() || matches!(error.fault(), NodeFault::Denied(_));
             if !is_known {
                 self.error = Some(error.clone());
             }
@@ -70,7 +76,8 @@ impl LockReplies {
     }
 }
 
-/// A write that a full server refuses like a lock, and that changes nothing, because the key never exists.
+/// A write that a full server refuses like a lock, and that changes nothing, because the key never
+/// exists.
 pub(super) fn trial(prefix: &[u8]) -> Cmd {
     command!("SET", names::none(prefix), "", "XX")
 }

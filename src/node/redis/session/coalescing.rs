@@ -6,7 +6,8 @@
 
 use crate::node::Inbox;
 
-/// The most calls that one caller usually has open on a node: a release, its hand-over and the next acquire.
+/// The most calls that one caller usually has open on a node: a release, its hand-over and the next
+/// acquire.
 const MAX_CALLS_OF_ONE_CALLER: usize = 3;
 
 /// Decides when the node's task yields.

@@ -44,12 +44,14 @@ impl Ended {
         if let Self::Broken(_, idle) = self { Some(*idle) } else { None }
     }
 
-    /// Whether new calls wait for the next connection, since it will probably succeed. Otherwise they are rejected.
+    /// Whether new calls wait for the next connection, since it will probably succeed. Otherwise
+    /// they are rejected.
     pub(in crate::node::redis) fn lets_calls_wait(&self) -> bool {
         !matches!(self, Self::GivenUp(_) | Self::TimedOut(_) | Self::ClientGone)
     }
 
-    /// Whether the client has left the server on purpose, and so must not return to its address by itself.
+    /// Whether the client has left the server on purpose, and so must not return to its address by
+    /// itself.
     pub(in crate::node::redis) fn has_left_server(&self) -> bool {
         matches!(self, Self::Left(_) | Self::Unconfirmed(_))
     }
@@ -69,8 +71,12 @@ impl From<OutOfSync> for Ended {
 impl From<Reconnection> for Ended {
     fn from(reconnection: Reconnection) -> Self {
         match reconnection {
-            Reconnection::Elsewhere(reason) => Self::Left(format!("reconnecting, since {reason}").into()),
-            Reconnection::Anywhere(reason) => Self::Closed(format!("reconnecting, since {reason}").into()),
+            Reconnection::Elsewhere(reason) => {
+                Self::Left(format!("reconnecting, since {reason}").into())
+            }
+            Reconnection::Anywhere(reason) => {
+                Self::Closed(format!("reconnecting, since {reason}").into())
+            }
         }
     }
 }

@@ -18,7 +18,8 @@ pub(super) struct Liveness {
     /// The time between two pings on an idle connection.
     idle_interval: Duration,
     last_reply: Instant,
-    /// When the present silence began, moved later by the time for which this process was paused since.
+    /// When the present silence began, moved later by the time for which this process was paused
+    /// since.
     silent_since: Instant,
 }
 
@@ -45,7 +46,8 @@ impl Liveness {
     ) -> Silence {
         let Some(waiting_since) = waiting_since else { return Silence::Normal };
         let since = waiting_since.max(self.last_reply).max(self.silent_since);
-        // While this tick was late, the process was paused or busy, and replies may have waited unread.
+        // While this tick was late, the process was paused or busy, and replies may have waited
+        // unread.
         let lateness = now - due.max(since);
         self.silent_since = since + lateness;
         match now - self.silent_since {
@@ -55,7 +57,8 @@ impl Liveness {
         }
     }
 
-    /// Whether the connection has been idle for so long that only a `PING` can show that it still works.
+    /// Whether the connection has been idle for so long that only a `PING` can show that it still
+    /// works.
     pub(super) fn needs_ping(&self, waiting_since: Option<Instant>, now: Instant) -> bool {
         waiting_since.is_none() && now - self.last_reply >= self.idle_interval
     }

@@ -109,13 +109,18 @@ impl<'a> Session<'a> {
         history: &'a mut History,
         settings: &'a Settings,
     ) -> Self {
-        let History { findings, late, old_connections, long_values, login, is_name_deleted } = history;
+        let History { findings, late, old_connections, long_values, login, is_name_deleted } =
+            history;
         let now = TokioInstant::now();
         let negotiated = &link.negotiated;
         let connection = &link.connected.connection;
-        let polls = if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
-        findings.log.connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
-        let name = findings.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
+        let polls =
+            if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
+        findings
+            .log
+            .connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
+        let name =
+            findings.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
         // Publish the confirmation before accepting calls, whose replies depend on it.
         let monitor = Monitor::new(settings, &link);
         let id = inbox.open(name, polls.is_some());
@@ -124,9 +129,15 @@ impl<'a> Session<'a> {
             late.forget();
             inbox.report_old_connections_closed();
         }
-        let mut pipeline = Pipeline::new(settings, connection.clone(), negotiated.capabilities, late);
-        let mut prober =
-            Prober::new(settings, findings, old_connections, connection.clone(), negotiated.tracked);
+        let mut pipeline =
+            Pipeline::new(settings, connection.clone(), negotiated.capabilities, late);
+        let mut prober = Prober::new(
+            settings,
+            findings,
+            old_connections,
+            connection.clone(),
+            negotiated.tracked,
+        );
         if negotiated.defers_checks {
             pipeline.push_checks();
             prober.count_first();
@@ -190,7 +201,11 @@ impl<'a> Session<'a> {
         if self.watch.as_mut().is_some_and(|watch| watch.poll_replaced(cx)) {
             return Err(Leave::Replaced.into());
         }
-        if callers_gone && self.pipeline.waiting_since().is_none() { Err(Ended::ClientGone) } else { Ok(()) }
+        if callers_gone && self.pipeline.waiting_since().is_none() {
+            Err(Ended::ClientGone)
+        } else {
+            Ok(())
+        }
     }
 
     /// Moves queued calls into the pipeline. Returns `true` once the inbox is closed and empty.
@@ -247,8 +262,8 @@ impl<'a> Session<'a> {
         while !self.holds_replies(cx)?
             && let Poll::Ready(batch) = self.pipeline.poll_replies(&mut Context::from_waker(waker))
         {
-            let replies =
-                batch.map_err(|error| self.broken(server_error::describe(&error, &self.link.address)))?;
+            let replies = batch
+                .map_err(|error| self.broken(server_error::describe(&error, &self.link.address)))?;
             let sent = replies.sent;
             // Apply any earlier probe first, because it determines whether these replies count.
             self.poll_prober(cx)?;
@@ -257,7 +272,8 @@ impl<'a> Session<'a> {
             if self.unblocked(sent) == sent {
                 self.inbox.note_round_trip(now - sent, self.settings.clock.now());
             } else {
-                // A congested group always has a `WAIT` in flight, so admission would otherwise never learn of it.
+                // A congested group always has a `WAIT` in flight, so admission would otherwise
+                // never learn of it.
                 self.inbox.note_delay(now - sent, self.settings.clock.now());
             }
             self.inbox.clear_suspect();
@@ -307,14 +323,19 @@ impl<'a> Session<'a> {
             let now = self.settings.clock.now();
             let Some(due) = self.inbox.check_for_stall(now.before(waited), now) else { return };
             // After a quick reply, the next call can be overdue before `due`.
-            self.stall_check.as_mut().reset(TokioInstant::now() + due.since(now).min(OVERDUE_MARGIN));
+            self.stall_check
+                .as_mut()
+                .reset(TokioInstant::now() + due.since(now).min(OVERDUE_MARGIN));
         }
     }
 
     /// The earliest time at which the server could execute a command that was `sent`, given that
     /// `WAIT` may have blocked the connection.
     fn unblocked(&self, sent: TokioInstant) -> TokioInstant {
-        let sent = self.replicator.as_ref().map_or(sent, |replicator| sent.max(replicator.blocked_until()));
+        let sent = self
+            .replicator
+            .as_ref()
+            .map_or(sent, |replicator| sent.max(replicator.blocked_until()));
         self.monitor.as_ref().map_or(sent, |monitor| sent.max(monitor.blocked_until()))
     }
 
@@ -362,17 +383,24 @@ impl<'a> Session<'a> {
             monitor.tick(&self.link)?;
         }
         if let Some(watch) = &mut self.watch {
-            watch.tick(&self.link.address, self.monitor.as_ref().is_some_and(Monitor::should_search));
+            watch.tick(
+                &self.link.address,
+                self.monitor.as_ref().is_some_and(Monitor::should_search),
+            );
         }
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {
                 return Err(Elsewhere("the name leads to another address, or to none").into());
             }
-            Poll::Ready(Some(Change::NameIsDeleted(is_deleted))) => *self.is_name_deleted = is_deleted,
+            Poll::Ready(Some(Change::NameIsDeleted(is_deleted))) => {
+                *self.is_name_deleted = is_deleted
+            }
             Poll::Ready(Some(Change::Authenticated(address))) => self.link.address = *address,
             _ => {}
         }
-        self.tick.as_mut().reset(now + (timeouts.suspect_after() / 4).min(Duration::from_millis(250)));
+        self.tick
+            .as_mut()
+            .reset(now + (timeouts.suspect_after() / 4).min(Duration::from_millis(250)));
         Ok(())
     }
 
@@ -409,7 +437,11 @@ impl<'a> Session<'a> {
         }
         let negotiated = &self.link.negotiated;
         self.long_values.are_present |= self.link.unread.has_truncated();
-        self.long_values.handle_end(negotiated.run_id.clone(), lived, self.pipeline.fetches_holder());
+        self.long_values.handle_end(
+            negotiated.run_id.clone(),
+            lived,
+            self.pipeline.fetches_holder(),
+        );
         if self.pipeline.abort(&reason) {
             self.prober.old_connections.add(negotiated.run_id.clone(), negotiated.client_id);
         }
@@ -427,13 +459,15 @@ impl Drop for Session<'_> {
         let cx = &mut Context::from_waker(Waker::noop());
         self.inbox.shut();
         while let Poll::Ready(Some(call)) = self.inbox.poll_call(cx) {
-            if Some(call.connection) == self.id && call.operation().is_some_and(Operation::releases) {
+            if Some(call.connection) == self.id && call.operation().is_some_and(Operation::releases)
+            {
                 self.pipeline.push(call);
             }
         }
         self.pipeline.flush();
         self.pipeline.repeat_releases_as_text();
-        // A single release fits into the server's first read. Half-closing would not do, since some proxies then close both ways.
+        // A single release fits into the server's first read. Half-closing would not do, since some
+        // proxies then close both ways.
         if self.pipeline.unanswered_releases() > 1 {
             self.pipeline.quit();
             let _ = self.link.unread.linger.set(LINGER);

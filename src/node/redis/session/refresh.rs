@@ -27,7 +27,8 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change that the session must apply.
 pub(super) enum Change {
     NameMoved,
-    /// A regular lookup has shown whether the name still exists. The connection stays in either case.
+    /// A regular lookup has shown whether the name still exists. The connection stays in either
+    /// case.
     NameIsDeleted(bool),
     /// The connection has authenticated with the credentials of this address.
     Authenticated(Box<Address>),
@@ -36,9 +37,10 @@ pub(super) enum Change {
 /// The changes for one connection. The stream never ends.
 pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, Change> {
     let Connected { connection, peer, .. } = &link.connected;
-    let moved = stream::unfold((peer.clone(), NameWatch::default()), async |(mut peer, mut watch)| {
-        Some((next_answer(peer.as_mut()?, &mut watch).await, (peer, watch)))
-    });
+    let moved =
+        stream::unfold((peer.clone(), NameWatch::default()), async |(mut peer, mut watch)| {
+            Some((next_answer(peer.as_mut()?, &mut watch).await, (peer, watch)))
+        });
     let peer = peer.as_ref().map_or(Vec::new(), |peer| peer.addresses.clone());
     let login = Login { connection: connection.clone(), address: link.address.clone(), peer };
     let authenticated = stream::unfold(login, move |mut login| async move {
@@ -49,11 +51,14 @@ pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, 
     stream::select(moved, authenticated).chain(stream::pending()).boxed()
 }
 
-/// Resolves with the resolver's next answer that matters to the session. Failed lookups are ignored.
+/// Resolves with the resolver's next answer that matters to the session. Failed lookups are
+/// ignored.
 async fn next_answer(peer: &mut Peer, watch: &mut NameWatch) -> Change {
     // A connection to the name's last address depends on the answer that it has done without.
     if let Some(resolver) = peer.unanswered.take() {
-        let Ok(answer) = resolver.until_answered(&peer.name).boxed().await else { return Change::NameMoved };
+        let Ok(answer) = resolver.until_answered(&peer.name).boxed().await else {
+            return Change::NameMoved;
+        };
         if !peer.is_among(&answer) {
             resolver.keep_for_next_lookup(answer).await;
             return Change::NameMoved;
@@ -104,12 +109,15 @@ impl Login {
         }
     }
 
-    /// Tries the credentials on a connection of their own first. Redis 7.4 and 8 send no reply to a failed `AUTH` while
-    /// other replies are pending (redis/redis#15640), which would cost this connection.
+    /// Tries the credentials on a connection of their own first. Redis 7.4 and 8 send no reply to a
+    /// failed `AUTH` while other replies are pending (redis/redis#15640), which would cost this
+    /// connection.
     ///
-    /// A trial that gets no verdict is passed over, since the present credentials may soon be removed.
+    /// A trial that gets no verdict is passed over, since the present credentials may soon be
+    /// removed.
     async fn switch(&self, settings: &Settings, next: &Address) -> RedisResult<Response> {
-        if let Ok(Ok(Err(refusal))) = timeout(TRIAL_TIMEOUT, self.try_elsewhere(settings, next)).await
+        if let Ok(Ok(Err(refusal))) =
+            timeout(TRIAL_TIMEOUT, self.try_elsewhere(settings, next)).await
             && NodeFault::of_error(&refusal) != NodeFault::TooManyClients
         {
             return Ok(Err(refusal));
@@ -117,7 +125,8 @@ impl Login {
         query(&self.connection, command!("AUTH", next.credentials())).await
     }
 
-    /// Sends the very `AUTH` that this connection would send. The `redis` crate's login has fallbacks that it lacks.
+    /// Sends the very `AUTH` that this connection would send. The `redis` crate's login has
+    /// fallbacks that it lacks.
     async fn try_elsewhere(&self, settings: &Settings, next: &Address) -> RedisResult<Response> {
         let anonymous = next.with_login(None, None);
         let mut trial = open_brief(&settings.connection, &anonymous, &self.peer).boxed().await?;

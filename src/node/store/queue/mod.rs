@@ -1,4 +1,5 @@
-//! The in-memory implementation of a server's wait queues. The Lua scripts keep each one in a sorted set and a hash.
+//! The in-memory implementation of a server's wait queues. The Lua scripts keep each one in a
+//! sorted set and a hash.
 
 mod turns;
 
@@ -74,7 +75,8 @@ pub(super) struct WaitQueue {
 /// The last poll of a client that has entries in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Poll {
-    /// The time of the poll, dated ahead while its waiter yields; `None` while the client counts as unresponsive.
+    /// The time of the poll, dated ahead while its waiter yields; `None` while the client counts as
+    /// unresponsive.
     at: Option<u64>,
     polls: bool,
     entries: u64,
@@ -140,9 +142,13 @@ impl WaitQueue {
     /// previous owner, which may have claimed the key while still queued.
     fn record_reservation(&mut self, member: Member, earlier: Option<Owner>, at: u64, polls: bool) {
         let (_, client) = member;
-        let earlier = earlier.filter(|earlier| *earlier != member.0).map(|earlier| (earlier, client));
-        let removed =
-            [Some(member), earlier].into_iter().flatten().filter_map(|member| self.remove(member)).count();
+        let earlier =
+            earlier.filter(|earlier| *earlier != member.0).map(|earlier| (earlier, client));
+        let removed = [Some(member), earlier]
+            .into_iter()
+            .flatten()
+            .filter_map(|member| self.remove(member))
+            .count();
         if let Some(poll) = self.last_polls.get_mut(&client) {
             poll.at = Some(at);
             poll.polls = polls;
@@ -179,14 +185,15 @@ impl WaitQueue {
             .filter(|poll| poll.at.is_some_and(|at| now.saturating_sub(at) <= silent))
     }
 
-    /// Whether a client's last poll is dated ahead, by no more than a waiter that yields would date it.
+    /// Whether a client's last poll is dated ahead, by no more than a waiter that yields would date
+    /// it.
     fn yields(&self, client: ClientId, now: u64, hand_over: Ttl) -> bool {
         let dated = self.last_polls.get(&client).and_then(|poll| poll.at);
         dated.is_some_and(|dated| now < dated && dated <= now + hand_over.as_millis())
     }
 
-    /// Clears the record of the last hand-over. If its recipient is not the owner that has just `released` the key, it
-    /// let its reservation expire, so its client is marked as unresponsive.
+    /// Clears the record of the last hand-over. If its recipient is not the owner that has just
+    /// `released` the key, it let its reservation expire, so its client is marked as unresponsive.
     fn forget_last(&mut self, released: Option<Owner>) {
         if let Some((owner, client)) = self.last.take()
             && Some(owner) != released
@@ -213,8 +220,8 @@ impl WaitQueue {
             self.insert(member, request.score.unwrap_or((now.as_nanos() / 1_000).max(last)));
         }
         self.expires = millis(now.after(QUEUE_TTL));
-        let entries =
-            self.last_polls.get(&request.client).map_or(0, |poll| poll.entries) + u64::from(entered);
+        let entries = self.last_polls.get(&request.client).map_or(0, |poll| poll.entries)
+            + u64::from(entered);
         self.last_polls.insert(
             request.client,
             Poll { at: Some(request.dated(now)), polls: request.polls, entries: entries.max(1) },
@@ -261,7 +268,8 @@ impl Store {
         }
         queue.polls_expire = millis(now.after(QUEUE_TTL));
         let was_in_use = queue.is_in_use();
-        let renamed = request.earlier.is_some_and(|earlier| held == Some(StoredValue::Owner(earlier)));
+        let renamed =
+            request.earlier.is_some_and(|earlier| held == Some(StoredValue::Owner(earlier)));
         if renamed && request.yields {
             self.entries.remove(key);
             queue.last = None;
@@ -284,7 +292,12 @@ impl Store {
         if held.is_none() {
             match self.reserve_for_first(key, &mut queue, request.hand_over, Some(member), now) {
                 Turn::Asking => {
-                    queue.record_reservation(member, request.earlier, request.dated(now), request.polls);
+                    queue.record_reservation(
+                        member,
+                        request.earlier,
+                        request.dated(now),
+                        request.polls,
+                    );
                     self.store_queue(key, queue);
                     self.reserve(key, request.owner, request.hand_over, now);
                     return Reply::Reserved;
@@ -302,8 +315,8 @@ impl Store {
         Reply::Queued(position)
     }
 
-    /// Reserves the free key for the first live waiter, and wakes it. If that waiter is `asking`, the one whose poll is
-    /// being executed, the caller makes the reservation instead.
+    /// Reserves the free key for the first live waiter, and wakes it. If that waiter is `asking`,
+    /// the one whose poll is being executed, the caller makes the reservation instead.
     fn reserve_for_first(
         &mut self,
         key: &Key,
@@ -326,7 +339,9 @@ impl Store {
                 return Turn::Settled;
             }
             queue.remove(next);
-            let Some(poll) = live.filter(|poll| poll.polls || self.subscribers.contains_key(&next.1)) else {
+            let Some(poll) =
+                live.filter(|poll| poll.polls || self.subscribers.contains_key(&next.1))
+            else {
                 queue.suspend(next.1, 1);
                 continue;
             };
@@ -343,12 +358,12 @@ impl Store {
 
     /// Whether the hash of polls exists, or has an offer for this `slot`.
     pub(super) fn probe_queue(&self, key: &Key, slot: Option<u8>, now: Instant) -> Reply {
-        let is_awaited = match (self.queues.get(key).filter(|queue| millis(now) <= queue.polls_expire), slot)
-        {
-            (Some(queue), Some(slot)) => queue.offers.contains_key(&slot),
-            (Some(queue), None) => queue.is_in_use(),
-            (None, _) => false,
-        };
+        let is_awaited =
+            match (self.queues.get(key).filter(|queue| millis(now) <= queue.polls_expire), slot) {
+                (Some(queue), Some(slot)) => queue.offers.contains_key(&slot),
+                (Some(queue), None) => queue.is_in_use(),
+                (None, _) => false,
+            };
         if is_awaited { Reply::Awaited } else { Reply::Absent }
     }
 
@@ -362,10 +377,17 @@ impl Store {
         Reply::Granted
     }
 
-    pub(super) fn donate_turn(&mut self, key: &Key, member: Member, score: u64, now: Instant) -> Reply {
+    pub(super) fn donate_turn(
+        &mut self,
+        key: &Key,
+        member: Member,
+        score: u64,
+        now: Instant,
+    ) -> Reply {
         let Some(queue) = self.queues.get_mut(key) else { return Reply::Absent };
         queue.expire(millis(now));
-        let (Some(&(first, _)), Some(&(_, newest))) = (queue.order.front(), queue.order.back()) else {
+        let (Some(&(first, _)), Some(&(_, newest))) = (queue.order.front(), queue.order.back())
+        else {
             return Reply::Absent;
         };
         if queue.scores.contains_key(&member) || first < score {
@@ -391,7 +413,8 @@ impl Store {
         }
         let at = millis(now);
         let held = self.holder(key, now);
-        let ours = matches!(self.live(key, now), Some(entry) if entry.value == StoredValue::Owner(owner));
+        let ours =
+            matches!(self.live(key, now), Some(entry) if entry.value == StoredValue::Owner(owner));
         let mut queue = self.queues.remove(key).unwrap_or_default();
         queue.expire(at);
         let waiting = !queue.scores.is_empty();
@@ -450,7 +473,8 @@ impl Store {
         std::mem::take(&mut self.wake_ups)
     }
 
-    /// Whether a key's queue is in use: a client waits, or the last hand-over has not been released.
+    /// Whether a key's queue is in use: a client waits, or the last hand-over has not been
+    /// released.
     pub fn is_awaited(&mut self, key: &Key, now: Instant) -> bool {
         self.queues.get_mut(key).is_some_and(|queue| {
             queue.expire(millis(now));
@@ -479,7 +503,11 @@ impl Store {
         let Some(queue) = self.queues.get_mut(key) else { return QueueRecord::default() };
         queue.expire(millis(now));
         QueueRecord {
-            entries: queue.order.iter().map(|(score, (owner, client))| (*owner, *client, *score)).collect(),
+            entries: queue
+                .order
+                .iter()
+                .map(|(score, (owner, client))| (*owner, *client, *score))
+                .collect(),
             entries_end: queue.expires,
             polls: queue
                 .last_polls
@@ -580,14 +608,18 @@ mod tests {
     fn release(store: &mut Store, who: u8, whose: u8, now: Instant) -> Reply {
         let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVER));
         let key = Key::new(*b"k");
-        store.execute(&Operation::HandOver { key, owner: owner(who), client: client(whose), hand_over }, now)
+        store.execute(
+            &Operation::HandOver { key, owner: owner(who), client: client(whose), hand_over },
+            now,
+        )
     }
 
     fn holder(store: &mut Store, now: Instant) -> Option<HolderValue> {
         store.holder(&Key::new(*b"k"), now).map(|holder| holder.value)
     }
 
-    /// First come, first served: each release gives the key to the waiter that has waited longest, and wakes it.
+    /// First come, first served: each release gives the key to the waiter that has waited longest,
+    /// and wakes it.
     #[test]
     fn release_hands_the_key_to_the_longest_waiter() {
         let mut store = held();
@@ -595,7 +627,11 @@ mod tests {
             let Reply::Queued(position) = queue(&mut store, who, who, at(1)) else {
                 panic!("not in the queue")
             };
-            assert_eq!(position.score, 100_001_000 + later as u64, "the microsecond in which it came");
+            assert_eq!(
+                position.score,
+                100_001_000 + later as u64,
+                "the microsecond in which it came"
+            );
         }
 
         assert_eq!(release(&mut store, 99, 9, at(2)), Reply::HandedOver);
@@ -608,8 +644,8 @@ mod tests {
         assert_eq!(holder(&mut store, at(3)), None);
     }
 
-    /// A waiter that has gone may leave its entry behind. Any other waiter's poll must then reserve the free key for
-    /// that entry, so that its client passes the key on.
+    /// A waiter that has gone may leave its entry behind. Any other waiter's poll must then reserve
+    /// the free key for that entry, so that its client passes the key on.
     #[test]
     fn any_poll_hands_a_free_key_to_the_first_waiter() {
         let mut store = held();
@@ -633,18 +669,24 @@ mod tests {
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(1))));
     }
 
-    /// If a client lets a reservation expire, its other queue entries are dropped. A poll restores an entry at its old
-    /// position.
+    /// If a client lets a reservation expire, its other queue entries are dropped. A poll restores
+    /// an entry at its old position.
     #[test]
     fn a_client_that_lets_a_reservation_expire_loses_its_other_queue_entries() {
         let mut store = held();
         queue(&mut store, 10, 5, at(1));
-        let Reply::Queued(position) = queue(&mut store, 11, 5, at(1)) else { panic!("not in the queue") };
+        let Reply::Queued(position) = queue(&mut store, 11, 5, at(1)) else {
+            panic!("not in the queue")
+        };
         queue(&mut store, 1, 1, at(1));
         release(&mut store, 99, 9, at(2));
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(10))));
 
-        assert_eq!(queue(&mut store, 1, 1, at(2 + HAND_OVER + 1)), Reply::Reserved, "client 5 hangs");
+        assert_eq!(
+            queue(&mut store, 1, 1, at(2 + HAND_OVER + 1)),
+            Reply::Reserved,
+            "client 5 hangs"
+        );
         let request = PollRequest { score: Some(position.score), ..plain_request(11, 5) };
         let Reply::Queued(back) = store.queue(&Key::new(*b"k"), &request, at(600)) else {
             panic!("not back")
@@ -695,12 +737,17 @@ mod tests {
         let later = at(2 + HAND_OVER + 1);
         let ttl = Ttl::unchecked(Duration::from_secs(10));
         store.execute(&Operation::Set { key: Key::new(*b"k"), owner: owner(99), ttl }, later);
-        assert_eq!(store.execute(&asking(owner(99)), later), Reply::Awaited, "a hand-over is on the books");
+        assert_eq!(
+            store.execute(&asking(owner(99)), later),
+            Reply::Awaited,
+            "a hand-over is on the books"
+        );
         assert_eq!(release(&mut store, 99, 9, later), Reply::Absent);
         assert!(!store.is_awaited(&Key::new(*b"k"), later));
     }
 
-    /// If publishing is forbidden, a release leaves the key free, and the first waiter gets it at its next poll.
+    /// If publishing is forbidden, a release leaves the key free, and the first waiter gets it at
+    /// its next poll.
     #[test]
     fn forbidden_publish_leaves_the_key_free() {
         let mut store = held();
@@ -722,14 +769,16 @@ mod tests {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         release(&mut store, 99, 9, at(1));
-        let request = |who, earlier| PollRequest { earlier: Some(owner(earlier)), ..plain_request(who, 1) };
+        let request =
+            |who, earlier| PollRequest { earlier: Some(owner(earlier)), ..plain_request(who, 1) };
 
         assert_eq!(store.queue(&Key::new(*b"k"), &request(2, 1), at(2)), Reply::Reserved);
         assert_eq!(release(&mut store, 1, 1, at(3)), held_by(2), "the old owner is nobody's");
         assert_eq!(release(&mut store, 2, 1, at(4)), Reply::Granted);
     }
 
-    /// Replacing a waiter's owner removes the previous owner's entry, even if that owner claimed the key while queued.
+    /// Replacing a waiter's owner removes the previous owner's entry, even if that owner claimed
+    /// the key while queued.
     #[test]
     fn changing_the_owner_removes_the_old_owners_queue_entry() {
         let mut store = held();
@@ -738,7 +787,10 @@ mod tests {
         let key = Key::new(*b"k");
         store.remove(&key);
         let ttl = Ttl::unchecked(Duration::from_secs(10));
-        store.execute(&Operation::Claim { key: key.clone(), owner: owner(1), ttl, fence: None }, at(1));
+        store.execute(
+            &Operation::Claim { key: key.clone(), owner: owner(1), ttl, fence: None },
+            at(1),
+        );
         let request = PollRequest { earlier: Some(owner(1)), ..plain_request(3, 1) };
 
         assert_eq!(store.queue(&key, &request, at(2)), Reply::Reserved);

@@ -1,5 +1,5 @@
-//! The in-memory implementation of the queue operations for semaphores, which offer free slots to waiters, and for
-//! readers, which are woken together.
+//! The in-memory implementation of the queue operations for semaphores, which offer free slots to
+//! waiters, and for readers, which are woken together.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ impl WaitQueue {
     /// claim took. Other nodes may still have a holder's key there.
     fn withhold_failed_offers(&mut self, request: &PollRequest, now: u64) {
         for offer in self.offers.values_mut().filter(|offer| Some(offer.owner) == request.earlier) {
-            let pause = now.saturating_sub(offer.began).max(MIN_PAUSE).min(request.hand_over.as_millis());
+            let pause =
+                now.saturating_sub(offer.began).max(MIN_PAUSE).min(request.hand_over.as_millis());
             *offer = Offer { client: None, began: now, ends: now + pause, ..*offer };
         }
     }
@@ -76,7 +77,8 @@ impl WaitQueue {
         (offer.ends >= now).then_some(offer)
     }
 
-    /// Restarts the time of a recent offer, whose waiter could not use it while another owner had the slot.
+    /// Restarts the time of a recent offer, whose waiter could not use it while another owner had
+    /// the slot.
     fn renew_offer(&mut self, slot: u8, length: Ttl, now: u64) {
         if let Some(offer) = self.offers.get_mut(&slot)
             && Duration::from_millis(now.saturating_sub(offer.began)) <= SILENT_AFTER
@@ -90,14 +92,16 @@ fn is_permit_waiter(owner: &Owner) -> bool {
     matches!(OwnerKind::of(*owner), OwnerKind::QueuedForPermit { .. })
 }
 
-/// The slot at which a request begins its search. The owner's last byte is random, which spreads requests over the slots.
+/// The slot at which a request begins its search. The owner's last byte is random, which spreads
+/// requests over the slots.
 fn first_slot(owner: Owner) -> usize {
     let [.., last] = owner.to_bytes();
     last.into()
 }
 
-/// Whether a waiter can use `slot`. Clients may disagree on the number of permits, so a waiter's owner has its highest
-/// slot after the two bytes of its [`OwnerKind`]. Like `offer.lua`, this reads that byte from any owner.
+/// Whether a waiter can use `slot`. Clients may disagree on the number of permits, so a waiter's
+/// owner has its highest slot after the two bytes of its [`OwnerKind`]. Like `offer.lua`, this
+/// reads that byte from any owner.
 fn accepts_slot(owner: Owner, slot: u8) -> bool {
     let [_, _, last_slot, ..] = owner.to_bytes();
     slot <= last_slot
@@ -149,12 +153,15 @@ impl Store {
             }
         };
 
-        let Some(entered) = queue.enter(request, self.max_queued, now) else { return Reply::QueueFull };
+        let Some(entered) = queue.enter(request, self.max_queued, now) else {
+            return Reply::QueueFull;
+        };
         let score = queue.scores.get(&member).copied();
         let mut budget = self.max_skipped;
         for slot in free {
             let key = semaphore.slot(slot);
-            match self.offer(queue, (&key, slot), request.hand_over, &mut budget, Some(member), now) {
+            match self.offer(queue, (&key, slot), request.hand_over, &mut budget, Some(member), now)
+            {
                 Some(waiter) if waiter == member => return Reply::Offered { slot, score },
                 Some(_) if holders.is_empty() => {
                     holders.extend(queue.offered(slot, at).map(|offer| offer.as_holder(at)))
@@ -167,7 +174,8 @@ impl Store {
         let place = queue.position(member, entered, was_in_use, now);
         let mut position = Position { ahead: None, unfinished: budget == 0, ..place };
         if !position.unfinished {
-            let taken = semaphore.slots().filter_map(|slot| self.holder(&semaphore.slot(slot), now));
+            let taken =
+                semaphore.slots().filter_map(|slot| self.holder(&semaphore.slot(slot), now));
             holders.extend(taken.take(if position.before == 0 { MAX_TTLS_READ } else { 1 }));
             position.holder =
                 holders.into_iter().min_by_key(|holder| holder.remaining.unwrap_or(Duration::MAX));
@@ -201,7 +209,9 @@ impl Store {
             }
 
             match queue.offered(slot, at) {
-                Some(offer) if offer.owner == request.owner && offer.client == Some(request.client) => {
+                Some(offer)
+                    if offer.owner == request.owner && offer.client == Some(request.client) =>
+                {
                     return SlotSearch::OwnOffer(slot);
                 }
                 Some(offer) => offers.push(offer.as_holder(at)),
@@ -224,7 +234,8 @@ impl Store {
     ) -> Option<Member> {
         let at = millis(now);
         while *budget > 0 {
-            let mut waiters = queue.order.iter().take(MAX_ENTRIES_EXAMINED).map(|(_, member)| *member);
+            let mut waiters =
+                queue.order.iter().take(MAX_ENTRIES_EXAMINED).map(|(_, member)| *member);
             let member @ (owner, client) = waiters.find(|(owner, _)| accepts_slot(*owner, slot))?;
             let last_poll = queue.live(client, at);
             let needs_wake_up = last_poll.is_some_and(|poll| !poll.polls) && Some(member) != asking;
@@ -240,7 +251,8 @@ impl Store {
             if needs_wake_up {
                 self.wake_ups.push(WakeUp { client, owner, key: key.clone() });
             }
-            let offer = Offer { owner, client: Some(client), began: at, ends: at + length.as_millis() };
+            let offer =
+                Offer { owner, client: Some(client), began: at, ends: at + length.as_millis() };
             queue.offers.insert(slot, offer);
             queue.leave(client, 1);
             return Some(member);
@@ -345,7 +357,10 @@ impl Store {
     /// Wakes the readers at the head of the gate's queue, as `wake_readers.lua` does. The first is
     /// left to the ordinary hand-over.
     pub(super) fn wake_readers(&mut self, gate: &Key, own @ (own_owner, _): Member, now: Instant) {
-        if self.holder(gate, now).is_some_and(|holder| holder.value != HolderValue::Owner(own_owner)) {
+        if self
+            .holder(gate, now)
+            .is_some_and(|holder| holder.value != HolderValue::Owner(own_owner))
+        {
             return;
         }
         let Some(queue) = self.queues.get_mut(gate).filter(|_| self.may_publish) else { return };

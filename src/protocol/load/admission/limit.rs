@@ -1,8 +1,9 @@
 //! How many attempts a client has in flight.
 //!
-//! No fixed number fits: distant nodes need thousands to fill the round trip, and saturated ones only get slower with each.
-//! Nor does the delay alone, since less load does not cure jitter or a server that others have slowed. So the limit is the
-//! largest of a *window* that follows the delay, the client's *usual load*, and a *minimum*. Only harm lowers the last two.
+//! No fixed number fits: distant nodes need thousands to fill the round trip, and saturated ones
+//! only get slower with each. Nor does the delay alone, since less load does not cure jitter or a
+//! server that others have slowed. So the limit is the largest of a *window* that follows the
+//! delay, the client's *usual load*, and a *minimum*. Only harm lowers the last two.
 
 use std::time::Duration;
 
@@ -58,7 +59,8 @@ impl Limit {
     }
 
     pub(super) fn get(&self) -> u32 {
-        self.fixed.unwrap_or((self.window.max(self.usual).max(self.minimum) as u32).min(MAX_ATTEMPTS))
+        self.fixed
+            .unwrap_or((self.window.max(self.usual).max(self.minimum) as u32).min(MAX_ATTEMPTS))
     }
 
     pub(super) fn has_seen_congestion(&self, now: Instant) -> bool {
@@ -89,11 +91,13 @@ impl Limit {
         if delay.is_harmful() {
             self.usual = 0.0;
         }
-        // Callers also leave during a slow spell. So without a backlog the usual load stays, and the minimum falls only if most do.
+        // Callers also leave during a slow spell. So without a backlog the usual load stays, and
+        // the minimum falls only if most do.
         if ended.used == Use::Wasted || ended.has_backlog && delay.is_harmful() {
             if ended.has_backlog {
                 self.usual -= 2.0 * attempts;
-                // With smaller steps, the delay would settle at the callers' patience, and waste much of the capacity.
+                // With smaller steps, the delay would settle at the callers' patience, and waste
+                // much of the capacity.
                 self.minimum = 0.75 * self.minimum.min(in_flight);
                 self.usual_share = 0.0;
             }

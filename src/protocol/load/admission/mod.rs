@@ -1,14 +1,15 @@
 //! Admission control: which of a client's requests may make an attempt now.
 //!
-//! Without it, each node would reject calls by itself, so that attempts reach a minority and must be undone, and every
-//! failure would add a retry. Instead, a request needs a [`Pass`] for its attempt, and sleeps in the *backlog* until it has
-//! one. It returns the pass when the attempt is decided or it enters a key's queue. Extensions, releases, cleanups and the
-//! claims of queued waiters need none.
+//! Without it, each node would reject calls by itself, so that attempts reach a minority and must
+//! be undone, and every failure would add a retry. Instead, a request needs a [`Pass`] for its
+//! attempt, and sleeps in the *backlog* until it has one. It returns the pass when the attempt is
+//! decided or it enters a key's queue. Extensions, releases, cleanups and the claims of queued
+//! waiters need none.
 //!
 //! Nothing here affects safety, since a lease starts only after its pass.
 //!
-//! During an outage, only a fixed number of requests retry in each period, and the first success wakes the rest. The traffic
-//! would otherwise grow with the number of callers.
+//! During an outage, only a fixed number of requests retry in each period, and the first success
+//! wakes the rest. The traffic would otherwise grow with the number of callers.
 
 mod limit;
 pub mod shedding;
@@ -26,16 +27,18 @@ use self::tickets::{Entry, State, Tickets};
 use crate::protocol::load::delay::{Delay, SLOW_MARGIN};
 use crate::protocol::lock::Instant;
 
-/// Time is divided into periods of this length, or of a longer round trip up to a second. A pass that is not returned
-/// lapses at the end of the next period, so that futures which are no longer polled cannot block the client.
+/// Time is divided into periods of this length, or of a longer round trip up to a second. A pass
+/// that is not returned lapses at the end of the next period, so that futures which are no longer
+/// polled cannot block the client.
 pub const PERIOD: Duration = Duration::from_millis(250);
 const MAX_PERIOD: Duration = Duration::from_secs(1);
 
 /// How many retries after an outage may start in one period, while no attempt reaches a quorum.
 const RETRIES_PER_PERIOD: u32 = 128;
 
-/// Once the oldest request has waited this long, the client is *overloaded* and serves the newest first. Otherwise each
-/// pass would go to a request whose caller is about to give up (Maurer, "Fail at Scale", 2015).
+/// Once the oldest request has waited this long, the client is *overloaded* and serves the newest
+/// first. Otherwise each pass would go to a request whose caller is about to give up (Maurer, "Fail
+/// at Scale", 2015).
 pub const OVERLOADED_AFTER: Duration = Duration::from_millis(100);
 
 /// Even then, one pass in this many goes to the oldest request, so that none starves.
@@ -80,8 +83,8 @@ pub enum Use {
 ///
 /// # Contract
 ///
-/// After each call, wake the requests that [`Admission::poll_admitted`] names. Call [`Admission::handle_timeout`] at
-/// [`Admission::poll_timeout`].
+/// After each call, wake the requests that [`Admission::poll_admitted`] names. Call
+/// [`Admission::handle_timeout`] at [`Admission::poll_timeout`].
 #[derive(Clone, Debug)]
 pub struct Admission {
     limit: Limit,
@@ -91,8 +94,8 @@ pub struct Admission {
     /// The attempts in flight that were admitted in this period, and in the one before.
     in_flight: u32,
     earlier_in_flight: u32,
-    /// The passes that were returned before their replies, and until when each still counts as in flight. If they were free
-    /// at once, callers that cancel could flood the nodes.
+    /// The passes that were returned before their replies, and until when each still counts as in
+    /// flight. If they were free at once, callers that cancel could flood the nodes.
     unanswered: VecDeque<(Instant, Pass)>,
     tickets: Tickets,
     /// How many passes may still go to the newest request before the oldest gets one.
@@ -127,7 +130,8 @@ impl Admission {
         }
     }
 
-    /// For tests with few requests: at most `limit` attempts in flight, and as many retries in a period.
+    /// For tests with few requests: at most `limit` attempts in flight, and as many retries in a
+    /// period.
     pub fn with_limit(limit: u32) -> Self {
         Self { retries_per_period: limit, retries_left: limit, ..Self::new(Some(limit)) }
     }
@@ -170,7 +174,8 @@ impl Admission {
         // The first passes of a burst began alone, but the delay is that of the whole burst.
         let in_flight = (pass.load + pass.attempts).max(self.load());
         if let Some(delay) = delay {
-            let ended = Ended { attempts: pass.attempts, used, in_flight, has_backlog: self.backlog() > 0 };
+            let ended =
+                Ended { attempts: pass.attempts, used, in_flight, has_backlog: self.backlog() > 0 };
             self.limit.handle_end(ended, delay, now);
         }
         self.period_length = delay.map_or(PERIOD, |delay| delay.latest.clamp(PERIOD, MAX_PERIOD));
@@ -184,7 +189,9 @@ impl Admission {
                 self.free_after(delay, pass, now);
             }
             // Entering a queue adds to the congestion too.
-            Use::Recovered | Use::Other if delay.is_some() && self.limit.has_seen_congestion(now) => {
+            Use::Recovered | Use::Other
+                if delay.is_some() && self.limit.has_seen_congestion(now) =>
+            {
                 self.free_after(delay, pass, now)
             }
             Use::Recovered | Use::Other => self.free(pass),
@@ -223,12 +230,16 @@ impl Admission {
         }
         while self.has_room() {
             let has_overtaken = self.overtakes_left > 0 && self.is_overloaded(now);
-            let chosen =
-                if has_overtaken { self.tickets.newest_waiting() } else { self.tickets.oldest_waiting() };
+            let chosen = if has_overtaken {
+                self.tickets.newest_waiting()
+            } else {
+                self.tickets.oldest_waiting()
+            };
             let next = chosen.and_then(|chosen| self.tickets.yield_to_first_for_key(chosen));
             let Some(Entry { ticket, demand, .. }) = next else { break };
             let pass = Pass { has_overtaken, ..self.pass(demand) };
-            self.overtakes_left = if has_overtaken { self.overtakes_left - 1 } else { PASSES_PER_OLDEST - 1 };
+            self.overtakes_left =
+                if has_overtaken { self.overtakes_left - 1 } else { PASSES_PER_OLDEST - 1 };
             self.tickets.set_state(ticket, State::Admitted(pass));
             self.to_wake.push_back(ticket);
         }
@@ -238,7 +249,8 @@ impl Admission {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let end = self.period_began.after(self.period_length);
         let answered = self.unanswered.front().map_or(end, |(until, _)| *until);
-        (self.backlog() > 0 || self.tickets.oldest_deferred().is_some()).then_some(end.min(answered))
+        (self.backlog() > 0 || self.tickets.oldest_deferred().is_some())
+            .then_some(end.min(answered))
     }
 
     /// The next ticket whose pass has come.
@@ -281,8 +293,12 @@ impl Admission {
     }
 
     fn pass(&mut self, demand: Demand) -> Pass {
-        let pass =
-            Pass { period: self.period, attempts: demand.attempts, load: self.load(), has_overtaken: false };
+        let pass = Pass {
+            period: self.period,
+            attempts: demand.attempts,
+            load: self.load(),
+            has_overtaken: false,
+        };
         self.in_flight += demand.attempts;
         pass
     }

@@ -1,10 +1,11 @@
-//! Which calls a single overloaded node is spared. A quorum's delay does not show such a node, so the limit does not protect it.
+//! Which calls a single overloaded node is spared. A quorum's delay does not show such a node, so
+//! the limit does not protect it.
 //!
-//! - A node that *lags* gets no new work. Nothing else would bound its backlog, and renewals would wait behind that as soon as
-//!   another node fails. The price is that the attempts in flight at that failure can lack a quorum. A lock reaches the
-//!   lagging node with its next renewal.
-//! - Waiters need no admission, and when their polls time out they move to the next node with more of them. So the *poll
-//!   window* limits the polls in flight on a saturated node.
+//! - A node that *lags* gets no new work. Nothing else would bound its backlog, and renewals would
+//!   wait behind that as soon as another node fails. The price is that the attempts in flight at
+//!   that failure can lack a quorum. A lock reaches the lagging node with its next renewal.
+//! - Waiters need no admission, and when their polls time out they move to the next node with more
+//!   of them. So the *poll window* limits the polls in flight on a saturated node.
 //! - A congested node gets no holders' names. Renewals share their commands, but each name has its
 //!   own, so the names would crowd out the renewals.
 
@@ -15,7 +16,8 @@ use crate::protocol::lock::lease::Lease;
 use crate::protocol::lock::message::{Auxiliary, NotSent, Operation, Owner};
 use crate::protocol::primitives::owner::OwnerKind;
 
-/// So many open calls are no backlog, however slow the node is. It is also the narrowest poll window.
+/// So many open calls are no backlog, however slow the node is. It is also the narrowest poll
+/// window.
 const FEW_CALLS: usize = 16;
 
 /// A backlog that never drains is soon taken for distance, so its node no longer counts as
@@ -49,9 +51,10 @@ impl Traffic {
         match operation {
             Operation::Queue { rename_from: None, .. } => Self::Poll,
             Operation::Inspect { .. }
-            | Operation::Auxiliary { request: ReadRecord | ReadLongRecord | ReadTtl | Probe(_), .. } => {
-                Self::NewWork
-            }
+            | Operation::Auxiliary {
+                request: ReadRecord | ReadLongRecord | ReadTtl | Probe(_),
+                ..
+            } => Self::NewWork,
             Operation::Auxiliary { request, .. } if request.writes_record() => Self::NewWork,
             _ => Self::Essential,
         }
@@ -84,14 +87,15 @@ impl InFlight {
                 (is_backlogged || delay.load() >= Load::Congested).then_some(NotSent::Backlog)
             }
             Traffic::Poll if self.polls < self.poll_window => None,
-            // After `Backlog` the waiter tries again here, and after any other refusal it moves to the next node.
+            // After `Backlog` the waiter tries again here, and after any other refusal it moves to
+            // the next node.
             Traffic::Poll => Some(if lags() { NotSent::Suspect } else { NotSent::Backlog }),
         }
     }
 }
 
-/// The poll window after a reply. It has no bound at first. Once narrowed, it grows slowly, because all refused polls return
-/// at once.
+/// The poll window after a reply. It has no bound at first. Once narrowed, it grows slowly, because
+/// all refused polls return at once.
 pub fn poll_window_after(window: usize, delay: Delay) -> usize {
     match delay.load() {
         Load::Saturated => FEW_CALLS,

@@ -9,7 +9,8 @@ fn demand(key: u64) -> Demand {
 fn order(keys: &[u64], now: Instant) -> Vec<usize> {
     let mut admission = Admission::with_limit(1);
     let mut pass = admission.enter(demand(u64::MAX), at(0)).unwrap();
-    let tickets: Vec<_> = keys.iter().map(|key| admission.enter(demand(*key), at(0)).unwrap_err()).collect();
+    let tickets: Vec<_> =
+        keys.iter().map(|key| admission.enter(demand(*key), at(0)).unwrap_err()).collect();
     let next = |_| {
         admission.finish(pass, Use::Other, None, now);
         let ticket = admission.poll_admitted().unwrap();
@@ -68,7 +69,8 @@ fn a_wasted_attempt_keeps_its_pass_while_the_nodes_undo_it() {
 fn a_request_that_leaves_passes_its_pass_on() {
     let mut admission = Admission::with_limit(1);
     let pass = admission.enter(demand(0), at(0)).unwrap();
-    let [first, second, third] = [1, 2, 3].map(|key| admission.enter(demand(key), at(0)).unwrap_err());
+    let [first, second, third] =
+        [1, 2, 3].map(|key| admission.enter(demand(key), at(0)).unwrap_err());
     admission.finish(pass, Use::Other, None, at(1));
     admission.leave(second, at(1));
     admission.leave(first, at(1));
@@ -96,7 +98,14 @@ fn retries_in_an_outage_are_rationed_until_a_quorum_answers() {
 }
 
 /// Ends one attempt beside so many others, on nodes whose shortest delay is 100 ms.
-fn end(limit: &mut Limit, used: Use, in_flight: u32, has_backlog: bool, latest: u64, now: u64) -> u32 {
+fn end(
+    limit: &mut Limit,
+    used: Use,
+    in_flight: u32,
+    has_backlog: bool,
+    latest: u64,
+    now: u64,
+) -> u32 {
     let ended = Ended { attempts: 1, used, in_flight, has_backlog };
     limit.handle_end(ended, Delay { latest: ms(latest), shortest: ms(100) }, at(now));
     limit.handle_timeout(at(now));
@@ -106,7 +115,8 @@ fn end(limit: &mut Limit, used: Use, in_flight: u32, has_backlog: bool, latest: 
 #[test]
 fn congestion_cuts_the_window_in_proportion_and_only_for_a_while() {
     let mut limit = Limit::new(None);
-    let limits = [100, 500, 100_000].map(|latest| end(&mut limit, Use::Served, 400, false, latest, 0));
+    let limits =
+        [100, 500, 100_000].map(|latest| end(&mut limit, Use::Served, 400, false, latest, 0));
     assert_eq!(limits, [512, 100, MIN_ATTEMPTS]);
 
     limit.handle_timeout(at(1_999));
@@ -136,7 +146,8 @@ fn a_slow_spell_leaves_a_client_its_usual_load_until_that_does_harm() {
 #[test]
 fn harm_lowers_the_minimum_down_to_one_attempt() {
     let mut limit = Limit::new(None);
-    let limits = [40, 40, 3, 2, 1].map(|in_flight| end(&mut limit, Use::Wasted, in_flight, true, 900, 0));
+    let limits =
+        [40, 40, 3, 2, 1].map(|in_flight| end(&mut limit, Use::Wasted, in_flight, true, 900, 0));
     assert_eq!(limits, [29, 20, 1, 1, 1]);
 }
 
@@ -158,7 +169,9 @@ fn a_lagging_node_is_spared_new_work_unless_it_is_almost_idle() {
     use super::shedding::{InFlight, Traffic};
     let delay = |latest| Delay { latest: ms(latest), shortest: ms(1) };
     let shed = |calls, traffic| {
-        InFlight { calls, polls: 0, poll_window: 16 }.shed(traffic, delay(500), || Some(delay(1))).is_some()
+        InFlight { calls, polls: 0, poll_window: 16 }
+            .shed(traffic, delay(500), || Some(delay(1)))
+            .is_some()
     };
     assert!(shed(17, Traffic::NewWork) && !shed(16, Traffic::NewWork));
     assert!(!shed(17, Traffic::Essential) && !shed(17, Traffic::Poll));

@@ -78,8 +78,9 @@ impl Tickets {
         self.get(*self.waiting.last_key_value()?.1)
     }
 
-    /// Returns the first waiting request for the key of `chosen`, which the caller must admit. The two swap positions.
-    /// Otherwise `chosen` would be chosen again, and all requests for its key would be admitted together and contend.
+    /// Returns the first waiting request for the key of `chosen`, which the caller must admit. The
+    /// two swap positions. Otherwise `chosen` would be chosen again, and all requests for its key
+    /// would be admitted together and contend.
     pub(super) fn yield_to_first_for_key(&mut self, chosen: Entry) -> Option<Entry> {
         let (_, first) = self.waiting_by_key.range((chosen.demand.key, Ticket(0))..).next()?;
         let first = self.get(*first)?;

@@ -1,7 +1,8 @@
 //! Finds the *erratic* nodes: those that keep [stalling](super::stall) while a quorum does not.
 //!
-//! A node that loses packets or is throttled has many quick replies, so it never becomes [distant](super::Delay::is_distant).
-//! Yet each of its stalls holds up all the queues that it keeps.
+//! A node that loses packets or is throttled has many quick replies, so it never becomes
+//! [distant](super::Delay::is_distant). Yet each of its stalls holds up all the queues that it
+//! keeps.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,17 +10,21 @@ use std::time::Duration;
 use super::stall::MAX_STALLS_PER_SILENCE;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
-/// How long a stall counts, and so how long a node takes to recover. It also bounds the list, since a stall lasts 50 ms or more.
+/// How long a stall counts, and so how long a node takes to recover. It also bounds the list, since
+/// a stall lasts 50 ms or more.
 const MEMORY: Duration = Duration::from_secs(60);
 
-/// A node turns erratic with so many stalls in such a time, beyond those that a quorum's explain. The short window finds a bad
-/// fault soon. The long one needs more stalls, or chance would single out one of several nodes that all stall now and then.
-const ONSETS: [(usize, Duration); 2] = [(MAX_STALLS_PER_SILENCE + 1, Duration::from_secs(10)), (8, MEMORY)];
+/// A node turns erratic with so many stalls in such a time, beyond those that a quorum's explain.
+/// The short window finds a bad fault soon. The long one needs more stalls, or chance would single
+/// out one of several nodes that all stall now and then.
+const ONSETS: [(usize, Duration); 2] =
+    [(MAX_STALLS_PER_SILENCE + 1, Duration::from_secs(10)), (8, MEMORY)];
 
 /// It stays erratic with so many in all of [`MEMORY`].
 const STALLS_TO_STAY: usize = 2;
 
-/// How many of a node's stalls each stall of a quorum explains, before and after the node has turned erratic.
+/// How many of a node's stalls each stall of a quorum explains, before and after the node has
+/// turned erratic.
 const ONSET_RATIO: usize = 4;
 const STAY_RATIO: usize = 2;
 
@@ -37,7 +42,11 @@ pub struct ErraticNodes {
 
 impl ErraticNodes {
     pub fn new(quorum: Quorum) -> Self {
-        Self { quorum, stalls: vec![VecDeque::new(); quorum.node_count()].into(), erratic: NodeSet::EMPTY }
+        Self {
+            quorum,
+            stalls: vec![VecDeque::new(); quorum.node_count()].into(),
+            erratic: NodeSet::EMPTY,
+        }
     }
 
     /// Records a stall. Call [`ErraticNodes::judge`] afterwards.
@@ -71,12 +80,14 @@ impl ErraticNodes {
     fn turns_erratic(&self, node: NodeId, usable: NodeSet, now: Instant) -> bool {
         let Some(usual) = self.stalls_of_quorum(usable) else { return false };
         ONSETS.into_iter().any(|(count, window)| {
-            let recent = self.stalls[node.index()].iter().rev().take_while(|at| now.since(**at) < window);
+            let recent =
+                self.stalls[node.index()].iter().rev().take_while(|at| now.since(**at) < window);
             recent.count() >= ONSET_RATIO * usual + count
         })
     }
 
-    /// Nodes that are down count here. If a second node fails, the queues are still best kept off this one.
+    /// Nodes that are down count here. If a second node fails, the queues are still best kept off
+    /// this one.
     fn stays_erratic(&self, node: NodeId) -> bool {
         let usual = self.stalls_of_quorum(self.quorum.all()).unwrap_or(0);
         self.stalls[node.index()].len() >= STAY_RATIO * usual + STALLS_TO_STAY

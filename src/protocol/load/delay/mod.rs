@@ -1,9 +1,11 @@
 //! The one model of a node's delay, and what it says about the load.
 //!
-//! Admission, shedding, the pacer and the ranking of queue nodes all ask [`Delay`] for a verdict. With a threshold of its own,
-//! a mechanism would disagree with the others in some range. Timeouts are no part of this: see [`Timeouts`](crate::protocol::lock::Timeouts).
+//! Admission, shedding, the pacer and the ranking of queue nodes all ask [`Delay`] for a verdict.
+//! With a threshold of its own, a mechanism would disagree with the others in some range. Timeouts
+//! are no part of this: see [`Timeouts`](crate::protocol::lock::Timeouts).
 //!
-//! A node that is quick most of the time has no telling delay. [`stall`] and [`erratic`] judge it by its silences.
+//! A node that is quick most of the time has no telling delay. [`stall`] and [`erratic`] judge it
+//! by its silences.
 
 pub mod erratic;
 pub mod stall;
@@ -12,7 +14,8 @@ use std::time::Duration;
 
 use crate::protocol::lock::{Instant, MAX_NODES, NodeId, NodeSet, Quorum};
 
-/// What a delay may add to one and a half times the usual one before the node is slow, congested or saturated.
+/// What a delay may add to one and a half times the usual one before the node is slow, congested or
+/// saturated.
 pub const SLOW_MARGIN: Duration = Duration::from_millis(15);
 const CONGESTED_MARGIN: Duration = Duration::from_millis(100);
 const SATURATED_MARGIN: Duration = Duration::from_millis(400);
@@ -20,14 +23,14 @@ const SATURATED_MARGIN: Duration = Duration::from_millis(400);
 /// A longer delay soon costs attempts and renewals, whatever its cause.
 const HARMFUL_DELAY: Duration = Duration::from_secs(1);
 
-/// A queue changes when the clients hold back. So a delay that stays within an eighth for this long, and for so many round
-/// trips, is distance.
+/// A queue changes when the clients hold back. So a delay that stays within an eighth for this
+/// long, and for so many round trips, is distance.
 const STEADY_FOR: Duration = Duration::from_secs(3);
 const STEADY_ROUND_TRIPS: u32 = 5;
 const MAX_STEADY_DISTANCE: Duration = Duration::from_millis(1_500);
 
-/// So is the part of any delay that never lets up for this long. Its bound is lower, or lasting congestion would become the
-/// norm step by step.
+/// So is the part of any delay that never lets up for this long. Its bound is lower, or lasting
+/// congestion would become the norm step by step.
 const LASTING_FOR: Duration = Duration::from_secs(10);
 const MAX_LASTING_DISTANCE: Duration = Duration::from_millis(400);
 
@@ -69,10 +72,15 @@ pub fn slow_after(usual: Duration) -> Duration {
 
 impl Delay {
     /// The delay of the quickest quorum among the nodes that have one.
-    pub fn of_quorum(quorum: Quorum, nodes: NodeSet, delay: impl Fn(NodeId) -> Option<Self>) -> Option<Self> {
+    pub fn of_quorum(
+        quorum: Quorum,
+        nodes: NodeSet,
+        delay: impl Fn(NodeId) -> Option<Self>,
+    ) -> Option<Self> {
         // Filling an array for the most nodes would cost more than all the rest.
         let empty = (Duration::ZERO, NodeId::new(0));
-        let delays: &mut [_] = if nodes.len() <= 8 { &mut [empty; 8] } else { &mut [empty; MAX_NODES] };
+        let delays: &mut [_] =
+            if nodes.len() <= 8 { &mut [empty; 8] } else { &mut [empty; MAX_NODES] };
         let mut of_quorum = |part: fn(Self) -> Duration| {
             let mut count = 0;
             for known in nodes.filter_map(|node| Some((part(delay(node)?), node))) {
@@ -81,7 +89,10 @@ impl Delay {
             }
             quorum.reached_at_in_place(NodeSet::EMPTY, &mut delays[..count])
         };
-        Some(Self { latest: of_quorum(|delay| delay.latest)?, shortest: of_quorum(|delay| delay.shortest)? })
+        Some(Self {
+            latest: of_quorum(|delay| delay.latest)?,
+            shortest: of_quorum(|delay| delay.shortest)?,
+        })
     }
 
     pub fn load(self) -> Load {
@@ -95,14 +106,19 @@ impl Delay {
 
     /// The share of the calls in flight that wait at the node, and are not on their way.
     pub fn share_that_waits(self) -> f64 {
-        if self.latest > self.shortest { 1.0 - self.shortest.div_duration_f64(self.latest) } else { 0.0 }
+        if self.latest > self.shortest {
+            1.0 - self.shortest.div_duration_f64(self.latest)
+        } else {
+            0.0
+        }
     }
 
     pub fn is_harmful(self) -> bool {
         self.latest > HARMFUL_DELAY
     }
 
-    /// Whether this node usually replies within two rounds that each `took` this long, and has not just turned slow.
+    /// Whether this node usually replies within two rounds that each `took` this long, and has not
+    /// just turned slow.
     pub fn keeps_up_with(self, took: Duration) -> bool {
         self.shortest <= 2 * took && self.latest <= slow_after(took)
     }
@@ -110,13 +126,15 @@ impl Delay {
     /// Whether this node has fallen behind a quorum that does not need it.
     pub fn lags(self, quorum: impl FnOnce() -> Option<Self>) -> bool {
         self.load() == Load::Saturated
-            && quorum().is_some_and(|quorum| Load::of(self.latest, quorum.latest) == Load::Saturated)
+            && quorum()
+                .is_some_and(|quorum| Load::of(self.latest, quorum.latest) == Load::Saturated)
     }
 
     /// Whether this node is slower than a quorum even at its best. One stall does not make it so.
     ///
-    /// If all nodes move away, one is the first to learn its new distance. So a node becomes distant only by the quorum's
-    /// latest delay. It stays so by the shortest, or jitter would move its queues back and forth.
+    /// If all nodes move away, one is the first to learn its new distance. So a node becomes
+    /// distant only by the quorum's latest delay. It stays so by the shortest, or jitter would move
+    /// its queues back and forth.
     pub fn is_distant(self, was_distant: bool, quorum: impl FnOnce() -> Option<Self>) -> bool {
         let usual = |quorum: Self| if was_distant { quorum.shortest } else { quorum.latest };
         self.shortest > SLOW_MARGIN
@@ -193,7 +211,9 @@ mod tests {
         let mut shortest = ShortestDelay::default();
         shortest.handle_reply(ms(1), at(0));
         let replies = (0..=seconds).zip(delays.iter().cycle());
-        replies.fold(None, |_, (second, delay)| Some(shortest.handle_reply(ms(*delay), at(1_000 * second))))
+        replies.fold(None, |_, (second, delay)| {
+            Some(shortest.handle_reply(ms(*delay), at(1_000 * second)))
+        })
     }
 
     #[test]
@@ -243,8 +263,9 @@ mod tests {
         for (shortest, expected) in cases {
             let quorum = Quorum::of(shortest.len()).unwrap();
             // The first node has just stalled.
-            let of =
-                |node: NodeId| delay(if node.index() == 0 { 1_000 } else { 120 }, shortest[node.index()]);
+            let of = |node: NodeId| {
+                delay(if node.index() == 0 { 1_000 } else { 120 }, shortest[node.index()])
+            };
             let of_quorum = || Delay::of_quorum(quorum, quorum.all(), |node| Some(of(node)));
             let distant: Vec<_> = quorum
                 .all()

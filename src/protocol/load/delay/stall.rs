@@ -1,7 +1,8 @@
-//! Notices the stalls of one node: the times in which it is silent, although it was quick a moment ago.
+//! Notices the stalls of one node: the times in which it is silent, although it was quick a moment
+//! ago.
 //!
-//! A late reply would be simpler evidence, but it may be the client that was late. A pause of the client delays only the replies
-//! that are in flight, and those are mostly the farthest node's.
+//! A late reply would be simpler evidence, but it may be the client that was late. A pause of the
+//! client delays only the replies that are in flight, and those are mostly the farthest node's.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::protocol::lock::Instant;
 /// What a silence may add to two round trips before the reply is overdue.
 pub const OVERDUE_MARGIN: Duration = Duration::from_millis(40);
 
-/// How much longer it must last, from when the client notices it. A client that was paused reads its sockets in this time.
+/// How much longer it must last, from when the client notices it. A client that was paused reads
+/// its sockets in this time.
 const CONFIRMATION: Duration = Duration::from_millis(10);
 
 /// A long silence counts again after this time, or the worst nodes would have the fewest stalls.
@@ -46,8 +48,9 @@ impl StallWatch {
 
     /// Judges the wait for the oldest unanswered call, which was `sent` then.
     ///
-    /// The node is expected to take as long as for its `latest` reply, so a backlog or a step in the distance is at most one
-    /// silence. It may also take as long as a quorum usually does, or jitter on all links would count only against the nearest.
+    /// The node is expected to take as long as for its `latest` reply, so a backlog or a step in
+    /// the distance is at most one silence. It may also take as long as a quorum usually does, or
+    /// jitter on all links would count only against the nearest.
     pub fn handle_silence(
         &mut self,
         sent: Instant,
@@ -58,7 +61,8 @@ impl StallWatch {
         if self.counted == MAX_STALLS_PER_SILENCE {
             return StallCheck::FullyCounted;
         }
-        let overdue_at = sent.max(self.last_reply).after(2 * latest.max(of_quorum) + OVERDUE_MARGIN);
+        let overdue_at =
+            sent.max(self.last_reply).after(2 * latest.max(of_quorum) + OVERDUE_MARGIN);
         if now < overdue_at {
             return StallCheck::RepeatAt(overdue_at);
         }
@@ -86,7 +90,8 @@ mod tests {
     fn each_silence_counts_up_to_three_times() {
         let watch = &mut StallWatch::default();
         for began in [0, 10_000] {
-            let stalls: Vec<_> = (0..10_000).filter(|now| silence(watch, began + now) == Stall).collect();
+            let stalls: Vec<_> =
+                (0..10_000).filter(|now| silence(watch, began + now) == Stall).collect();
             assert_eq!(stalls, [52, 652, 1_252]);
             assert_eq!(silence(watch, began + 10_000), FullyCounted);
             watch.handle_reply(at(began + 10_000));
@@ -106,7 +111,8 @@ mod tests {
     #[test]
     fn a_node_may_take_twice_its_own_round_trip_or_twice_a_quorums() {
         for (own, of_quorum) in [(100, 1), (1, 100)] {
-            let silence = StallWatch::default().handle_silence(at(0), ms(own), ms(of_quorum), at(0));
+            let silence =
+                StallWatch::default().handle_silence(at(0), ms(own), ms(of_quorum), at(0));
             assert_eq!(silence, RepeatAt(at(240)));
         }
     }

@@ -3,16 +3,20 @@
 use std::time::Duration;
 
 use crate::protocol::lock::eligibility::Eligibility;
-use crate::protocol::lock::message::{ClientId, ConnectionId, Key, Operation, Owner, ReaderAction, Reply};
+use crate::protocol::lock::message::{
+    ClientId, ConnectionId, Key, Operation, Owner, ReaderAction, Reply,
+};
 use crate::protocol::lock::{Drift, Instant, NodeId, Ttl};
 
 use super::Doubt;
 
-/// How long a cleanup outlasts the latest expiry of its key, to allow for the command's time in transit.
+/// How long a cleanup outlasts the latest expiry of its key, to allow for the command's time in
+/// transit.
 pub const TRANSIT_MARGIN: Duration = Duration::from_secs(1);
 
-/// How long a cleanup for an unanswered set waits for an unresponsive node. The key's TTL does not bound the wait,
-/// because a paused node executes the set whenever it resumes. This limit exists for nodes that never return.
+/// How long a cleanup for an unanswered set waits for an unresponsive node. The key's TTL does not
+/// bound the wait, because a paused node executes the set whenever it resumes. This limit exists
+/// for nodes that never return.
 pub const LONGEST_SILENCE: Duration = Duration::from_secs(600);
 
 /// A pending deletion of one owner on one node.
@@ -25,32 +29,35 @@ pub struct Cleanup {
     pub owner: Owner,
     /// Whether the owner is one of the key's readers, which a compare-and-delete would not find.
     pub is_reader: bool,
-    /// Whether the owner's lock was valid at its release, as opposed to a failed attempt or an expired lock.
+    /// Whether the owner's lock was valid at its release, as opposed to a failed attempt or an
+    /// expired lock.
     pub ends_valid_lock: bool,
-    /// Present if the node may host the key's wait queue, so that the release must hand the key over. The values are
-    /// this client's ID and the TTL of the next waiter's reservation.
+    /// Present if the node may host the key's wait queue, so that the release must hand the key
+    /// over. The values are this client's ID and the TTL of the next waiter's reservation.
     queue: Option<(ClientId, Ttl)>,
     doubt: Doubt,
-    /// The latest time at which the key can expire, assuming that the node executed all writes without delay.
+    /// The latest time at which the key can expire, assuming that the node executed all writes
+    /// without delay.
     ends: Instant,
-    /// Keep trying until this time, because the node may still execute an unanswered write and create the key.
+    /// Keep trying until this time, because the node may still execute an unanswered write and
+    /// create the key.
     late_until: Instant,
-    /// The longest time that the key can exist after a delayed set is executed: its TTL plus the drift allowance and
-    /// [`TRANSIT_MARGIN`].
+    /// The longest time that the key can exist after a delayed set is executed: its TTL plus the
+    /// drift allowance and [`TRANSIT_MARGIN`].
     key_lifetime: Duration,
     /// Whether the node has replied to a release of this cleanup.
     has_replied: bool,
 }
 
 impl Cleanup {
-    /// Creates the cleanup for a release or undo. Unless a reply settles it earlier, the cleanup ends when the key must
-    /// have expired: last send + TTL + drift allowance + [`TRANSIT_MARGIN`]. [`Cleanup::taken_on`] postpones that end
-    /// if a set is unanswered.
+    /// Creates the cleanup for a release or undo. Unless a reply settles it earlier, the cleanup
+    /// ends when the key must have expired: last send + TTL + drift allowance + [`TRANSIT_MARGIN`].
+    /// [`Cleanup::taken_on`] postpones that end if a set is unanswered.
     pub fn new(node: NodeId, key: Key, owner: Owner, doubt: Doubt, ttl: Ttl, drift: Drift) -> Self {
         let allowance = drift.allowance(ttl);
         let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
-        // A waiter that leaves the queue may have an unanswered claim. That claim's TTL is longer than `ttl`, which
-        // only covers the waiter's reservation.
+        // A waiter that leaves the queue may have an unanswered claim. That claim's TTL is longer
+        // than `ttl`, which only covers the waiter's reservation.
         let longest_ttl = Ttl::unchecked(ttl.duration().max(doubt.longest_ttl()));
         let key_lifetime = longest_ttl
             .duration()
@@ -72,16 +79,17 @@ impl Cleanup {
         }
     }
 
-    /// Makes the cleanup send a hand-over, for a node that may keep the key's queue. The hand-over also removes the
-    /// owner's queue entry.
+    /// Makes the cleanup send a hand-over, for a node that may keep the key's queue. The hand-over
+    /// also removes the owner's queue entry.
     pub fn in_queue(mut self, client: ClientId, hand_over: Ttl) -> Self {
         self.queue = Some((client, hand_over));
         self
     }
 
-    /// Extends the cleanup's deadline when it enters the cleanup queue. An unanswered set can sit in a paused node's
-    /// socket buffer indefinitely. Such a cleanup therefore lasts for [`LONGEST_SILENCE`] or the key's lifetime,
-    /// whichever is longer, unless the node replies to a release.
+    /// Extends the cleanup's deadline when it enters the cleanup queue. An unanswered set can sit
+    /// in a paused node's socket buffer indefinitely. Such a cleanup therefore lasts for
+    /// [`LONGEST_SILENCE`] or the key's lifetime, whichever is longer, unless the node replies to a
+    /// release.
     pub fn taken_on(mut self, now: Instant) -> Self {
         if !self.has_replied && !self.doubt.is_answered() {
             self.late_until = now.after(self.key_lifetime.max(LONGEST_SILENCE));
@@ -89,9 +97,9 @@ impl Cleanup {
         self
     }
 
-    /// Records that the server has closed this client's connections older than `before`, no later than `now`. Writes on
-    /// those connections can no longer arrive. If no other write is unanswered, the next "deleted" or "not ours" reply
-    /// ends the cleanup.
+    /// Records that the server has closed this client's connections older than `before`, no later
+    /// than `now`. Writes on those connections can no longer arrive. If no other write is
+    /// unanswered, the next "deleted" or "not ours" reply ends the cleanup.
     pub fn handle_connections_closed(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_connections_closed(before);
@@ -100,8 +108,8 @@ impl Cleanup {
         }
     }
 
-    /// Records that the node's address refused a connection at `now`. The server process has then exited, and can no
-    /// longer execute a delayed set.
+    /// Records that the node's address refused a connection at `now`. The server process has then
+    /// exited, and can no longer execute a delayed set.
     pub fn handle_gone(&mut self, now: Instant) {
         self.late_until = self.late_until.min(now.after(self.key_lifetime));
     }
@@ -126,28 +134,30 @@ impl Cleanup {
         self.ends.max(self.late_until).max(self.doubt.queued_until.after(TRANSIT_MARGIN))
     }
 
-    /// Returns the reply as it counts for this cleanup. A valid lock's key may be on its group's true primary, so the denial
-    /// of an unconfirmed server settles nothing (rule G2).
+    /// Returns the reply as it counts for this cleanup. A valid lock's key may be on its group's
+    /// true primary, so the denial of an unconfirmed server settles nothing (rule G2).
     pub fn weighed(&self, reply: &Reply, eligibility: Eligibility) -> Reply {
-        let refusal = eligibility.discount_denial(reply, self.owner).filter(|_| self.ends_valid_lock);
+        let refusal =
+            eligibility.discount_denial(reply, self.owner).filter(|_| self.ends_valid_lock);
         refusal.unwrap_or_else(|| reply.clone())
     }
 
-    /// Applies a [weighed](Self::weighed) reply to the compare-and-delete. Returns the cleanup that remains, or `None` if the
-    /// reply settles it.
+    /// Applies a [weighed](Self::weighed) reply to the compare-and-delete. Returns the cleanup that
+    /// remains, or `None` if the reply settles it.
     ///
-    /// If the reply shows that the release was executed, the owner has also left the wait queue. The first such reply
-    /// proves that the node is running, so a key that an unanswered set creates will expire within one
-    /// [`key_lifetime`](Self::key_lifetime).
+    /// If the reply shows that the release was executed, the owner has also left the wait queue.
+    /// The first such reply proves that the node is running, so a key that an unanswered set
+    /// creates will expire within one [`key_lifetime`](Self::key_lifetime).
     ///
-    /// A queue poll from a dead connection may still be executed later. It can reserve the key for the owner once, or
-    /// put the owner back in the queue. The client then receives at most one wake-up, and passes the key on to the next
-    /// waiter.
+    /// A queue poll from a dead connection may still be executed later. It can reserve the key for
+    /// the owner once, or put the owner back in the queue. The client then receives at most one
+    /// wake-up, and passes the key on to the next waiter.
     pub fn after(mut self, connection: ConnectionId, reply: &Reply, now: Instant) -> Option<Self> {
         if self.doubt.is_settled_by(connection, reply) {
             return None;
         }
-        // The key is deleted, but the release found a waiter. The cleanup stays pending to hand the key to that waiter.
+        // The key is deleted, but the release found a waiter. The cleanup stays pending to hand the
+        // key to that waiter.
         if *reply == Reply::Awaited && self.doubt.is_settled_by(connection, &Reply::Granted) {
             self.doubt.handle_deleted();
             self.is_reader = false;
@@ -162,8 +172,8 @@ impl Cleanup {
         Some(self)
     }
 
-    /// The hand-over that must follow `release` if that release finds a waiter. `None` if the release does not check
-    /// for waiters.
+    /// The hand-over that must follow `release` if that release finds a waiter. `None` if the
+    /// release does not check for waiters.
     ///
     /// The hand-over may be sent in place of the release, which saves the waiter a round trip.
     pub fn hand_over_for(&self, release: &Operation) -> Option<Operation> {
@@ -176,9 +186,11 @@ impl Cleanup {
         let key = self.key.clone();
         let owner = self.owner;
         match self.queue {
-            queue if self.is_reader => {
-                Operation::Reader { key, owner, action: ReaderAction::Release { asks: queue.is_some() } }
-            }
+            queue if self.is_reader => Operation::Reader {
+                key,
+                owner,
+                action: ReaderAction::Release { asks: queue.is_some() },
+            },
             Some((client, hand_over)) => Operation::HandOver { key, owner, client, hand_over },
             None => Operation::Release { key, owner, asks: false },
         }

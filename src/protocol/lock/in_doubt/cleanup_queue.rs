@@ -9,13 +9,15 @@ use crate::protocol::lock::{Instant, NodeId};
 
 use super::Cleanup;
 
-/// The most cleanups pending for one node. At about 100 bytes each, an unreachable node costs a client some 10 MB.
+/// The most cleanups pending for one node. At about 100 bytes each, an unreachable node costs a
+/// client some 10 MB.
 pub const MAX_CLEANUPS_PER_NODE: usize = 65_536;
 
 /// The most retries in flight to one node: enough to clear a full queue in seconds.
 pub const MAX_IN_FLIGHT: usize = 64;
 
-/// The limit after an outage or congestion, when every client has cleanups to send. It then grows by one with each reply.
+/// The limit after an outage or congestion, when every client has cleanups to send. It then grows
+/// by one with each reply.
 const FEW_IN_FLIGHT: usize = 2;
 
 /// The pause before a cleanup's second attempt. It doubles up to [`LONGEST_PAUSE`].
@@ -51,8 +53,8 @@ pub struct Settled {
 pub struct CleanupCounts {
     /// The number of pending cleanups.
     pub open: usize,
-    /// The time until which `close` should wait for pending cleanups. By then, each node with a pending cleanup has
-    /// been silent for longer than the keys that it has already set can live.
+    /// The time until which `close` should wait for pending cleanups. By then, each node with a
+    /// pending cleanup has been silent for longer than the keys that it has already set can live.
     pub worth_waiting: Instant,
     /// Until when the key of a [dropped](Settled::dropped) cleanup may exist.
     pub dropped_keys_until: Instant,
@@ -61,8 +63,8 @@ pub struct CleanupCounts {
 
 /// A client's pending cleanups, and when each is retried.
 ///
-/// After each `push` or `handle_*`, drain [`CleanupQueue::poll_send`], then wait for [`CleanupQueue::poll_timeout`] or
-/// the next reply.
+/// After each `push` or `handle_*`, drain [`CleanupQueue::poll_send`], then wait for
+/// [`CleanupQueue::poll_timeout`] or the next reply.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct CleanupQueue {
     cleanups: BTreeMap<CleanupId, OpenCleanup>,
@@ -78,8 +80,9 @@ struct OpenCleanup {
     /// When the next attempt is due; `None` while one is in flight.
     due: Option<Instant>,
     repetitions: u32,
-    /// Whether old connections were found closed while the current attempt was in flight. The server may have executed
-    /// that attempt before their last writes, so its reply does not prove that those writes are undone.
+    /// Whether old connections were found closed while the current attempt was in flight. The
+    /// server may have executed that attempt before their last writes, so its reply does not prove
+    /// that those writes are undone.
     forgotten: bool,
 }
 
@@ -92,14 +95,15 @@ struct NodeCleanups {
     throttle: usize,
     /// Set while the node rejects calls: when to try it again with a single cleanup.
     blocked_until: Option<Instant>,
-    /// The server is known to have closed all of this client's connections with an ID below this one. The time is when
-    /// the client found out.
+    /// The server is known to have closed all of this client's connections with an ID below this
+    /// one. The time is when the client found out.
     forgotten: (ConnectionId, Instant),
     /// Since when the node's address has refused connections, if it does.
     gone: Option<Instant>,
     /// When a cleanup was last added, or the node last replied or became usable.
     last_activity: Instant,
-    /// The longest [`Cleanup::key_lifetime`] among the cleanups added since this node's queue was last empty.
+    /// The longest [`Cleanup::key_lifetime`] among the cleanups added since this node's queue was
+    /// last empty.
     longest_key_lifetime: Duration,
 }
 
@@ -114,7 +118,8 @@ impl NodeCleanups {
 }
 
 impl CleanupQueue {
-    /// Adds a cleanup, due immediately. On overflow, drops the node's cleanup whose key expires soonest.
+    /// Adds a cleanup, due immediately. On overflow, drops the node's cleanup whose key expires
+    /// soonest.
     pub fn push(&mut self, cleanup: Cleanup, now: Instant) {
         let mut cleanup = cleanup.taken_on(now);
         let id = CleanupId(self.next);
@@ -130,7 +135,8 @@ impl CleanupQueue {
         node.ends.insert((cleanup.ends(), id));
         let full = node.ends.len() > MAX_CLEANUPS_PER_NODE;
         let first_to_end = node.ends.first().copied();
-        self.cleanups.insert(id, OpenCleanup { cleanup, due: Some(now), repetitions: 0, forgotten: false });
+        self.cleanups
+            .insert(id, OpenCleanup { cleanup, due: Some(now), repetitions: 0, forgotten: false });
         if let (true, Some((ends, first))) = (full, first_to_end) {
             self.remove(first);
             self.settled.dropped += 1;
@@ -140,11 +146,20 @@ impl CleanupQueue {
 
     /// Returns the reply to a [`Settlement`] as it [counts](Cleanup::weighed).
     pub fn weighed(&self, id: CleanupId, reply: Reply, eligibility: Eligibility) -> Reply {
-        self.cleanups.get(&id).map(|entry| entry.cleanup.weighed(&reply, eligibility)).unwrap_or(reply)
+        self.cleanups
+            .get(&id)
+            .map(|entry| entry.cleanup.weighed(&reply, eligibility))
+            .unwrap_or(reply)
     }
 
     /// Processes the [weighed](Self::weighed) reply to a [`Settlement`].
-    pub fn handle_reply(&mut self, id: CleanupId, connection: ConnectionId, reply: &Reply, now: Instant) {
+    pub fn handle_reply(
+        &mut self,
+        id: CleanupId,
+        connection: ConnectionId,
+        reply: &Reply,
+        now: Instant,
+    ) {
         let Some(entry) = self.cleanups.get_mut(&id) else { return };
         let Some(node) = self.nodes.get_mut(&entry.cleanup.node) else { return };
         if entry.due.is_none() {
@@ -157,8 +172,8 @@ impl CleanupQueue {
             node.slow_down();
         }
         let blocked = match reply {
-            // The node's send backlog is full. It drains within a few round trips, but no event signals that, so retry
-            // soon.
+            // The node's send backlog is full. It drains within a few round trips, but no event
+            // signals that, so retry soon.
             Reply::NotSent(NotSent::Backlog) => Some(FIRST_PAUSE),
             Reply::NotSent(_) => Some(LONGEST_PAUSE),
             _ => None,
@@ -180,7 +195,8 @@ impl CleanupQueue {
         }
         entry.cleanup = left;
         let due = if blocked.is_none() && !at_once {
-            let pause = FIRST_PAUSE.saturating_mul(1 << entry.repetitions.min(10)).min(LONGEST_PAUSE);
+            let pause =
+                FIRST_PAUSE.saturating_mul(1 << entry.repetitions.min(10)).min(LONGEST_PAUSE);
             entry.repetitions += 1;
             now.after(pause)
         } else {
@@ -192,7 +208,8 @@ impl CleanupQueue {
         node.due.insert((due, id));
     }
 
-    /// The node is [congested](crate::protocol::load::delay::Load::Congested), so retries would delay its renewals.
+    /// The node is [congested](crate::protocol::load::delay::Load::Congested), so retries would
+    /// delay its renewals.
     pub fn handle_congestion(&mut self, node: NodeId) {
         if let Some(cleanups) = self.nodes.get_mut(&node) {
             cleanups.slow_down();
@@ -215,21 +232,22 @@ impl CleanupQueue {
         }
     }
 
-    /// Handles the news that the server has closed this client's connections older than `before`. No write on them can
-    /// arrive any more, so one more reply can complete each of the node's cleanups. They all become due at once.
+    /// Handles the news that the server has closed this client's connections older than `before`.
+    /// No write on them can arrive any more, so one more reply can complete each of the node's
+    /// cleanups. They all become due at once.
     pub fn handle_connections_closed(&mut self, node: NodeId, before: ConnectionId, now: Instant) {
         self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
             Some(_) => entry.cleanup.handle_connections_closed(before, now),
-            // The server may have executed the attempt in flight before the last writes of the closed connections. So
-            // mark those writes as finished only after that attempt's reply.
+            // The server may have executed the attempt in flight before the last writes of the
+            // closed connections. So mark those writes as finished only after that attempt's reply.
             None => entry.forgotten = true,
         });
         self.handle_usable(node, now);
     }
 
-    /// Records that nothing listens at the node's address. The old server process is gone, so it can no longer execute
-    /// any pending write.
+    /// Records that nothing listens at the node's address. The old server process is gone, so it
+    /// can no longer execute any pending write.
     pub fn handle_gone(&mut self, node: NodeId, now: Instant) {
         let since = *self.nodes.entry(node).or_default().gone.get_or_insert(now);
         if since == now {
@@ -311,7 +329,9 @@ impl CleanupQueue {
         let over: Vec<CleanupId> = self
             .nodes
             .values()
-            .flat_map(|node| node.ends.iter().take_while(|(ends, _)| *ends <= now).map(|(_, id)| *id))
+            .flat_map(|node| {
+                node.ends.iter().take_while(|(ends, _)| *ends <= now).map(|(_, id)| *id)
+            })
             .collect();
         for id in over {
             self.remove(id);

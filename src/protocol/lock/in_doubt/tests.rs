@@ -31,8 +31,8 @@ fn cleanup(doubt: Doubt, owner: u8) -> Cleanup {
     Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, doubt, ttl(), Drift::default())
 }
 
-/// Rule 4: on the connection of an unanswered set, "deleted" and "absent" both settle the cleanup. On a later
-/// connection only "deleted" does.
+/// Rule 4: on the connection of an unanswered set, "deleted" and "absent" both settle the cleanup.
+/// On a later connection only "deleted" does.
 #[test]
 fn an_absent_reply_on_another_connection_does_not_end_a_cleanup() {
     let doubt = unanswered_set();
@@ -46,8 +46,8 @@ fn an_absent_reply_on_another_connection_does_not_end_a_cleanup() {
     assert!(!doubt.is_settled_by(C1, &Reply::Refused("MISCONF".into())));
 }
 
-/// Writes on a connection that the server has closed are no longer in flight, but may have succeeded. Later connections
-/// are unaffected.
+/// Writes on a connection that the server has closed are no longer in flight, but may have
+/// succeeded. Later connections are unaffected.
 #[test]
 fn writes_on_a_closed_connection_are_no_longer_in_flight() {
     let after = |mut doubt: Doubt, before| {
@@ -74,15 +74,18 @@ fn writes_on_a_closed_connection_are_no_longer_in_flight() {
 #[test]
 fn a_cleanup_reports_whether_its_sets_and_releases_were_answered() {
     assert!(
-        !cleanup(unanswered_set(), 1).is_answered() && cleanup(Doubt::known(at(0), ttl()), 1).is_answered()
+        !cleanup(unanswered_set(), 1).is_answered()
+            && cleanup(Doubt::known(at(0), ttl()), 1).is_answered()
     );
-    let heard =
-        cleanup(unanswered_set(), 1).after(C2, &Reply::Absent, at(1)).expect("the set may be on its way");
+    let heard = cleanup(unanswered_set(), 1)
+        .after(C2, &Reply::Absent, at(1))
+        .expect("the set may be on its way");
     assert!(heard.has_replied() && !cleanup(unanswered_set(), 1).has_replied());
 }
 
-/// Once a reply shows that the owner has left the queue, the cleanup need not outlast the queue entry. It still lasts
-/// for a reservation's TTL, because an unanswered poll could create a reservation.
+/// Once a reply shows that the owner has left the queue, the cleanup need not outlast the queue
+/// entry. It still lasts for a reservation's TTL, because an unanswered poll could create a
+/// reservation.
 #[test]
 fn leaving_the_queue_shortens_the_cleanup_deadline() {
     let mut queue = CleanupQueue::default();
@@ -90,7 +93,8 @@ fn leaving_the_queue_shortens_the_cleanup_deadline() {
     let mut doubt = Doubt::default();
     doubt.polled(C1, at(0), hand_over, Duration::from_secs(60));
     let owner = Owner::from_bytes([1; 16]);
-    let cleanup = Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, doubt, hand_over, Drift::default());
+    let cleanup =
+        Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, doubt, hand_over, Drift::default());
     let cleanup = cleanup.in_queue(ClientId::from_bytes([2; 16]), hand_over);
     queue.push(cleanup, at(10));
     let first = queue.poll_send(at(10)).unwrap();
@@ -102,7 +106,8 @@ fn leaving_the_queue_shortens_the_cleanup_deadline() {
     assert_eq!(queue.ends(first.cleanup), Some(at(1_610 + 500 + 7 + 1_000)));
 }
 
-/// A waiter may be given the key long after its last poll, so its cleanup lasts as long as its queue entry.
+/// A waiter may be given the key long after its last poll, so its cleanup lasts as long as its
+/// queue entry.
 #[test]
 fn a_waiters_cleanup_outlasts_its_queue_entry() {
     let hand_over = Ttl::unchecked(Duration::from_millis(500));
@@ -131,8 +136,9 @@ fn a_release_that_found_a_waiter_stays_pending_until_the_hand_over() {
     assert_eq!(left.after(C1, &Reply::Absent, at(2)), None);
 }
 
-/// Rule 4: a release that deletes the key proves that the only unanswered set was executed. This also holds if the
-/// release finds a waiter. The hand-over that follows finds no key, and ends the cleanup.
+/// Rule 4: a release that deletes the key proves that the only unanswered set was executed. This
+/// also holds if the release finds a waiter. The hand-over that follows finds no key, and ends the
+/// cleanup.
 #[test]
 fn a_successful_delete_ends_the_cleanup_even_if_it_finds_a_waiter() {
     let client = ClientId::from_bytes([2; 16]);
@@ -148,8 +154,8 @@ fn a_successful_delete_ends_the_cleanup_even_if_it_finds_a_waiter() {
     assert!(left.after(C2, &Reply::Absent, at(2)).is_some(), "one of two sets may still come");
 }
 
-/// Rule 4: a paused node executes an unanswered set when it resumes, so the cleanup does not expire while the node is
-/// silent.
+/// Rule 4: a paused node executes an unanswered set when it resumes, so the cleanup does not expire
+/// while the node is silent.
 #[test]
 fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
     let mut queue = CleanupQueue::default();
@@ -167,8 +173,8 @@ fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
     assert_eq!(queue.balance().settled, Settled { answered: 1, ..Settled::default() });
 }
 
-/// Rule 4: the first reply to a release determines when the cleanup ends, and later replies do not postpone that.
-/// Without any reply, the cleanup ends after `LONGEST_SILENCE`.
+/// Rule 4: the first reply to a release determines when the cleanup ends, and later replies do not
+/// postpone that. Without any reply, the cleanup ends after `LONGEST_SILENCE`.
 #[test]
 fn only_the_first_release_reply_moves_a_cleanups_deadline() {
     let mut queue = CleanupQueue::default();
@@ -188,14 +194,21 @@ fn only_the_first_release_reply_moves_a_cleanups_deadline() {
     assert_eq!(queue.balance(), CleanupCounts { settled, ..CleanupCounts::default() });
 }
 
-/// A waiter with a short reservation and an unanswered claim gets a cleanup that covers the claim's longer TTL.
+/// A waiter with a short reservation and an unanswered claim gets a cleanup that covers the claim's
+/// longer TTL.
 #[test]
 fn a_cleanup_covers_the_longest_ttl_requested() {
     let mut queue = CleanupQueue::default();
     let vote = Ttl::unchecked(Duration::from_millis(500));
     let owner = Owner::from_bytes([1; 16]);
-    let pending =
-        Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, unanswered_set(), vote, Drift::default());
+    let pending = Cleanup::new(
+        NodeId::new(0),
+        Key::new(*b"k"),
+        owner,
+        unanswered_set(),
+        vote,
+        Drift::default(),
+    );
     queue.push(pending, at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
 
@@ -203,8 +216,8 @@ fn a_cleanup_covers_the_longest_ttl_requested() {
     assert_eq!(queue.ends(id), Some(at(70_000 + 10_000 + 102 + 1_000)));
 }
 
-/// Once the server has closed the connection of an unanswered set, the next reply settles the cleanup. If no reply
-/// comes, the cleanup ends when the key must have expired.
+/// Once the server has closed the connection of an unanswered set, the next reply settles the
+/// cleanup. If no reply comes, the cleanup ends when the key must have expired.
 #[test]
 fn once_the_server_closes_the_old_connection_any_reply_ends_the_cleanup() {
     let mut queue = CleanupQueue::default();
@@ -215,14 +228,18 @@ fn once_the_server_closes_the_old_connection_any_reply_ends_the_cleanup() {
 
     queue.handle_connections_closed(NodeId::new(0), C2, at(60_020));
     assert_eq!(queue.ends(id), Some(at(60_020 + 10_000 + 102 + 1_000)));
-    assert_eq!(queue.poll_send(at(60_020)).map(|settlement| settlement.cleanup), Some(id), "due at once");
+    assert_eq!(
+        queue.poll_send(at(60_020)).map(|settlement| settlement.cleanup),
+        Some(id),
+        "due at once"
+    );
     queue.handle_reply(id, C2, &Reply::Absent, at(60_030));
 
     assert_eq!(queue.balance().settled, Settled { answered: 1, ..Settled::default() });
 }
 
-/// The client learns that a set's connection is closed while a release is in flight. The server may have executed that
-/// release before the set, so the release's reply does not end the cleanup.
+/// The client learns that a set's connection is closed while a release is in flight. The server may
+/// have executed that release before the set, so the release's reply does not end the cleanup.
 #[test]
 fn a_release_sent_before_the_old_connection_closed_does_not_end_the_cleanup() {
     let mut queue = CleanupQueue::default();
@@ -237,8 +254,8 @@ fn a_release_sent_before_the_old_connection_closed_does_not_end_the_cleanup() {
     assert_eq!(queue.open(), 0);
 }
 
-/// A closed connection also counts for cleanups that are added later. It says nothing about sets on newer connections,
-/// or sets from another process.
+/// A closed connection also counts for cleanups that are added later. It says nothing about sets on
+/// newer connections, or sets from another process.
 #[test]
 fn closing_a_connection_does_not_end_cleanups_of_newer_connections() {
     let mut later = unanswered_set();
@@ -255,7 +272,8 @@ fn closing_a_connection_does_not_end_cleanups_of_newer_connections() {
     }
 }
 
-/// If nothing listens at the address, no set can be executed late, so the cleanup ends with the key's TTL.
+/// If nothing listens at the address, no set can be executed late, so the cleanup ends with the
+/// key's TTL.
 #[test]
 fn a_cleanup_ends_after_one_ttl_if_nothing_listens_at_the_address() {
     let mut queue = CleanupQueue::default();
@@ -272,7 +290,8 @@ fn a_cleanup_ends_after_one_ttl_if_nothing_listens_at_the_address() {
     assert_eq!(queue.ends(CleanupId(2)), Some(at(65_000).after(LONGEST_SILENCE)));
 }
 
-/// `close` waits for a silent node for one key lifetime, counted from when the last cleanup was added.
+/// `close` waits for a silent node for one key lifetime, counted from when the last cleanup was
+/// added.
 #[test]
 fn a_cleanup_on_a_silent_node_ends_when_the_key_must_have_expired() {
     let mut queue = CleanupQueue::default();
@@ -280,8 +299,8 @@ fn a_cleanup_on_a_silent_node_ends_when_the_key_must_have_expired() {
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     queue.push(cleanup(unanswered_set(), 2), at(61_000));
     assert_eq!(queue.balance().worth_waiting, at(61_000 + 10_000 + 102 + 1_000));
-    // A reconnection or a reply restarts the time for which `close` waits, because the node may now complete the
-    // remaining cleanups.
+    // A reconnection or a reply restarts the time for which `close` waits, because the node may now
+    // complete the remaining cleanups.
     queue.handle_usable(NodeId::new(0), at(70_000));
     assert_eq!(queue.balance().worth_waiting, at(70_000 + 10_000 + 102 + 1_000));
     let id = queue.poll_send(at(70_000)).unwrap().cleanup;
@@ -291,7 +310,8 @@ fn a_cleanup_on_a_silent_node_ends_when_the_key_must_have_expired() {
     assert_eq!(queue.balance().worth_waiting, at(75_000 + 10_000 + 102 + 1_000));
 }
 
-/// An answered set has been executed, so its cleanup ends with the TTL even if the node stays silent.
+/// An answered set has been executed, so its cleanup ends with the TTL even if the node stays
+/// silent.
 #[test]
 fn the_cleanup_of_an_answered_set_ends_when_the_key_expires() {
     let mut queue = CleanupQueue::default();
@@ -315,7 +335,8 @@ fn the_ttl_of_a_late_set_counts_from_its_reply() {
     assert_eq!(queue.ends(CleanupId(0)), Some(at(20_000 + 10_000 + 102 + 1_000)));
 }
 
-/// Once the set has had its reply, a "not ours" reply to the release ends the cleanup, on any connection.
+/// Once the set has had its reply, a "not ours" reply to the release ends the cleanup, on any
+/// connection.
 #[test]
 fn a_release_on_any_connection_ends_the_cleanup_of_an_answered_set() {
     let mut doubt = unanswered_set();
@@ -326,8 +347,8 @@ fn a_release_on_any_connection_ends_the_cleanup_of_an_answered_set() {
     assert!(doubt.is_settled_by(C2, &Reply::Granted));
 }
 
-/// One set was granted, and an older one is unanswered. "Deleted" may then refer to the granted set's key, so the older
-/// set can still arrive.
+/// One set was granted, and an older one is unanswered. "Deleted" may then refer to the granted
+/// set's key, so the older set can still arrive.
 #[test]
 fn a_successful_delete_does_not_end_the_cleanup_of_an_older_unanswered_set() {
     let mut doubt = unanswered_set();
@@ -338,8 +359,8 @@ fn a_successful_delete_does_not_end_the_cleanup_of_an_older_unanswered_set() {
     assert!(!doubt.is_settled_by(C2, &Reply::Absent));
 }
 
-/// Two sets on different connections are unanswered. "Deleted" may then refer to the newer set's key, so the older set
-/// can still arrive.
+/// Two sets on different connections are unanswered. "Deleted" may then refer to the newer set's
+/// key, so the older set can still arrive.
 #[test]
 fn one_successful_delete_does_not_end_the_cleanup_of_two_unanswered_sets() {
     let mut doubt = unanswered_set();
@@ -352,9 +373,11 @@ fn one_successful_delete_does_not_end_the_cleanup_of_two_unanswered_sets() {
 
 #[test]
 fn a_refused_set_needs_no_cleanup() {
-    for reply in
-        [Reply::Held(Holder::UNNAMED), Reply::Refused("OOM".into()), Reply::NotSent(NotSent::Suspect)]
-    {
+    for reply in [
+        Reply::Held(Holder::UNNAMED),
+        Reply::Refused("OOM".into()),
+        Reply::NotSent(NotSent::Suspect),
+    ] {
         let mut doubt = unanswered_set();
         doubt.answered(C1, &reply, at(0));
         assert!(doubt.is_clear() && doubt.is_written());
@@ -375,7 +398,8 @@ fn the_cleanup_of_a_key_known_to_exist_lasts_one_ttl() {
     assert_eq!(cleanup(doubt, 1).ends(), at(7 + 10_000 + 102 + 1_000));
 }
 
-/// The process that transferred an owner may still have a write in flight. Only a "deleted" reply settles that write.
+/// The process that transferred an owner may still have a write in flight. Only a "deleted" reply
+/// settles that write.
 #[test]
 fn an_absent_reply_does_not_end_the_cleanup_of_a_transferred_lock() {
     let doubt = Doubt::transferred(at(7), ttl());
@@ -448,7 +472,8 @@ fn a_cleanup_is_retried_soon_after_a_full_backlog() {
     assert!(queue.poll_send(at(50)).is_some());
 }
 
-/// Attempts in flight are limited, and on overflow the cleanup that ends first is dropped and counted.
+/// Attempts in flight are limited, and on overflow the cleanup that ends first is dropped and
+/// counted.
 #[test]
 fn pending_and_in_flight_cleanups_are_bounded() {
     let mut queue = CleanupQueue::default();
@@ -467,7 +492,8 @@ fn pending_and_in_flight_cleanups_are_bounded() {
     }
     assert_eq!(in_flight.len(), MAX_IN_FLIGHT);
     assert_eq!(in_flight[0], CleanupId(3), "the first three were given up");
-    // At the in-flight limit, a due cleanup waits for a reply, and sets no timer that would cause a busy loop.
+    // At the in-flight limit, a due cleanup waits for a reply, and sets no timer that would cause a
+    // busy loop.
     assert!(queue.poll_timeout().is_some_and(|wake| wake > now));
     queue.handle_reply(in_flight[0], C1, &Reply::Absent, now);
     assert!(queue.poll_send(now).is_some());
@@ -482,7 +508,9 @@ fn cleanups_start_slowly_after_an_outage_and_stay_slow_on_a_congested_node() {
     queue.handle_usable(node, at(0));
     let round_trip = |queue: &mut CleanupQueue| {
         let sent: Vec<_> = std::iter::from_fn(|| queue.poll_send(at(0))).collect();
-        sent.iter().for_each(|settlement| queue.handle_reply(settlement.cleanup, C1, &Reply::Absent, at(0)));
+        sent.iter().for_each(|settlement| {
+            queue.handle_reply(settlement.cleanup, C1, &Reply::Absent, at(0))
+        });
         sent.len()
     };
     assert_eq!([(); 3].map(|()| round_trip(&mut queue)), [2, 4, 8]);
@@ -504,9 +532,14 @@ fn unknown_cleanups_and_nodes_are_ignored() {
 fn only_a_release_that_checks_for_waiters_on_a_queue_node_is_followed_by_a_hand_over() {
     let plain = cleanup(unanswered_set(), 1);
     let queued = plain.clone().in_queue(ClientId::default(), ttl());
-    for (cleanup, asks, follows) in [(&queued, true, true), (&queued, false, false), (&plain, true, false)] {
+    for (cleanup, asks, follows) in
+        [(&queued, true, true), (&queued, false, false), (&plain, true, false)]
+    {
         let release = Operation::Release { key: cleanup.key.clone(), owner: cleanup.owner, asks };
-        assert_eq!(cleanup.hand_over_for(&release).map(|it| it.name()), follows.then_some("hand over"));
+        assert_eq!(
+            cleanup.hand_over_for(&release).map(|it| it.name()),
+            follows.then_some("hand over")
+        );
     }
 }
 
@@ -515,7 +548,9 @@ fn only_a_release_that_checks_for_waiters_on_a_queue_node_is_followed_by_a_hand_
 fn a_readers_cleanup_leaves_the_readers() {
     let mut reader = cleanup(unanswered_set(), 1);
     reader.is_reader = true;
-    assert!(matches!(reader.operation(), Operation::Reader { .. }) && reader.operation().releases());
+    assert!(
+        matches!(reader.operation(), Operation::Reader { .. }) && reader.operation().releases()
+    );
 }
 
 #[test]

@@ -11,19 +11,26 @@ impl Lease {
         self.longest_ttl
     }
 
-    /// The TTL that the current round and its heals set on a node without scripts, which overwrites the key's TTL.
+    /// The TTL that the current round and its heals set on a node without scripts, which overwrites
+    /// the key's TTL.
     ///
-    /// Such a command can arrive after a transfer, when another process relies on a whole TTL. So it is never below the lock's own
-    /// TTL. Nor is it a remainder: a round that only covers the remaining validity repeats the TTL of the round before.
+    /// Such a command can arrive after a transfer, when another process relies on a whole TTL. So
+    /// it is never below the lock's own TTL. Nor is it a remainder: a round that only covers the
+    /// remaining validity repeats the TTL of the round before.
     pub fn overwrite_ttl(&self) -> Ttl {
-        if let Purpose::Extend { overwrite, .. } = self.request { overwrite } else { self.params.ttl }
+        if let Purpose::Extend { overwrite, .. } = self.request {
+            overwrite
+        } else {
+            self.params.ttl
+        }
     }
 
-    /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
-    /// extension is abandoned, and its replies are ignored.
+    /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An
+    /// undecided earlier extension is abandoned, and its replies are ignored.
     ///
-    /// The TTL that is sent covers at least the remaining validity, even if `ttl` is shorter. A node without scripts
-    /// overwrites the key's TTL, so a shorter one could expire the key while the holder relies on it.
+    /// The TTL that is sent covers at least the remaining validity, even if `ttl` is shorter. A
+    /// node without scripts overwrites the key's TTL, so a shorter one could expire the key while
+    /// the holder relies on it.
     ///
     /// An expired lease is never revived (rule 7).
     pub fn extend(&mut self, ttl: Ttl, now: Instant) {
@@ -40,16 +47,16 @@ impl Lease {
         }
     }
 
-    /// Starts a check: an extension that asks only for the remaining validity. Like any extension, it restores missing
-    /// keys and detects a lost lock, but it does not move the deadline.
+    /// Starts a check: an extension that asks only for the remaining validity. Like any extension,
+    /// it restores missing keys and detects a lost lock, but it does not move the deadline.
     pub fn check(&mut self, now: Instant) {
         self.extend(Ttl::unchecked(Duration::ZERO), now);
     }
 
     /// When an undecided extension stops waiting for replies.
     ///
-    /// It can succeed until the validity ends, so it gives up earlier only if a retry could do without the pending nodes.
-    /// It then leaves half of the validity for that retry.
+    /// It can succeed until the validity ends, so it gives up earlier only if a retry could do
+    /// without the pending nodes. It then leaves half of the validity for that retry.
     pub(super) fn extension_deadline(&self, validity: Validity) -> Instant {
         if !self.params.quorum.is_reached_without(self.round.pending()) {
             return validity.until();
@@ -58,7 +65,8 @@ impl Lease {
         let timeouts = self.params.timeouts;
         let mut wait = validity.remaining(started) / 2;
         if !self.round.denied().is_empty() && self.may_heal_with(self.round.with_key()) {
-            // Healing begins only after the round, and the holder's queue entry lapses unless a heal renews it.
+            // Healing begins only after the round, and the holder's queue entry lapses unless a
+            // heal renews it.
             wait = wait.min(timeouts.longest());
         }
         // The timeouts date from the acquire, and the network may have slowed down since.
@@ -68,8 +76,8 @@ impl Lease {
 
     pub(super) fn extended(&mut self, asked: Ttl, now: Instant) {
         let Phase::Held(old) = self.phase else { return };
-        // The Q-th reply must be read before the old deadline. After that deadline, another client may hold the lock on
-        // the nodes that replied earlier.
+        // The Q-th reply must be read before the old deadline. After that deadline, another client
+        // may hold the lock on the nodes that replied earlier.
         if !old.holds_at(now) {
             return self.lose(NotExtended::Expired);
         }
@@ -83,7 +91,8 @@ impl Lease {
         self.heal();
     }
 
-    /// Handles a reply that arrives after the round was decided. It may call for a heal, or prove that the lock is lost.
+    /// Handles a reply that arrives after the round was decided. It may call for a heal, or prove
+    /// that the lock is lost.
     pub(super) fn straggler(&mut self, now: Instant) {
         let is_valid = self.validity().is_some_and(|validity| validity.holds_at(now));
         if !is_valid || !matches!(self.request, Purpose::Extend { .. } | Purpose::Resume { .. }) {
@@ -110,27 +119,30 @@ impl Lease {
 
     /// Whether the replies of this round show that the lock is lost.
     ///
-    /// A denial counts even from a node in its restart delay, since a rival may use another library that has none.
+    /// A denial counts even from a node in its restart delay, since a rival may use another library
+    /// that has none.
     fn is_lost(&self) -> bool {
         self.is_denied() || self.is_revoked()
     }
 
-    /// One tombstone is enough. The other nodes may be down or have missed the revocation, and the lease would heal this
-    /// one once the tombstone has expired.
+    /// One tombstone is enough. The other nodes may be down or have missed the revocation, and the
+    /// lease would heal this one once the tombstone has expired.
     fn is_revoked(&self) -> bool {
         self.round.is_revoked(self.owner)
     }
 
-    /// Ends a lease that is still valid, although its holder has been told that it expired. Its keys stay until
-    /// [`Lease::release`] or [`Lease::abandon`], because the holder was told shortly before the deadline.
+    /// Ends a lease that is still valid, although its holder has been told that it expired. Its
+    /// keys stay until [`Lease::release`] or [`Lease::abandon`], because the holder was told
+    /// shortly before the deadline.
     pub fn forfeit(&mut self) {
         if self.validity().is_some() {
             self.end_without_release(End::Expired);
         }
     }
 
-    /// Ends the lease. The keys of a lost lock stay until it is released, because its holder may go on working until any
-    /// deadline that it has seen (rule 8). Even an expiry can be early, if the client has advanced its clock after a pause.
+    /// Ends the lease. The keys of a lost lock stay until it is released, because its holder may go
+    /// on working until any deadline that it has seen (rule 8). Even an expiry can be early, if the
+    /// client has advanced its clock after a pause.
     fn lose(&mut self, reason: NotExtended) {
         match (reason, self.phase) {
             (_, Phase::Over(_)) => {}

@@ -1,4 +1,5 @@
-//! How a fenced lease derives its token from the nodes' counters. See [`fencing`](crate::protocol::lock::fencing).
+//! How a fenced lease derives its token from the nodes' counters. See
+//! [`fencing`](crate::protocol::lock::fencing).
 
 use super::{Lease, Purpose};
 use crate::protocol::lock::answer::Answer;
@@ -13,13 +14,15 @@ impl Lease {
         self.fencing.as_ref().and_then(|fencing| fencing.token())
     }
 
-    /// The token to send with every command that raises the counter, extends the key or restores the key.
+    /// The token to send with every command that raises the counter, extends the key or restores
+    /// the key.
     pub(super) fn carry(&self) -> Option<Carry> {
         self.fencing.as_ref().map(|fencing| fencing.carry())
     }
 
-    /// Updates the highest fencing counter from a reply, even if the node is not eligible to vote. Replies that arrive
-    /// after the round was decided are ignored, because only a quorum needs to have the token.
+    /// Updates the highest fencing counter from a reply, even if the node is not eligible to vote.
+    /// Replies that arrive after the round was decided are ignored, because only a quorum needs to
+    /// have the token.
     pub(super) fn see_number(&mut self, call: CallId, reply: &Reply) {
         if let (true, Reply::Fenced(number)) = (self.collects_counters(call), reply)
             && let Some(fencing) = &mut self.fencing
@@ -36,12 +39,14 @@ impl Lease {
         }
     }
 
-    /// Returns `false` if the reply has an implausibly high counter that no other node has corroborated.
+    /// Returns `false` if the reply has an implausibly high counter that no other node has
+    /// corroborated.
     ///
-    /// This reply may itself corroborate an earlier grant that was held back for such a counter. The earlier grant is
-    /// then recorded as a vote.
+    /// This reply may itself corroborate an earlier grant that was held back for such a counter.
+    /// The earlier grant is then recorded as a vote.
     pub(super) fn accepts_counter(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
-        let (true, Reply::Fenced(number)) = (self.collects_counters(answer.call), &answer.reply) else {
+        let (true, Reply::Fenced(number)) = (self.collects_counters(answer.call), &answer.reply)
+        else {
             return true;
         };
         let Some(fencing) = &mut self.fencing else { return true };
@@ -57,8 +62,8 @@ impl Lease {
         believed
     }
 
-    /// Rejects the grant that was held back for an implausibly high fencing counter, once no other node can still
-    /// corroborate that counter.
+    /// Rejects the grant that was held back for an implausibly high fencing counter, once no other
+    /// node can still corroborate that counter.
     pub(super) fn give_up_doubted(&mut self, now: Instant) {
         let waits = self.fencing.as_ref().is_some_and(|fencing| fencing.has_doubted());
         if waits && self.round.verdict() == Verdict::Pending && self.round.pending().len() == 1 {
@@ -66,7 +71,8 @@ impl Lease {
         }
     }
 
-    /// Records the grant that was held back for an implausibly high fencing counter as [`Uncounted::Implausible`].
+    /// Records the grant that was held back for an implausibly high fencing counter as
+    /// [`Uncounted::Implausible`].
     pub(super) fn refuse_doubted(&mut self, now: Instant) {
         if let Some(node) = self.fencing.as_mut().and_then(|fencing| fencing.take_doubted())
             && matches!(self.request, Purpose::Acquire(_))
@@ -75,12 +81,15 @@ impl Lease {
         }
     }
 
-    /// In the round that raises the fencing counters, discards the vote of a node that did not grant this acquire's
-    /// claim. That node may have the key only as a queue reservation, which expires before the lease does.
+    /// In the round that raises the fencing counters, discards the vote of a node that did not
+    /// grant this acquire's claim. That node may have the key only as a queue reservation, which
+    /// expires before the lease does.
     pub(super) fn weigh_raise(&self, node: NodeId, reply: Reply) -> Reply {
         let raising = matches!(self.request, Purpose::Raise(_)) && reply.is_granted();
         match &self.fencing {
-            Some(fencing) if raising && !fencing.has_claimed(node) => Reply::NotSent(NotSent::NeverWritten),
+            Some(fencing) if raising && !fencing.has_claimed(node) => {
+                Reply::NotSent(NotSent::NeverWritten)
+            }
             _ => reply,
         }
     }
@@ -90,8 +99,8 @@ impl Lease {
         acquiring && call == self.call && self.round.verdict() == Verdict::Pending
     }
 
-    /// Whether the acquire needs no second round to raise fencing counters: it is unfenced, or a quorum already has the
-    /// highest counter.
+    /// Whether the acquire needs no second round to raise fencing counters: it is unfenced, or a
+    /// quorum already has the highest counter.
     pub(super) fn is_agreed(&self) -> bool {
         self.fencing.as_ref().is_none_or(|fencing| fencing.is_agreed(self.params.quorum))
     }
@@ -103,8 +112,8 @@ impl Lease {
         }
     }
 
-    /// Starts the second round, which raises the nodes' counters to the token. Fails the acquire if too little validity
-    /// is left.
+    /// Starts the second round, which raises the nodes' counters to the token. Fails the acquire if
+    /// too little validity is left.
     pub(super) fn raise(&mut self, now: Instant) {
         match self.fresh_validity(now) {
             Ok(_) => {

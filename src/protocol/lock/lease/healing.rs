@@ -1,14 +1,16 @@
 //! Restores a held lease's key on the nodes that lack it (*healing*): rule 7.
 //!
-//! A lock that won a race is often on a bare quorum, and a node that was away has lost its key. If one more node fails,
-//! no extension is confirmed until the key is back on the others. So healing does not wait for a confirmation. That is
-//! safe because a heal writes only a free key and counts for nothing: only a later extension moves the deadline.
+//! A lock that won a race is often on a bare quorum, and a node that was away has lost its key. If
+//! one more node fails, no extension is confirmed until the key is back on the others. So healing
+//! does not wait for a confirmation. That is safe because a heal writes only a free key and counts
+//! for nothing: only a later extension moves the deadline.
 //!
-//! A node that resumes after a pause executes its old requests. Their keys delay healing until their clients delete them, or
-//! for a TTL. An extension waits up to the quorum timeout for hung nodes before it asks such a node.
+//! A node that resumes after a pause executes its old requests. Their keys delay healing until
+//! their clients delete them, or for a TTL. An extension waits up to the quorum timeout for hung
+//! nodes before it asks such a node.
 //!
-//! A renewed lock survives if, throughout the last half of its validity, some majority is reachable and may vote, has no
-//! other client's key, and has the holder's key on at least one node.
+//! A renewed lock survives if, throughout the last half of its validity, some majority is reachable
+//! and may vote, has no other client's key, and has the holder's key on at least one node.
 
 use super::{HOLDER_SCORE, Lease, Purpose, QueueNodes};
 use crate::protocol::lock::fencing::Fence;
@@ -30,15 +32,17 @@ pub(super) struct Healing {
 }
 
 impl Lease {
-    /// When another value first kept the last extension or its healing off a node, if one did. That is usually a waiter's
-    /// reservation or a failing attempt, which is soon gone.
+    /// When another value first kept the last extension or its healing off a node, if one did. That
+    /// is usually a waiter's reservation or a failing attempt, which is soon gone.
     pub fn displaced_at(&self) -> Option<Instant> {
         self.healing.displaced_at
     }
 
-    /// When the lock was granted, if a node refused it and no extension has followed. Only an extension can heal that node.
+    /// When the lock was granted, if a node refused it and no extension has followed. Only an
+    /// extension can heal that node.
     pub fn granted_in_part_at(&self) -> Option<Instant> {
-        (!self.refusing_nodes().is_empty()).then(|| self.round.started().after(self.queue.round_trip))
+        (!self.refusing_nodes().is_empty())
+            .then(|| self.round.started().after(self.queue.round_trip))
     }
 
     /// The nodes that have refused the acquire, until the next round begins.
@@ -61,7 +65,8 @@ impl Lease {
         }
     }
 
-    /// Declares that another extension will soon follow the one just started, if that finds the lease displaced.
+    /// Declares that another extension will soon follow the one just started, if that finds the
+    /// lease displaced.
     pub fn expect_renewal(&mut self) {
         self.healing.expects_renewal = true;
     }
@@ -71,11 +76,11 @@ impl Lease {
         self.queue.nodes.is_some() && self.reader.is_none()
     }
 
-    /// Schedules a heal for each node that has denied the owner in this round. Call it only while the lease is valid and
-    /// not lost.
+    /// Schedules a heal for each node that has denied the owner in this round. Call it only while
+    /// the lease is valid and not lost.
     ///
-    /// A quorum must have replied, and one node must still have the key. Otherwise the replies that are missing may yet
-    /// show that an operator has deleted the lock.
+    /// A quorum must have replied, and one node must still have the key. Otherwise the replies that
+    /// are missing may yet show that an operator has deleted the lock.
     pub(super) fn heal(&mut self) {
         if self.round.verdict() != Verdict::Pending && self.may_heal_with(self.round.with_key()) {
             self.healing.due = self.round.denied() - self.healing.done;
@@ -88,8 +93,9 @@ impl Lease {
 
     /// Until when the next extension must wait, because it would discard replies that a heal needs.
     ///
-    /// A near node's denial and a node that is down fail a round before the distant nodes have replied. If every retry came
-    /// before their replies, the lease would never heal. Those nodes may hang instead, so half of the validity is left for retries.
+    /// A near node's denial and a node that is down fail a round before the distant nodes have
+    /// replied. If every retry came before their replies, the lease would never heal. Those nodes
+    /// may hang instead, so half of the validity is left for retries.
     pub fn awaits_replies_until(&self) -> Option<Instant> {
         let with_key = self.round.with_key();
         let needs_replies = !self.round.denied().is_empty()
@@ -108,7 +114,10 @@ impl Lease {
         let owner = self.owner;
         let Some(queues) = self.queues_to_enter(node) else {
             let ttl = self.ttl_of_round();
-            return Some((node, Operation::Claim { key, owner, ttl, fence: self.carry().map(Fence::Carry) }));
+            return Some((
+                node,
+                Operation::Claim { key, owner, ttl, fence: self.carry().map(Fence::Carry) },
+            ));
         };
         self.queue.enter(node);
         let operation = Operation::Queue {
@@ -124,10 +133,11 @@ impl Lease {
         Some((node, operation))
     }
 
-    /// The key's queues, if the holder must enter at the front of this node's queue to get its key back.
+    /// The key's queues, if the holder must enter at the front of this node's queue to get its key
+    /// back.
     ///
-    /// Rivals can pass the key from one to the next on a node, so that a claim never finds it free. With the holder first
-    /// in the queue, the next of them hands it over.
+    /// Rivals can pass the key from one to the next on a node, so that a claim never finds it free.
+    /// With the holder first in the queue, the next of them hands it over.
     pub(super) fn queues_to_enter(&self, node: NodeId) -> Option<QueueNodes> {
         let reply = self.round.vote(node)?.reply?;
         let has_rival = matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
@@ -135,9 +145,11 @@ impl Lease {
         if self.round.verdict() != Verdict::Reached {
             return Some(queues);
         }
-        // A lease with a quorum enters only if that harms no waiter. Unless an extension takes the key that is handed over,
-        // the node takes the whole client for hung. An entry for a slot drives waiters out of their semaphore's queue.
+        // A lease with a quorum enters only if that harms no waiter. Unless an extension takes the
+        // key that is handed over, the node takes the whole client for hung. An entry for a slot
+        // drives waiters out of their semaphore's queue.
         let can_renew = self.validity().is_some_and(|validity| validity.until() < self.limit);
-        (self.healing.expects_renewal && can_renew && self.key.as_slot().is_none()).then_some(queues)
+        (self.healing.expects_renewal && can_renew && self.key.as_slot().is_none())
+            .then_some(queues)
     }
 }

@@ -1,13 +1,15 @@
-//! A lease: the client's state machine for one owner of one key, from the first round to the release.
+//! A lease: the client's state machine for one owner of one key, from the first round to the
+//! release.
 //!
-//! It decides what each node is sent, when a round is over, how long the lock is valid, and which nodes an undo must
-//! reach. It has no clock, connection or task.
+//! It decides what each node is sent, when a round is over, how long the lock is valid, and which
+//! nodes an undo must reach. It has no clock, connection or task.
 //!
 //! # Contract
 //!
-//! Mutate once, then drain. After each `handle_*`, [`Lease::extend`], [`Lease::release`] or [`Lease::abandon`], call
-//! [`Lease::poll_send`] until it returns `None`, and report each call with [`Lease::handle_sent`]. Then call
-//! [`Lease::poll_event`], and wait for [`Lease::poll_timeout`] or the next reply.
+//! Mutate once, then drain. After each `handle_*`, [`Lease::extend`], [`Lease::release`] or
+//! [`Lease::abandon`], call [`Lease::poll_send`] until it returns `None`, and report each call with
+//! [`Lease::handle_sent`]. Then call [`Lease::poll_event`], and wait for [`Lease::poll_timeout`] or
+//! the next reply.
 //!
 //! Upholds rules 1 to 7 of the design.
 
@@ -40,7 +42,9 @@ use crate::protocol::lock::lease::retry_budget::RetryBudget;
 use crate::protocol::lock::message::{CallId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use crate::protocol::lock::per_node::PerNode;
 use crate::protocol::lock::round::{Round, Verdict};
-use crate::protocol::lock::{Drift, Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts, Ttl, Validity};
+use crate::protocol::lock::{
+    Drift, Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts, Ttl, Validity,
+};
 
 /// The validated parameters of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -56,11 +60,13 @@ pub struct Params {
 }
 
 impl Params {
-    /// Adapts the timeouts to the slowest node's round trip. The adapted timeouts are capped, because a grant that
-    /// leaves less than the minimum validity is not worth waiting for.
+    /// Adapts the timeouts to the slowest node's round trip. The adapted timeouts are capped,
+    /// because a grant that leaves less than the minimum validity is not worth waiting for.
     #[must_use]
     pub fn adapted(self, slowest: RoundTrip) -> Self {
-        let Timeouts { reply, limit: Some(limit) } = self.timeouts.adapted(slowest) else { return self };
+        let Timeouts { reply, limit: Some(limit) } = self.timeouts.adapted(slowest) else {
+            return self;
+        };
         let unusable = self.drift.allowance(self.ttl).saturating_add(self.min_validity);
         let most = self.ttl.duration().saturating_sub(unusable);
         Self { timeouts: Timeouts { reply: reply.min(most), limit: Some(limit.min(most)) }, ..self }
@@ -83,32 +89,33 @@ pub struct ToSend {
     /// Identifies the round within the lease. The reply must carry it back.
     pub call: CallId,
     pub operation: Operation,
-    /// For a release: the cleanup to queue for retry if the reply does not prove that the key is gone. It travels with
-    /// the command because the lease may be dropped before the reply arrives.
+    /// For a release: the cleanup to queue for retry if the reply does not prove that the key is
+    /// gone. It travels with the command because the lease may be dropped before the reply arrives.
     pub cleanup: Option<Cleanup>,
 }
 
 /// Optional settings of a lease, given before its first command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Options {
-    /// `max_hold`: the lease ends this long after the start of its first round, however often it is extended.
+    /// `max_hold`: the lease ends this long after the start of its first round, however often it is
+    /// extended.
     pub max_hold: Option<Duration>,
     /// The nodes that may keep the key's queue, where a release must check for waiters.
     pub queues: Option<QueueNodes>,
-    /// Whether the key has or recently had waiters. The release then sends a hand-over directly, instead of checking
-    /// for waiters first.
+    /// Whether the key has or recently had waiters. The release then sends a hand-over directly,
+    /// instead of checking for waiters first.
     pub contended: bool,
-    /// Present if a queued waiter makes this acquire: the short-lived key that the queue node has reserved for it. A
-    /// failed acquire is not undone on that node, so that the waiter can keep the reservation. See
-    /// [`Lease::surrender`].
+    /// Present if a queued waiter makes this acquire: the short-lived key that the queue node has
+    /// reserved for it. A failed acquire is not undone on that node, so that the waiter can keep
+    /// the reservation. See [`Lease::surrender`].
     pub reservation: Option<Reservation>,
-    /// Nodes that the acquire does not wait for once it has met a rival. Two attempts that split the fast nodes
-    /// would otherwise block the key until these reply. Only for an attempt that another will follow, or for
-    /// nodes that have just timed out.
+    /// Nodes that the acquire does not wait for once it has met a rival. Two attempts that split
+    /// the fast nodes would otherwise block the key until these reply. Only for an attempt that
+    /// another will follow, or for nodes that have just timed out.
     pub skipped: NodeSet,
-    /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the
-    /// granting nodes' counters disagree, the acquire takes a second round. The validity still counts from the start of
-    /// the first round.
+    /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one
+    /// ([`Fence::Carry`]). If the granting nodes' counters disagree, the acquire takes a second
+    /// round. The validity still counts from the start of the first round.
     pub fence: Option<Fence>,
     /// Whether the first fenced attempt may use plain commands instead of a script. See
     /// [`is_near`](crate::protocol::lock::fencing::is_near).
@@ -125,10 +132,12 @@ pub struct Resumed {
     pub longest_ttl: Ttl,
     /// The lock's original deadline, before which the resume must succeed.
     ///
-    /// [`Instant::FAR_FUTURE`] means that the deadline is unknown. That is allowed only if no write of the owner is in
-    /// flight: a node that still has the owner has then had it since the acquire, with no other holder in between.
+    /// [`Instant::FAR_FUTURE`] means that the deadline is unknown. That is allowed only if no write
+    /// of the owner is in flight: a node that still has the owner has then had it since the
+    /// acquire, with no other holder in between.
     pub before: Instant,
-    /// Whether a write from the other process may still be in flight. This process will never see its reply.
+    /// Whether a write from the other process may still be in flight. This process will never see
+    /// its reply.
     pub has_write_in_flight: bool,
     /// See [`Lease::may_be_rewritten`].
     pub may_be_rewritten: bool,
@@ -136,16 +145,16 @@ pub struct Resumed {
     pub has_uncounted_key: bool,
 }
 
-/// The call ID of an *undo*, the release that follows a failed acquire or the end of `max_hold`. Its replies
-/// are not counted in a round, so that the report still shows the failed round's votes.
+/// The call ID of an *undo*, the release that follows a failed acquire or the end of `max_hold`.
+/// Its replies are not counted in a round, so that the report still shows the failed round's votes.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     Held(Validity),
-    /// The acquire or resume failed. A failed acquire ends the lease and releases whatever it wrote. A failed resume
-    /// releases nothing; that is up to the caller.
+    /// The acquire or resume failed. A failed acquire ends the lease and releases whatever it
+    /// wrote. A failed resume releases nothing; that is up to the caller.
     Failed(Failure),
     Extended(Validity),
     NotExtended(NotExtended),
@@ -155,11 +164,13 @@ pub enum Event {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Failure {
-    /// Another client holds the lock, or several split the votes. For a resume: the nodes no longer have the owner.
+    /// Another client holds the lock, or several split the votes. For a resume: the nodes no longer
+    /// have the owner.
     Contended,
     /// Too few nodes replied.
     Unavailable,
-    /// The round would have a quorum, or still could, if nodes in their restart delay were allowed to vote.
+    /// The round would have a quorum, or still could, if nodes in their restart delay were allowed
+    /// to vote.
     TooYoung {
         /// When enough of the delayed nodes will vote again; [`Instant::FAR_FUTURE`] if unknown.
         until: Instant,
@@ -186,14 +197,17 @@ impl fmt::Display for Failure {
             Self::Contended => f.write_str("held by another, or votes were split"),
             Self::Unavailable => f.write_str("too few nodes answered"),
             Self::TooYoung { .. } => f.write_str("too few nodes may vote yet"),
-            Self::Exhausted { remaining } => write!(f, "granted too late, {remaining:.1?} of validity left"),
+            Self::Exhausted { remaining } => {
+                write!(f, "granted too late, {remaining:.1?} of validity left")
+            }
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum NotExtended {
-    /// Too few nodes confirmed. The old validity still applies, and the extension can be retried until it ends.
+    /// Too few nodes confirmed. The old validity still applies, and the extension can be retried
+    /// until it ends.
     Unconfirmed,
     /// Too few nodes still have this owner. The lease is over.
     Lost,
@@ -203,12 +217,13 @@ pub enum NotExtended {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Released {
-    /// Q nodes deleted the key. For a lock that was still valid, a node that never had it counts too.
+    /// Q nodes deleted the key. For a lock that was still valid, a node that never had it counts
+    /// too.
     Confirmed,
     /// The key had already expired or been lost.
     Gone,
-    /// The lock was lost before the release, probably to another client: most of the nodes without this owner report a
-    /// different one.
+    /// The lock was lost before the release, probably to another client: most of the nodes without
+    /// this owner report a different one.
     TakenOver,
     /// Too few nodes replied. Cleanups keep retrying.
     Unconfirmed,
@@ -225,11 +240,13 @@ pub enum End {
     Expired,
     /// Too few nodes still have this owner.
     Lost,
-    /// The lock was lost, probably to another client: most of the nodes without this owner report a different one.
+    /// The lock was lost, probably to another client: most of the nodes without this owner report a
+    /// different one.
     TakenOver,
     /// The lease reached `max_hold`.
     MaxHoldReached,
-    /// The lease ended without a release: it was transferred, or left to expire during a minimum hold.
+    /// The lease ended without a release: it was transferred, or left to expire during a minimum
+    /// hold.
     Transferred,
 }
 
@@ -245,7 +262,8 @@ enum Purpose {
     },
     Extend {
         asked: Ttl,
-        /// The TTL sent to the nodes: `asked`, or more if that is needed to cover the remaining validity.
+        /// The TTL sent to the nodes: `asked`, or more if that is needed to cover the remaining
+        /// validity.
         sent: Ttl,
         /// See [`Lease::overwrite_ttl`].
         overwrite: Ttl,
@@ -277,9 +295,9 @@ pub struct Lease {
     /// The longest TTL ever sent, which bounds how long a cleanup must be retried.
     longest_ttl: Ttl,
     doubts: PerNode<Doubt>,
-    /// The nodes that voted for this lock and are not known to have lost its key since. They may confirm extensions
-    /// even during their restart delay. A node with an unanswered write is not added, because that write could restore
-    /// the key unnoticed after data loss.
+    /// The nodes that voted for this lock and are not known to have lost its key since. They may
+    /// confirm extensions even during their restart delay. A node with an unanswered write is not
+    /// added, because that write could restore the key unnoticed after data loss.
     voters: NodeSet,
     event: Option<Event>,
     /// The deadline set by `max_hold`.
@@ -300,7 +318,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Starts an acquire. `now` must precede the first send (rule 1), and `owner` must never have been used (rule 2).
+    /// Starts an acquire. `now` must precede the first send (rule 1), and `owner` must never have
+    /// been used (rule 2).
     pub fn acquire(
         params: Params,
         key: Key,
@@ -347,11 +366,16 @@ impl Lease {
         lease
     }
 
-    /// Makes the acquire ask refusing nodes again within the same round. A woken waiter needs this, because the
-    /// previous holder's release may not have reached all nodes. Call it before the first send.
+    /// Makes the acquire ask refusing nodes again within the same round. A woken waiter needs this,
+    /// because the previous holder's release may not have reached all nodes. Call it before the
+    /// first send.
     pub fn retry_refusals(&mut self) {
         let started = self.round.started();
-        let budget = RetryBudget::new(self.params.quorum, started, started.after(self.params.timeouts.reply));
+        let budget = RetryBudget::new(
+            self.params.quorum,
+            started,
+            started.after(self.params.timeouts.reply),
+        );
         self.retry_budget = Some(Box::new(budget));
     }
 
@@ -362,8 +386,8 @@ impl Lease {
 
     /// The next call to make. Report each with [`Lease::handle_sent`] before the next.
     ///
-    /// Before it sends an [`Operation::Queue`], the driver must listen for the owner's wake-ups, and set `polls` if its
-    /// client gets none from that node.
+    /// Before it sends an [`Operation::Queue`], the driver must listen for the owner's wake-ups,
+    /// and set `polls` if its client gets none from that node.
     pub fn poll_send(&mut self) -> Option<ToSend> {
         let is_release = matches!(self.request, Purpose::Release | Purpose::Undo);
         let (node, mut operation) = match self.queue.pop_next(&mut self.unsent, is_release) {
@@ -412,9 +436,9 @@ impl Lease {
         !(self.unsent | self.healing.due).is_empty()
     }
 
-    /// Whether the key is probably free on this node, so that a plain `SET NX` is tried instead of the more expensive
-    /// claim script. That is the case for a waiter's first request to each node, just after the previous holder's
-    /// release. If the node refuses, the retry uses the script.
+    /// Whether the key is probably free on this node, so that a plain `SET NX` is tried instead of
+    /// the more expensive claim script. That is the case for a waiter's first request to each node,
+    /// just after the previous holder's release. If the node refuses, the retry uses the script.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
@@ -440,7 +464,9 @@ impl Lease {
             (Purpose::Release | Purpose::Undo, _) => self.releasing.insert(node),
             (Purpose::Raise(_), _) => {}
             (_, Some(hand_over)) => doubt.polled(connection, now, hand_over, QUEUE_TTL),
-            (Purpose::Resume { .. } | Purpose::Extend { .. }, None) if !is_heal => doubt.lengthened(now, ttl),
+            (Purpose::Resume { .. } | Purpose::Extend { .. }, None) if !is_heal => {
+                doubt.lengthened(now, ttl)
+            }
             (_, None) => doubt.wrote(connection, now, ttl),
         }
     }
@@ -450,7 +476,8 @@ impl Lease {
         if let Purpose::Extend { sent, .. } = self.request { sent } else { self.params.ttl }
     }
 
-    /// For the model checker: erases the measured latencies. They decide only reports, pauses and the TTL of a reservation.
+    /// For the model checker: erases the measured latencies. They decide only reports, pauses and
+    /// the TTL of a reservation.
     pub fn erase_timings(&mut self) {
         self.round.erase_timings();
         self.queue.round_trip = Duration::ZERO;
@@ -459,12 +486,12 @@ impl Lease {
         }
     }
 
-    /// Returns the node's reply as it counts in the current round: a grant from an ineligible node becomes
-    /// [`Reply::Uncounted`].
+    /// Returns the node's reply as it counts in the current round: a grant from an ineligible node
+    /// becomes [`Reply::Uncounted`].
     ///
-    /// A node in its restart delay cannot grant a lock. It can confirm an extension if it voted for this lock and has
-    /// had the key ever since. It cannot if this client had to restore the key there, because the node may also have
-    /// lost a grant on which another client still relies.
+    /// A node in its restart delay cannot grant a lock. It can confirm an extension if it voted for
+    /// this lock and has had the key ever since. It cannot if this client had to restore the key
+    /// there, because the node may also have lost a grant on which another client still relies.
     pub fn weighed(&self, answer: &Answer) -> Reply {
         let reply = answer.reply.clone();
         let eligibility = answer.eligibility;
@@ -476,17 +503,19 @@ impl Lease {
         {
             return refusal;
         }
-        // An only node in its restart delay has no new holder. The key is a waiter's, and the cause is the data loss.
-        let has_other_key = !is_new && matches!(reply, Reply::Held(_)) && !reply.revokes(self.owner);
+        // An only node in its restart delay has no new holder. The key is a waiter's, and the cause
+        // is the data loss.
+        let has_other_key =
+            !is_new && matches!(reply, Reply::Held(_)) && !reply.revokes(self.owner);
         let is_only_node = self.params.quorum.all().len() == 1;
         if has_other_key && is_only_node && eligibility.remaining(self.round.started()).is_some() {
             return Reply::NotOurs;
         }
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            // The lock's original deadline is unknown, so the lock may have expired before this resume. A group's new
-            // primary can still have a replicated copy of the expired key. So apply the stricter eligibility of a new
-            // grant (rule G5).
+            // The lock's original deadline is unknown, so the lock may have expired before this
+            // resume. A group's new primary can still have a replicated copy of the expired key. So
+            // apply the stricter eligibility of a new grant (rule G5).
             Purpose::Resume { before: Instant::FAR_FUTURE }
                 if matches!(eligibility, Eligibility::Confirmed { .. }) =>
             {
@@ -499,7 +528,8 @@ impl Lease {
         }
     }
 
-    /// Whether a denial in the current round would show the loss of a lock that its holder relies on.
+    /// Whether a denial in the current round would show the loss of a lock that its holder relies
+    /// on.
     fn asks_about_valid_lock(&self) -> bool {
         match self.request {
             Purpose::Extend { .. } | Purpose::Resume { .. } => true,
@@ -511,10 +541,11 @@ impl Lease {
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // This reply may have waited in the mailbox, because it could not decide the round, or came after the lock was granted.
-        // Use the time at which it was read from the socket, so that the report shows the node's real latency.
-        let is_deferrable =
-            answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
+        // This reply may have waited in the mailbox, because it could not decide the round, or came
+        // after the lock was granted. Use the time at which it was read from the socket, so that
+        // the report shows the node's real latency.
+        let is_deferrable = answer.reply.is_granted()
+            && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let may_have_waited = is_deferrable || (self.is_attempt() && self.validity().is_some());
         let Answer { node, call, connection, creates, .. } = answer;
         if call == UNDO || (call == self.call && self.request == Purpose::Release) {
@@ -530,7 +561,8 @@ impl Lease {
             self.voters.remove(node);
         }
         if self.accepts_counter(&answer, &reply, now) {
-            // Use the raw reply: a node whose grant does not count may still have the highest counter.
+            // Use the raw reply: a node whose grant does not count may still have the highest
+            // counter.
             self.see_number(call, &answer.reply);
             self.note_number(node, call, &reply);
         } else if reply.is_granted() {
@@ -541,7 +573,8 @@ impl Lease {
 
     /// Call this once [`Lease::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
-        // Test for the timeout first, because recording a held-back refusal below can postpone the round's deadline.
+        // Test for the timeout first, because recording a held-back refusal below can postpone the
+        // round's deadline.
         let was_due = self.reply_deadline().is_some_and(|deadline| deadline <= now);
         if self.round.verdict() == Verdict::Pending {
             while let Some(node) =
@@ -595,8 +628,9 @@ impl Lease {
         })
     }
 
-    /// Tells the mailbox which grants it may buffer without waking the driver, because they cannot cause a send, an
-    /// event or a new timeout. Returns `None` if the driver must see every reply at once.
+    /// Tells the mailbox which grants it may buffer without waking the driver, because they cannot
+    /// cause a send, an event or a new timeout. Returns `None` if the driver must see every reply
+    /// at once.
     pub fn deferrable_grants(&self) -> Option<DeferrableGrants> {
         let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
             && self.retry_budget.is_none()
@@ -633,8 +667,9 @@ impl Lease {
         }
     }
 
-    /// Whether a node may still resend a set or claim of this lease in another form. Once the lease is over, its owner
-    /// may have been released (rule 2): by the lease, by its waiter, or by the process that it was transferred to.
+    /// Whether a node may still resend a set or claim of this lease in another form. Once the lease
+    /// is over, its owner may have been released (rule 2): by the lease, by its waiter, or by the
+    /// process that it was transferred to.
     pub fn may_resend_writes(&self) -> bool {
         self.end().is_none()
     }
@@ -671,8 +706,8 @@ impl Lease {
         if call != self.call {
             return;
         }
-        // `Awaited` and `HandedOver` both mean that the node deleted this owner's key, so they count as a successful
-        // release.
+        // `Awaited` and `HandedOver` both mean that the node deleted this owner's key, so they
+        // count as a successful release.
         let taken = matches!(reply, Reply::Awaited | Reply::HandedOver);
         let reply = if taken { Reply::Granted } else { reply };
         let reply = self.weigh_raise(node, reply);
@@ -689,7 +724,9 @@ impl Lease {
     }
 
     fn count(&mut self, node: NodeId, reply: Reply, now: Instant) {
-        if let (Purpose::Extend { .. } | Purpose::Resume { .. }, Reply::Held(_)) = (self.request, &reply) {
+        if let (Purpose::Extend { .. } | Purpose::Resume { .. }, Reply::Held(_)) =
+            (self.request, &reply)
+        {
             self.healing.displaced_at.get_or_insert(now);
         }
         let was_undecided = self.is_undecided();
@@ -728,16 +765,22 @@ impl Lease {
             (Purpose::Resume { before }, Verdict::Reached) => self.resumed(before, now),
             (Purpose::Resume { .. }, Verdict::OutOfReach) => {
                 let lost = self.is_lost_without(self.round.denied());
-                self.event =
-                    Some(Event::Failed(if lost { Failure::Contended } else { Failure::Unavailable }));
+                self.event = Some(Event::Failed(if lost {
+                    Failure::Contended
+                } else {
+                    Failure::Unavailable
+                }));
             }
             (Purpose::Extend { asked, .. }, Verdict::Reached) => self.extended(asked, now),
             (Purpose::Extend { .. }, Verdict::OutOfReach) => self.not_extended(now),
-            (Purpose::Release, verdict) => self.event = Some(Event::Released(self.released(verdict))),
+            (Purpose::Release, verdict) => {
+                self.event = Some(Event::Released(self.released(verdict)))
+            }
         }
     }
 
-    /// Completes an acquire that reached its quorum. The validity is checked after the deciding reply (rule 1).
+    /// Completes an acquire that reached its quorum. The validity is checked after the deciding
+    /// reply (rule 1).
     fn acquired(&mut self, now: Instant) {
         let validity = match self.fresh_validity(now) {
             Ok(validity) => validity,
@@ -749,12 +792,15 @@ impl Lease {
         self.event = Some(Event::Held(validity));
     }
 
-    /// The validity of an acquire, counted from before its first command. Fails if too little is left at `now`.
+    /// The validity of an acquire, counted from before its first command. Fails if too little is
+    /// left at `now`.
     fn fresh_validity(&self, now: Instant) -> Result<Validity, Failure> {
-        let started = self.fencing.as_ref().map_or(self.round.started(), |fencing| fencing.started());
+        let started =
+            self.fencing.as_ref().map_or(self.round.started(), |fencing| fencing.started());
         let granted = Validity::new(started, self.params.ttl, self.params.drift);
         let validity = granted.until_at_most(self.limit);
-        // Check the minimum validity before applying `max_hold`: a short hold does not mean that the grant was slow.
+        // Check the minimum validity before applying `max_hold`: a short hold does not mean that
+        // the grant was slow.
         let remaining = granted.remaining(now);
         if remaining < self.params.min_validity || validity.remaining(now).is_zero() {
             return Err(Failure::Exhausted { remaining });

@@ -1,15 +1,16 @@
 //! Retrying nodes that refuse a waiter's claim, within the same round.
 //!
-//! A refusal is often temporary. The previous holder's release may reach a node after the claim, or a newcomer's
-//! failing attempt may hold a minority of the nodes for a moment. A refusal therefore becomes final only after two more
-//! round trips.
+//! A refusal is often temporary. The previous holder's release may reach a node after the claim, or
+//! a newcomer's failing attempt may hold a minority of the nodes for a moment. A refusal therefore
+//! becomes final only after two more round trips.
 
 use std::time::Duration;
 
 use crate::protocol::lock::message::Reply;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
-/// How many retries per node are sent without a pause. Each already takes a round trip, and timers are coarse.
+/// How many retries per node are sent without a pause. Each already takes a round trip, and timers
+/// are coarse.
 const IMMEDIATE_RETRIES: u8 = 2;
 
 /// The first pause is the round's elapsed time divided by this number. Each further pause doubles.
@@ -18,21 +19,23 @@ const FIRST_PAUSE_DIVISOR: u32 = 8;
 /// About the time that a server needs for a command or two.
 const MIN_PAUSE: Duration = Duration::from_micros(50);
 
-/// How long refusals are retried, as a multiple of the time that a quorum took to reply. This leaves time for the first
-/// request and two retries.
+/// How long refusals are retried, as a multiple of the time that a quorum took to reply. This
+/// leaves time for the first request and two retries.
 const BUDGET_ROUND_TRIPS: u32 = 3;
 
-/// The shortest time for which refusals are retried. On a busy machine, a round trip can take more than twice as long
-/// as the previous one.
+/// The shortest time for which refusals are retried. On a busy machine, a round trip can take more
+/// than twice as long as the previous one.
 const MIN_BUDGET: Duration = Duration::from_millis(2);
 
-/// Holds back the refusals in a waiter's claim round, and schedules retries to those nodes until a deadline.
+/// Holds back the refusals in a waiter's claim round, and schedules retries to those nodes until a
+/// deadline.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct RetryBudget {
     quorum: Quorum,
     started: Instant,
     answered: NodeSet,
-    /// When refusals are no longer retried. Until a quorum has replied, this is the round's deadline.
+    /// When refusals are no longer retried. Until a quorum has replied, this is the round's
+    /// deadline.
     until: Instant,
     nodes: Box<[Node]>,
 }
@@ -64,8 +67,9 @@ impl RetryBudget {
         if !self.quorum.is_reached_by(self.answered) {
             self.answered.insert(node);
             if self.quorum.is_reached_by(self.answered) {
-                self.until =
-                    self.until.min(self.started.after((elapsed * BUDGET_ROUND_TRIPS).max(MIN_BUDGET)));
+                self.until = self
+                    .until
+                    .min(self.started.after((elapsed * BUDGET_ROUND_TRIPS).max(MIN_BUDGET)));
             }
         }
         state.refused = None;
@@ -93,12 +97,13 @@ impl RetryBudget {
             return None;
         }
         let due = |refused: &mut Refused| refused.due.take_if(|due| *due <= now).is_some();
-        let index = self.nodes.iter_mut().position(|node| node.refused.as_mut().is_some_and(due))?;
+        let index =
+            self.nodes.iter_mut().position(|node| node.refused.as_mut().is_some_and(due))?;
         Some(NodeId::new(index))
     }
 
-    /// Returns the next held-back refusal as a final vote, once the time for retries is over. Nodes with a retry in
-    /// flight are skipped, because the reply to that retry will be their vote.
+    /// Returns the next held-back refusal as a final vote, once the time for retries is over. Nodes
+    /// with a retry in flight are skipped, because the reply to that retry will be their vote.
     pub(super) fn poll_final(&mut self, now: Instant) -> Option<(NodeId, Reply)> {
         if now < self.until {
             return None;
@@ -129,11 +134,15 @@ mod tests {
         Reply::Held(Holder::UNNAMED)
     }
 
-    /// A refusing node is retried for two more round trips. The round trip is the time that a quorum took to reply.
+    /// A refusing node is retried for two more round trips. The round trip is the time that a
+    /// quorum took to reply.
     #[test]
     fn refused_claims_are_retried_for_two_round_trips() {
         let mut retry_budget = RetryBudget::new(Quorum::of(3).unwrap(), at(0), at(50_000));
-        assert_eq!(retry_budget.take(NodeId::new(0), Reply::Granted, at(800)), Some(Reply::Granted));
+        assert_eq!(
+            retry_budget.take(NodeId::new(0), Reply::Granted, at(800)),
+            Some(Reply::Granted)
+        );
         assert_eq!(retry_budget.take(NodeId::new(1), held(), at(1_000)), None);
         assert_eq!(retry_budget.take(NodeId::new(2), held(), at(1_600)), None);
 
@@ -163,7 +172,10 @@ mod tests {
         let mut retry_budget = RetryBudget::new(Quorum::of(1).unwrap(), at(0), at(50_000));
         assert_eq!(retry_budget.take(NodeId::new(0), held(), at(1_000)), None);
         assert_eq!(retry_budget.poll_again(at(1_200)), Some(NodeId::new(0)));
-        assert_eq!(retry_budget.take(NodeId::new(0), Reply::Granted, at(1_900)), Some(Reply::Granted));
+        assert_eq!(
+            retry_budget.take(NodeId::new(0), Reply::Granted, at(1_900)),
+            Some(Reply::Granted)
+        );
         assert_eq!((retry_budget.poll_timeout(), retry_budget.poll_final(at(9_000))), (None, None));
     }
 }

@@ -1,8 +1,9 @@
 //! Heals a lease before its transfer.
 //!
-//! Nobody heals a lock while it is in transfer, and a resume needs a quorum that has the key. So a lock that leaves its process
-//! on a bare quorum would be lost with any of those nodes. This module only decides when to [check](Lease::check) the lease. The
-//! heals follow from the check's replies, under rule 7.
+//! Nobody heals a lock while it is in transfer, and a resume needs a quorum that has the key. So a
+//! lock that leaves its process on a bare quorum would be lost with any of those nodes. This module
+//! only decides when to [check](Lease::check) the lease. The heals follow from the check's replies,
+//! under rule 7.
 
 use std::time::Duration;
 
@@ -10,12 +11,15 @@ use super::Lease;
 use crate::protocol::lock::message::{NotSent, Reply};
 use crate::protocol::lock::{Instant, NodeSet};
 
-/// How long to wait for a node's first connection. A short-lived process gets its lock from the near nodes while it is still
-/// connecting to a distant one. A hung node looks the same, so this does not grow with the timeouts.
+/// How long to wait for a node's first connection. A short-lived process gets its lock from the
+/// near nodes while it is still connecting to a distant one. A hung node looks the same, so this
+/// does not grow with the timeouts.
 const CONNECTION_WAIT: Duration = Duration::from_millis(400);
 
-/// The pause before each check for a node that has another value. A rival's failing attempt is gone by the last one.
-const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(20)];
+/// The pause before each check for a node that has another value. A rival's failing attempt is gone
+/// by the last one.
+const PAUSES: [Duration; 3] =
+    [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(20)];
 
 /// Healing may take the remaining validity divided by this number. The rest is for the transfer.
 const VALIDITY_DIVISOR: u32 = 4;
@@ -27,8 +31,8 @@ pub struct Connections {
     pub connecting: NodeSet,
     /// The nodes that take requests.
     pub usable: NodeSet,
-    /// The nodes on which an extension overwrites the TTL. They get no check: if it arrived after a resume with a longer TTL,
-    /// it would shorten the key on which the next process relies.
+    /// The nodes on which an extension overwrites the TTL. They get no check: if it arrived after a
+    /// resume with a longer TTL, it would shorten the key on which the next process relies.
     pub without_scripts: NodeSet,
 }
 
@@ -36,8 +40,9 @@ pub struct Connections {
 ///
 /// # Contract
 ///
-/// Call [`TransferHealing::advance`] and drain the lease. Repeat that after each reply, when the first connections have been
-/// made, and at the time that it returned. Once it returns `None`, call [`Lease::stop_healing`].
+/// Call [`TransferHealing::advance`] and drain the lease. Repeat that after each reply, when the
+/// first connections have been made, and at the time that it returned. Once it returns `None`, call
+/// [`Lease::stop_healing`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransferHealing {
     started: Instant,
@@ -45,7 +50,8 @@ pub struct TransferHealing {
     checks: usize,
     /// The nodes that were sent a check.
     checked: NodeSet,
-    /// The nodes that have let a reply time out. They are not asked again, so that a hung node costs one timeout.
+    /// The nodes that have let a reply time out. They are not asked again, so that a hung node
+    /// costs one timeout.
     silent: NodeSet,
     /// The nodes that were sent a heal in the current round.
     healed: NodeSet,
@@ -66,7 +72,8 @@ impl TransferHealing {
         }
     }
 
-    /// Takes the next step. Returns when to call it again, or `None` if the lease is as complete as it will get.
+    /// Takes the next step. Returns when to call it again, or `None` if the lease is as complete as
+    /// it will get.
     pub fn advance(
         &mut self,
         lease: &mut Lease,
@@ -88,13 +95,20 @@ impl TransferHealing {
         Some(next.min(self.deadline))
     }
 
-    /// Until when to wait for the replies to the lease's writes, which make it [portable](Lease::is_portable).
+    /// Until when to wait for the replies to the lease's writes, which make it
+    /// [portable](Lease::is_portable).
     pub fn writes_due(&self, reply_timeout: Duration) -> Instant {
         self.last_write.after(reply_timeout)
     }
 
-    /// Waits for the replies to the current round and to its heals. `None` once they have come or are overdue.
-    fn finish_round(&mut self, lease: &mut Lease, reply_timeout: Duration, now: Instant) -> Option<Instant> {
+    /// Waits for the replies to the current round and to its heals. `None` once they have come or
+    /// are overdue.
+    fn finish_round(
+        &mut self,
+        lease: &mut Lease,
+        reply_timeout: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
         let pending = lease.round.pending() - lease.refusing_nodes();
         let replies_due = lease.round.started().after(reply_timeout);
         if !pending.is_empty() && now < replies_due {
@@ -106,13 +120,19 @@ impl TransferHealing {
             lease.expire_round(now);
             return Some(now);
         }
-        let is_healing = { self.healed }.any(|node| lease.doubts[node.index()].unanswered_here().1 > 0);
+        let is_healing =
+            { self.healed }.any(|node| lease.doubts[node.index()].unanswered_here().1 > 0);
         let heals_due = self.writes_due(reply_timeout);
         (is_healing && now < heals_due).then_some(heals_due)
     }
 
     /// Starts a check, or waits for its time. `None` if no check can help.
-    fn check(&mut self, lease: &mut Lease, connections: Connections, now: Instant) -> Option<Instant> {
+    fn check(
+        &mut self,
+        lease: &mut Lease,
+        connections: Connections,
+        now: Instant,
+    ) -> Option<Instant> {
         let nodes = connections.usable - connections.without_scripts - self.silent;
         if !lease.params.quorum.is_reached_by(nodes) {
             return None;

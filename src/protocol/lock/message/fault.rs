@@ -1,7 +1,7 @@
 //! Why a node is down or has refused a command: a kind for code, and a text for people.
 //!
-//! The kind is set where the failure happens. Nothing may be inferred from the text, which also holds the user's host
-//! names and keys, and is truncated and redacted.
+//! The kind is set where the failure happens. Nothing may be inferred from the text, which also
+//! holds the user's host names and keys, and is truncated and redacted.
 
 use std::fmt;
 use std::ops::Deref;
@@ -23,7 +23,8 @@ pub enum NodeFault {
     CertificateDate,
     /// The client does not accept the server's TLS certificate, for another reason.
     ServerCertificate,
-    /// The server has ended the TLS handshake, as it does without a client certificate that it accepts.
+    /// The server has ended the TLS handshake, as it does without a client certificate that it
+    /// accepts.
     ClientCertificate,
     /// The reply is that of an HTTP server.
     Http,
@@ -59,15 +60,19 @@ pub enum NodeFault {
     Unresolved,
     LookupTimeout,
     NobodyListens,
-    /// Nothing listens at the address of a Sentinel or cluster seed. Its primary may still run (rule 4).
+    /// Nothing listens at the address of a Sentinel or cluster seed. Its primary may still run
+    /// (rule 4).
     NoSeedListens,
-    /// The server or a proxy has ended the TLS handshake, because it does not know the name asked for.
+    /// The server or a proxy has ended the TLS handshake, because it does not know the name asked
+    /// for.
     UnknownTlsName,
-    /// The address has no TLS, and the server hangs up, as a TLS port or a proxy without its server does.
+    /// The address has no TLS, and the server hangs up, as a TLS port or a proxy without its server
+    /// does.
     HangsUp,
     /// The address has TLS, and the server hangs up without an alert.
     TlsHangsUp,
-    /// The server accepted the connection, but the TLS handshake or the login timed out. The port may have no TLS.
+    /// The server accepted the connection, but the TLS handshake or the login timed out. The port
+    /// may have no TLS.
     TlsTimeout,
     /// The same for an address without TLS.
     HandshakeTimeout,
@@ -92,18 +97,24 @@ pub enum Denial {
 }
 
 impl NodeFault {
-    /// Whether the address can never work as written, so that a starting client need not wait for it.
+    /// Whether the address can never work as written, so that a starting client need not wait for
+    /// it.
     pub fn is_misconfigured(self) -> bool {
         matches!(self, Self::Sentinel | Self::Misconfigured)
     }
 
-    /// Whether each connection fails in this way until somebody changes a setting, so that waiting does not help.
+    /// Whether each connection fails in this way until somebody changes a setting, so that waiting
+    /// does not help.
     pub fn is_lasting(self) -> bool {
         use NodeFault::*;
-        let is_certificate =
-            matches!(self, CertificateName | CertificateDate | ServerCertificate | ClientCertificate);
+        let is_certificate = matches!(
+            self,
+            CertificateName | CertificateDate | ServerCertificate | ClientCertificate
+        );
         let is_other_service = matches!(self, Sentinel | Http | NeedsTls | NotTls | NotRedis);
-        is_certificate || is_other_service || matches!(self, LoginRefused | NoDatabase | ProtectedMode)
+        is_certificate
+            || is_other_service
+            || matches!(self, LoginRefused | NoDatabase | ProtectedMode)
     }
 
     /// Whether the server's state keeps it from creating a lock's key, whoever asks.
@@ -122,8 +133,8 @@ impl NodeFault {
     }
 }
 
-/// A server or network error. Its text is sanitized for display: one line of bounded length, without secrets. It may
-/// contain the key and the owner, which servers quote in some errors.
+/// A server or network error. Its text is sanitized for display: one line of bounded length,
+/// without secrets. It may contain the key and the owner, which servers quote in some errors.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ServerMessage {
     fault: NodeFault,

@@ -9,8 +9,8 @@ macro_rules! helper_keys {
     ($($(#[$doc:meta])* $name:ident = $suffix:literal;)*) => {
         $($(#[$doc])* pub const $name: &[u8] = $suffix.as_bytes();)*
 
-        /// The suffixes of the client's own keys. A lock whose name ends in one of them could be overwritten or deleted
-        /// while it is held.
+        /// The suffixes of the client's own keys. A lock whose name ends in one of them could be
+        /// overwritten or deleted while it is held.
         pub const RESERVED_SUFFIXES: &[&str] = &[$($suffix),*];
     };
 }
@@ -27,7 +27,8 @@ helper_keys! {
     READERS_SUFFIX = ":redquorum:readers";
     /// The lock that orders the readers and writers of a key.
     GATE_SUFFIX = ":redquorum:gate";
-    /// The key name from which a semaphore's queue keys are derived. This key itself is never written.
+    /// The key name from which a semaphore's queue keys are derived. This key itself is never
+    /// written.
     PERMITS_SUFFIX = ":redquorum:permits";
     /// The record that describes a key's holder.
     HOLDER_SUFFIX = ":redquorum:holder";
@@ -39,7 +40,8 @@ helper_keys! {
     HISTORY_SUFFIX = ":redquorum:history";
     /// The key of the node's marker, without the client's prefix.
     MARKER_KEY = "redquorum:node";
-    /// The key of the hash of probe counters, without the client's prefix. The hash has one field per server run.
+    /// The key of the hash of probe counters, without the client's prefix. The hash has one field
+    /// per server run.
     PROBE_COUNTERS_KEY = "redquorum:beat";
     /// The key of the sorted set of node lists in use, without the client's prefix.
     LISTS_KEY = "redquorum:lists";
@@ -72,7 +74,9 @@ impl Key {
     pub fn quick_hash(&self) -> u64 {
         let (words, rest) = self.as_bytes().as_chunks();
         let last = rest.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte));
-        let mix = |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17);
+        let mix = |hash: u64, word: u64| {
+            (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17)
+        };
         mix(words.iter().copied().map(u64::from_le_bytes).fold(0, mix), last)
     }
 
@@ -144,13 +148,13 @@ impl fmt::Display for Key {
     }
 }
 
-/// The random value that one attempt writes under the key: 128 bits from the operating system. Once a release of an
-/// owner has been sent, that owner is never written again (rule 2).
+/// The random value that one attempt writes under the key: 128 bits from the operating system. Once
+/// a release of an owner has been sent, that owner is never written again (rule 2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner([u8; 16]);
 
-/// An owner on the wire: 32 upper-case hex digits. Several other libraries use lower case, so the format tells a waiter
-/// whether the holder is a redquorum client, which will hand the lock over.
+/// An owner on the wire: 32 upper-case hex digits. Several other libraries use lower case, so the
+/// format tells a waiter whether the holder is a redquorum client, which will hand the lock over.
 pub type OwnerHex = [u8; 32];
 
 impl Owner {
@@ -213,8 +217,8 @@ impl fmt::Display for Owner {
     }
 }
 
-/// Identifies a client in the queues, and names its wake-up channel. It is a UUID, the same on all nodes and
-/// connections.
+/// Identifies a client in the queues, and names its wake-up channel. It is a UUID, the same on all
+/// nodes and connections.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ClientId([u8; 16]);
 
@@ -235,8 +239,8 @@ impl fmt::Debug for ClientId {
     }
 }
 
-/// Numbers the connections to one node, from 1. A node executes one connection's commands in order, but the order
-/// across connections is unknown.
+/// Numbers the connections to one node, from 1. A node executes one connection's commands in order,
+/// but the order across connections is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ConnectionId(pub u64);
 

@@ -23,21 +23,22 @@ pub enum ReaderAction {
     },
 }
 
-/// One operation on one node. Each TTL counts from when the node executes the operation. Each `client` field names the
-/// client that `owner` belongs to.
+/// One operation on one node. Each TTL counts from when the node executes the operation. Each
+/// `client` field names the client that `owner` belongs to.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Operation {
     /// Set the key to this owner if it is absent.
     Set { key: Key, owner: Owner, ttl: Ttl },
-    /// Acquire a fenced lock without a script: `SET NX`, plus a command that raises the fencing counter to `candidate`.
-    /// The two are not atomic, so the counter rises even if the set is refused. If the set succeeds but the counter did
-    /// not rise, the node layer follows up with a claim. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
+    /// Acquire a fenced lock without a script: `SET NX`, plus a command that raises the fencing
+    /// counter to `candidate`. The two are not atomic, so the counter rises even if the set is
+    /// refused. If the set succeeds but the counter did not rise, the node layer follows up with a
+    /// claim. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
     SetFenced {
         key: Key,
         owner: Owner,
         ttl: Ttl,
-        /// The proposed token, from [`candidate`](crate::protocol::lock::fencing::candidate). It must satisfy
-        /// [`is_near`](crate::protocol::lock::fencing::is_near).
+        /// The proposed token, from [`candidate`](crate::protocol::lock::fencing::candidate). It
+        /// must satisfy [`is_near`](crate::protocol::lock::fencing::is_near).
         candidate: u64,
         /// How long the counter is kept.
         retention: Retention,
@@ -69,31 +70,35 @@ pub enum Operation {
         /// [`Reply::Awaited`](super::Reply::Awaited), and an [`Operation::HandOver`] must follow.
         asks: bool,
     },
-    /// Release the key on a queue node, and pass it to the next waiter. The owner's own queue entry is removed first.
-    /// If the key is this owner's or absent, it is then reserved for the first live waiter, or deleted if there is
-    /// none.
+    /// Release the key on a queue node, and pass it to the next waiter. The owner's own queue entry
+    /// is removed first. If the key is this owner's or absent, it is then reserved for the first
+    /// live waiter, or deleted if there is none.
     HandOver {
         key: Key,
         owner: Owner,
         client: ClientId,
-        /// The TTL of the next waiter's reservation. The waiter must claim the key within this time.
+        /// The TTL of the next waiter's reservation. The waiter must claim the key within this
+        /// time.
         hand_over: Ttl,
     },
-    /// Enter or poll the key's queue. If the key is free and no live waiter is ahead, reserve it for the owner.
+    /// Enter or poll the key's queue. If the key is free and no live waiter is ahead, reserve it
+    /// for the owner.
     Queue {
         key: Key,
         owner: Owner,
         client: ClientId,
         /// Whether the client cannot receive wake-ups and relies on polling.
         polls: bool,
-        /// The waiter's previous owner value, if it has changed after a failed claim (rule 2). That owner's queue entry
-        /// and reservation move to `owner`.
+        /// The waiter's previous owner value, if it has changed after a failed claim (rule 2). That
+        /// owner's queue entry and reservation move to `owner`.
         rename_from: Option<Owner>,
-        /// Gives up the reservation of `rename_from` and queues instead. No poll then reserves the key for this client
-        /// until its next poll, or for `hand_over`, so that the holder can restore its key. A release still hands over.
-        /// Not for a semaphore, whose queue withholds a slot after every failed claim.
+        /// Gives up the reservation of `rename_from` and queues instead. No poll then reserves the
+        /// key for this client until its next poll, or for `hand_over`, so that the holder can
+        /// restore its key. A release still hands over. Not for a semaphore, whose queue withholds
+        /// a slot after every failed claim.
         yields: bool,
-        /// The waiter's earlier position in the queue (its arrival time), to restore if the node has no entry for it.
+        /// The waiter's earlier position in the queue (its arrival time), to restore if the node
+        /// has no entry for it.
         score: Option<u64>,
         /// The TTL of the reservation.
         hand_over: Ttl,
@@ -107,7 +112,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the operation can create a key. If its reply is lost, the client cannot know whether the key exists.
+    /// Whether the operation can create a key. If its reply is lost, the client cannot know whether
+    /// the key exists.
     pub fn creates(&self) -> bool {
         matches!(
             self,
@@ -121,7 +127,10 @@ impl Operation {
 
     /// Whether the operation extends an exclusive or a reader's lease.
     pub fn extends(&self) -> bool {
-        matches!(self, Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. })
+        matches!(
+            self,
+            Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. }
+        )
     }
 
     /// Makes an extension or a claim ask for at least this TTL.
@@ -163,7 +172,8 @@ impl Operation {
         }
     }
 
-    /// Whether the operation removes its owner from the node. No write of that owner may follow it (rule 2).
+    /// Whether the operation removes its owner from the node. No write of that owner may follow it
+    /// (rule 2).
     pub fn releases(&self) -> bool {
         matches!(
             self,
@@ -192,7 +202,8 @@ impl Operation {
             Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
             Self::Auxiliary { request: Auxiliary::ClearTombstone(_), .. } => "release",
             Self::Auxiliary {
-                request: Auxiliary::LeaveQueue { .. } | Auxiliary::DonateTurn { .. }, ..
+                request: Auxiliary::LeaveQueue { .. } | Auxiliary::DonateTurn { .. },
+                ..
             } => "queue",
             Self::Auxiliary { .. } => "inspect",
         }

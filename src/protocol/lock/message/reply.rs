@@ -11,7 +11,8 @@ use super::{Key, NodeFault, Owner, READERS, ServerMessage, TOMBSTONE};
 
 /// How one operation ended on one node. In a round this is the node's vote (rule 5).
 ///
-/// An uncertain outcome is [`Reply::Unknown`], which is neither a grant nor proof that nothing was written.
+/// An uncertain outcome is [`Reply::Unknown`], which is neither a grant nor proof that nothing was
+/// written.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Reply {
     /// The node did what was asked: set, extended, raised or deleted.
@@ -20,31 +21,38 @@ pub enum Reply {
     Fenced(FencingToken),
     /// The node did what was asked, but its grant does not count in this round.
     Uncounted(Uncounted),
-    /// The key's fencing counter has reached its limit or is corrupt. A fenced set may have written the key
-    /// nevertheless.
+    /// The key's fencing counter has reached its limit or is corrupt. A fenced set may have written
+    /// the key nevertheless.
     CounterExhausted,
     /// The key has another owner's value. Nothing was changed.
     Held(Holder),
-    /// A hand-over found another owner's value, and others waiting for the key. A round records this as [`Reply::Held`].
+    /// A hand-over found another owner's value, and others waiting for the key. A round records
+    /// this as [`Reply::Held`].
     HeldWithWaiters(Holder),
     /// There is no such key (extend, release).
     Absent,
-    /// The key is absent or another owner's; the server did not say which (native compare-and-delete).
+    /// The key is absent or another owner's; the server did not say which (native
+    /// compare-and-delete).
     NotOurs,
-    /// A release deleted the key and found that a client may be waiting, so a hand-over must follow.
+    /// A release deleted the key and found that a client may be waiting, so a hand-over must
+    /// follow.
     Awaited,
-    /// The release passed the key to the first waiter. For the releasing owner this has the same effect as a deletion.
+    /// The release passed the key to the first waiter. For the releasing owner this has the same
+    /// effect as a deletion.
     HandedOver,
-    /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still claim it (rule 1).
+    /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still
+    /// claim it (rule 1).
     Reserved,
-    /// It is this waiter's turn to try the semaphore slot with this number. The node has not reserved the slot's key.
+    /// It is this waiter's turn to try the semaphore slot with this number. The node has not
+    /// reserved the slot's key.
     Offered {
         slot: u8,
-        /// The score of the entry that this poll removed from the queue. `None` if the offer was made before the poll.
+        /// The score of the entry that this poll removed from the queue. `None` if the offer was
+        /// made before the poll.
         score: Option<u64>,
     },
-    /// The semaphore's shared queue is not accepting waiters, because other clients are waiting in the queues of
-    /// individual slots. The waiter must join one of those instead.
+    /// The semaphore's shared queue is not accepting waiters, because other clients are waiting in
+    /// the queues of individual slots. The waiter must join one of those instead.
     SlotQueuesInUse,
     /// The waiter is in the queue.
     Queued(Position),
@@ -55,7 +63,8 @@ pub enum Reply {
     Data(Data),
     /// The server refused *before* executing, temporarily: it is busy, loading, or a replica.
     Refused(ServerMessage),
-    /// The server refused *before* executing, permanently: an ACL permission or the command is missing.
+    /// The server refused *before* executing, permanently: an ACL permission or the command is
+    /// missing.
     Forbidden(ServerMessage),
     /// Nothing was written to the node.
     NotSent(NotSent),
@@ -110,7 +119,9 @@ impl fmt::Display for Reply {
             Self::Fenced(token) => write!(f, "granted, with token {token}"),
             Self::Uncounted(why) => write!(f, "granted, but does not vote ({why})"),
             Self::CounterExhausted => f.write_str("no fencing token is left"),
-            Self::Held(holder) | Self::HeldWithWaiters(holder) => write!(f, "held by {}", holder.value),
+            Self::Held(holder) | Self::HeldWithWaiters(holder) => {
+                write!(f, "held by {}", holder.value)
+            }
             Self::Absent | Self::NotOurs => f.write_str("not ours"),
             Self::Awaited => f.write_str("released, and another client may wait"),
             Self::HandedOver => f.write_str("handed over"),
@@ -121,7 +132,9 @@ impl fmt::Display for Reply {
             Self::QueueFull => f.write_str("the queue is full"),
             Self::Data(Data::Revoked(_)) => f.write_str("revoked"),
             Self::Data(Data::PageTooLarge) => f.write_str("the keys are too long for one reply"),
-            Self::Data(Data::PartlyReplicated(_)) => f.write_str("a replica has not acknowledged the record"),
+            Self::Data(Data::PartlyReplicated(_)) => {
+                f.write_str("a replica has not acknowledged the record")
+            }
             Self::Data(_) => f.write_str("replied"),
             Self::Found(found) => write!(f, "{} waiting", found.waiting),
             Self::Refused(message) | Self::Forbidden(message) => write!(f, "refused: {message}"),
@@ -147,7 +160,8 @@ pub enum Uncounted {
     SeveralServers,
     /// The node is a replicated group whose primary is not confirmed by a majority.
     Unconfirmed,
-    /// The node's fencing counter is implausibly high: far ahead of every known clock and of the other nodes' counters.
+    /// The node's fencing counter is implausibly high: far ahead of every known clock and of the
+    /// other nodes' counters.
     Implausible,
 }
 
@@ -156,12 +170,14 @@ impl fmt::Display for Uncounted {
         match self {
             Self::TooYoung { .. } => f.write_str("it may have forgotten a lock"),
             Self::Replica => f.write_str("it is a replica"),
-            Self::SameServer(node) => write!(f, "it is the same server as {node}, or has a copy of its data"),
+            Self::SameServer(node) => {
+                write!(f, "it is the same server as {node}, or has a copy of its data")
+            }
             Self::SeveralServers => f.write_str("several servers answer in turn at its address"),
             Self::Unconfirmed => f.write_str("its replicas have not confirmed it as their primary"),
-            Self::Implausible => {
-                f.write_str("its fencing counter for this key is ahead of all clocks and of the other nodes")
-            }
+            Self::Implausible => f.write_str(
+                "its fencing counter for this key is ahead of all clocks and of the other nodes",
+            ),
         }
     }
 }
@@ -175,16 +191,18 @@ pub struct Position {
     pub ahead: Option<Owner>,
     /// The entry's sort key, which is its arrival time. Sending it again restores the position.
     pub score: u64,
-    /// Whether this poll created the entry, because the waiter is new or the node had dropped its entry.
+    /// Whether this poll created the entry, because the waiter is new or the node had dropped its
+    /// entry.
     pub entered: bool,
     /// The node's own time, in milliseconds since 1970.
     pub time: u64,
     /// The key's holder. `None` if the key is free but a live waiter is ahead.
     pub holder: Option<Holder>,
-    /// Whether the poll stopped early because it had skipped its limit of dead entries. The key is free, and the next
-    /// poll skips further entries.
+    /// Whether the poll stopped early because it had skipped its limit of dead entries. The key is
+    /// free, and the next poll skips further entries.
     pub unfinished: bool,
-    /// Whether the queue was in use before this poll: somebody waited, or a waiter had got its turn and not ended it.
+    /// Whether the queue was in use before this poll: somebody waited, or a waiter had got its turn
+    /// and not ended it.
     pub was_in_use: bool,
 }
 
@@ -194,8 +212,9 @@ pub enum Data {
     Record(Arc<[u8]>),
     /// The remaining TTL of a record.
     Ttl(Duration),
-    /// A majority of the replicated group has the value, but at least one replica is missing and may have been
-    /// promoted. The value survives a failover if that majority still follows the primary after this duration.
+    /// A majority of the replicated group has the value, but at least one replica is missing and
+    /// may have been promoted. The value survives a failover if that majority still follows the
+    /// primary after this duration.
     PartlyReplicated(Duration),
     Readers(u32),
     /// The key is revoked, and expires after this time.

@@ -14,10 +14,12 @@ fn a_key_equals_strings_and_slices_with_the_same_bytes() {
     assert_eq!((key.as_ref(), &*key), (&b"k:1"[..], &b"k:1"[..]));
 }
 
-/// Design section 3: the owner on the wire is 32 upper-case hex digits, and only that form is parsed as an owner.
+/// Design section 3: the owner on the wire is 32 upper-case hex digits, and only that form is
+/// parsed as an owner.
 #[test]
 fn an_owner_round_trips_as_upper_case_hex() {
-    let owner = Owner::from_bytes([0x00, 0xff, 0x1a, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 0xf0]);
+    let owner =
+        Owner::from_bytes([0x00, 0xff, 0x1a, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 0xf0]);
     let hex = owner.to_hex();
 
     assert_eq!(&hex, b"00FF1A030405060708090A0B0C0D0EF0");
@@ -25,9 +27,12 @@ fn an_owner_round_trips_as_upper_case_hex() {
     assert_eq!(HolderValue::read(&hex).whole(), "00FF1A030405060708090A0B0C0D0EF0");
     assert_eq!(HolderValue::read(b"a host").whole(), "\"a host\"");
     assert_eq!(Owner::from_hex(&hex), Some(owner));
-    for other in
-        [&b"00ff1a030405060708090a0b0c0d0ef0"[..], b"", b"00FF", b"00FF1A030405060708090A0B0C0D0EF00"]
-    {
+    for other in [
+        &b"00ff1a030405060708090a0b0c0d0ef0"[..],
+        b"",
+        b"00FF",
+        b"00FF1A030405060708090A0B0C0D0EF00",
+    ] {
         assert_eq!(Owner::from_hex(other), None);
     }
 }
@@ -85,7 +90,10 @@ fn operations_report_their_name_key_owner_and_effect() {
         (Operation::Inspect { key: k() }, "inspect", false, false),
     ];
     for (operation, name, creates, releases) in cases {
-        assert_eq!((operation.name(), operation.creates(), operation.releases()), (name, creates, releases));
+        assert_eq!(
+            (operation.name(), operation.creates(), operation.releases()),
+            (name, creates, releases)
+        );
         assert_eq!(operation.key(), &key, "{name}");
         assert_eq!(operation.owner(), (name != "inspect").then_some(owner), "{name}");
     }
@@ -120,8 +128,12 @@ fn reply_predicates_classify_each_reply() {
         (Reply::NotSent(NotSent::Closed), false, false, false, false),
         (Reply::Unknown(Unknown::Closed), false, false, false, false),
     ] {
-        let counts =
-            (reply.is_an_answer(), reply.answers_release(), reply.is_granted(), reply.denies_ownership());
+        let counts = (
+            reply.is_an_answer(),
+            reply.answers_release(),
+            reply.is_granted(),
+            reply.denies_ownership(),
+        );
         assert_eq!(counts, (answer, released, granted, denied), "{reply:?}");
     }
 }
@@ -137,7 +149,10 @@ fn auxiliary_requests_create_a_key_only_if_they_store_a_record() {
         (Auxiliary::LeaveQueue { owner, client: ClientId::default() }, "queue", false),
     ] {
         let operation = Operation::Auxiliary { key: Key::new(*b"k"), request };
-        assert_eq!((operation.name(), operation.creates(), operation.extends()), (name, creates, false));
+        assert_eq!(
+            (operation.name(), operation.creates(), operation.extends()),
+            (name, creates, false)
+        );
     }
 }
 

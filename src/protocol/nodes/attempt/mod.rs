@@ -1,13 +1,16 @@
-//! One attempt to connect to a node: what to look up, which address to open with which login, and when to give up.
+//! One attempt to connect to a node: what to look up, which address to open with which login, and
+//! when to give up.
 //!
-//! The driver performs [`Attempt::step`]. Beside it, it waits for the resolver if [`Attempt::awaits_resolver`], and for
-//! [`Attempt::poll_timeout`]. The first result cancels the others, and goes to [`Attempt::handle`]. All times count from the
-//! attempt's start.
+//! The driver performs [`Attempt::step`]. Beside it, it waits for the resolver if
+//! [`Attempt::awaits_resolver`], and for [`Attempt::poll_timeout`]. The first result cancels the
+//! others, and goes to [`Attempt::handle`]. All times count from the attempt's start.
 //!
 //! Two rules keep strangers out:
 //!
-//! - Nothing counts from a server that neither the resolver nor its run ID vouches for, not even its errors.
-//! - No login goes to an address that the resolver has disowned, or that the client has left on purpose.
+//! - Nothing counts from a server that neither the resolver nor its run ID vouches for, not even
+//!   its errors.
+//! - No login goes to an address that the resolver has disowned, or that the client has left on
+//!   purpose.
 
 #[cfg(test)]
 mod tests;
@@ -28,7 +31,8 @@ const MAX_SERVERS: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub struct Past {
     pub last: LastAddresses<SocketAddr>,
-    /// The host and port of the last connection. `None` before the first one, and for a seed, which has only one name.
+    /// The host and port of the last connection. `None` before the first one, and for a seed, which
+    /// has only one name.
     pub name: Option<Arc<str>>,
     /// Whether a server has closed a connection during the handshake.
     was_dropped: bool,
@@ -56,7 +60,8 @@ pub enum Step {
     Find,
     /// Only wait for the resolver.
     LookUp,
-    /// Connect to the [`Target`] and log in. If it requires a run ID, read that, and send nothing else.
+    /// Connect to the [`Target`] and log in. If it requires a run ID, read that, and send nothing
+    /// else.
     Dial,
     /// Run the handshake on the open connection. It writes to the server, and records its replies.
     Greet,
@@ -66,7 +71,8 @@ pub enum Step {
 #[derive(Clone, Debug, Default)]
 pub struct Target {
     pub addresses: Vec<SocketAddr>,
-    /// The server must be one of these processes. Empty if the resolver, the seeds or the user have given the addresses.
+    /// The server must be one of these processes. Empty if the resolver, the seeds or the user have
+    /// given the addresses.
     pub required_runs: Vec<Id>,
     /// Why RESP2 is used in place of RESP3, if it is.
     pub hello_error: Option<ServerMessage>,
@@ -84,11 +90,13 @@ pub enum Event {
     /// The resolver has answered that the name has no address.
     NoSuchName(Failed),
     LookupFailed(Failed),
-    /// The server has accepted the login. If the target requires a run ID, that is not enough, and the server is refused.
+    /// The server has accepted the login. If the target requires a run ID, that is not enough, and
+    /// the server is refused.
     Opened,
     /// What was found at the addresses of a target that requires a run ID.
     Sighted(Vec<(SocketAddr, Sighting)>),
-    /// The connection is ready. This ends the attempt, with the address that a host name has led to and the run ID there.
+    /// The connection is ready. This ends the attempt, with the address that a host name has led to
+    /// and the run ID there.
     Connected(Option<SocketAddr>, Option<Id>),
     Failed(Setback, Failed),
     /// The destination and its lookup have made no progress for this long.
@@ -159,13 +167,21 @@ impl Target {
 
     /// Whether one of the required processes has been seen.
     pub fn is_among(&self, seen: &[(SocketAddr, Sighting)]) -> bool {
-        self.required_runs.iter().any(|run| seen.iter().any(|(_, it)| *it == Sighting::Identified(*run)))
+        self.required_runs
+            .iter()
+            .any(|run| seen.iter().any(|(_, it)| *it == Sighting::Identified(*run)))
     }
 }
 
 impl<'a> Attempt<'a> {
-    /// `has_old_login` says whether the last connection's login differs from the newest one, which servers may not know yet.
-    pub fn new(past: &'a mut Past, timeout: Duration, stall_timeout: Duration, has_old_login: bool) -> Self {
+    /// `has_old_login` says whether the last connection's login differs from the newest one, which
+    /// servers may not know yet.
+    pub fn new(
+        past: &'a mut Past,
+        timeout: Duration,
+        stall_timeout: Duration,
+        has_old_login: bool,
+    ) -> Self {
         Self {
             has_old_login: has_old_login && !past.is_old_login_refused,
             past,
@@ -192,14 +208,17 @@ impl<'a> Attempt<'a> {
         self.refusal.as_ref()
     }
 
-    /// The lookups go on while a last address is tried, or a silent one would delay a failover by DNS.
+    /// The lookups go on while a last address is tried, or a silent one would delay a failover by
+    /// DNS.
     pub fn awaits_resolver(&self) -> bool {
         matches!(self.step, Step::LookUp | Step::Dial) && !matches!(self.lookup, Lookup::Done)
     }
 
     pub fn poll_timeout(&self) -> Duration {
         match self.lookup {
-            Lookup::Silent { fall_back_at: Some(at) } if self.step == Step::LookUp => at.min(self.timeout),
+            Lookup::Silent { fall_back_at: Some(at) } if self.step == Step::LookUp => {
+                at.min(self.timeout)
+            }
             _ => self.timeout,
         }
     }
@@ -220,16 +239,22 @@ impl<'a> Attempt<'a> {
                 return Err(failed);
             }
             Event::LookupFailed(failed) => {
-                let Lookup::Silent { fall_back_at: Some(_) } = self.lookup else { return Err(failed) };
+                let Lookup::Silent { fall_back_at: Some(_) } = self.lookup else {
+                    return Err(failed);
+                };
                 self.lookup = Lookup::Failed(failed);
                 self.fall_back()
             }
-            Event::Opened if self.target.requires_run_id() => self.leave_last_address(false, now)?,
+            Event::Opened if self.target.requires_run_id() => {
+                self.leave_last_address(false, now)?
+            }
             Event::Opened => Step::Greet,
             Event::Sighted(sightings) => self.handle_sightings(&sightings, now)?,
             Event::Connected(address, run) => {
                 *self.past = Past { name: self.destinations.pop(), ..Past::default() };
-                address.into_iter().for_each(|address| self.past.last.handle_connected(address, run));
+                address
+                    .into_iter()
+                    .for_each(|address| self.past.last.handle_connected(address, run));
                 self.step
             }
             Event::Failed(setback, failed) => self.retry(setback, failed, now)?,
@@ -240,15 +265,22 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    fn turn_to(&mut self, name: Arc<str>, location: Location, now: Duration) -> Result<Step, Failed> {
+    fn turn_to(
+        &mut self,
+        name: Arc<str>,
+        location: Location,
+        now: Duration,
+    ) -> Result<Step, Failed> {
         if self.destinations.len() == MAX_SERVERS {
             let tried = self.destinations.join(" → ");
             let reason = format!("redirect loop: the servers disagree on the primary ({tried})");
             return Err(Failed::away(reason));
         }
-        // Only the seeds' own refusal still counts. The session must be able to ask them with its login.
+        // Only the seeds' own refusal still counts. The session must be able to ask them with its
+        // login.
         let is_first = self.destinations.is_empty();
-        self.refusal.take_if(|refusal| !is_first || refusal.reason.fault() != NodeFault::LoginRefused);
+        self.refusal
+            .take_if(|refusal| !is_first || refusal.reason.fault() != NodeFault::LoginRefused);
         self.destinations.push(name);
         self.lookup = Lookup::Done;
         match location {
@@ -286,26 +318,39 @@ impl<'a> Attempt<'a> {
 
     fn fall_back(&mut self) -> Step {
         let last = &self.past.last;
-        self.dial(last.addresses().collect(), last.addresses().filter_map(|it| last.run_at(it)).collect())
+        self.dial(
+            last.addresses().collect(),
+            last.addresses().filter_map(|it| last.run_at(it)).collect(),
+        )
     }
 
-    fn handle_sightings(&mut self, seen: &[(SocketAddr, Sighting)], now: Duration) -> Result<Step, Failed> {
+    fn handle_sightings(
+        &mut self,
+        seen: &[(SocketAddr, Sighting)],
+        now: Duration,
+    ) -> Result<Step, Failed> {
         for &(address, sighting) in seen {
             self.past.last.handle_sighting(address, sighting);
         }
         if self.target.is_among(seen) {
             return Ok(Step::Greet);
         }
-        self.leave_last_address(seen.iter().all(|(_, sighting)| *sighting == Sighting::Unreachable), now)
+        self.leave_last_address(
+            seen.iter().all(|(_, sighting)| *sighting == Sighting::Unreachable),
+            now,
+        )
     }
 
-    /// Goes back to the resolver. An unreachable address is tried again, since that puts no load on any server.
+    /// Goes back to the resolver. An unreachable address is tried again, since that puts no load on
+    /// any server.
     fn leave_last_address(&mut self, is_unreachable: bool, now: Duration) -> Result<Step, Failed> {
         let retry_at = is_unreachable.then_some(now + self.lookup_wait);
         match &mut self.lookup {
             Lookup::Silent { fall_back_at } => *fall_back_at = retry_at,
             Lookup::Failed(failed) => return Err(failed.clone()),
-            Lookup::Done => return Err(Failed::unresolved("the server was not found at its last address")),
+            Lookup::Done => {
+                return Err(Failed::unresolved("the server was not found at its last address"));
+            }
         }
         Ok(Step::LookUp)
     }
@@ -333,7 +378,8 @@ impl<'a> Attempt<'a> {
     fn remedy(&self, setback: Setback, reason: &ServerMessage) -> Option<Remedy> {
         let may_downgrade = self.step == Step::Dial && self.target.hello_error.is_none();
         let may_be_about_hello = self.past.not_about_hello.as_ref() != Some(reason);
-        // A server that shuts down closes a connection just as a TLS port does, but it refuses the next one.
+        // A server that shuts down closes a connection just as a TLS port does, but it refuses the
+        // next one.
         let may_be_shutting_down = self.past.name.is_none() && !self.past.was_dropped;
         let for_setback = match setback {
             Setback::NoWakeups => Some(Remedy::WithoutWakeups),
@@ -342,7 +388,8 @@ impl<'a> Attempt<'a> {
             Setback::Dropped => may_be_shutting_down.then_some(Remedy::SecondDial),
             Setback::Unreachable | Setback::Unusable | Setback::Other => None,
         };
-        // The login is doubted last, because a server that lacks `HELLO` may reply to it with `NOAUTH`.
+        // The login is doubted last, because a server that lacks `HELLO` may reply to it with
+        // `NOAUTH`.
         if for_setback.is_some() {
             return for_setback;
         }
@@ -375,9 +422,10 @@ impl<'a> Attempt<'a> {
     fn timed_out(&self, limit: Duration) -> Failed {
         let (fault, hint) = match self.lookup {
             _ if !self.awaits_resolver() => (NodeFault::Timeout, ""),
-            Lookup::Failed(_) => {
-                (NodeFault::Unresolved, " (the name lookup has failed, and the last address does not reply)")
-            }
+            Lookup::Failed(_) => (
+                NodeFault::Unresolved,
+                " (the name lookup has failed, and the last address does not reply)",
+            ),
             _ => (NodeFault::LookupTimeout, " (the name lookup has not returned)"),
         };
         Failed::away(format!("no connection within {limit:?}{hint}")).with_fault(fault)

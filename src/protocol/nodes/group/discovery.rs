@@ -1,7 +1,8 @@
 //! Chooses a group's primary from the replies of its seeds (rule G6).
 //!
-//! A confirmation proves that a server is the primary of *some* group. Only the seeds tie it to the configured one, and
-//! any of them may be out of date: it can name an address that has since been given to another group. So the seeds vote.
+//! A confirmation proves that a server is the primary of *some* group. Only the seeds tie it to the
+//! configured one, and any of them may be out of date: it can name an address that has since been
+//! given to another group. So the seeds vote.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ pub struct Vote<P> {
     pub primary: P,
     /// The configuration epoch that a Sentinel reported. Each failover increments it.
     pub epoch: Option<u64>,
-    /// Whether the node's configured address has led to the seed. Otherwise the client remembers it: as a replica, or
-    /// [at its last address](Vote::at_last_address).
+    /// Whether the node's configured address has led to the seed. Otherwise the client remembers
+    /// it: as a replica, or [at its last address](Vote::at_last_address).
     pub is_configured: bool,
     /// Whether the seed failed the check that it is in the same cluster as the last primary.
     pub is_foreign: bool,
@@ -34,7 +35,8 @@ pub enum Verdict<P> {
     Chosen(Choice<P>),
     /// The seeds that have not replied yet could still change the result.
     Pending,
-    /// Several servers have the same support. Choosing one could split the clients between two groups.
+    /// Several servers have the same support. Choosing one could split the clients between two
+    /// groups.
     Tied,
     /// There are no votes, or all of them were dropped as suspect.
     NoVotes,
@@ -43,15 +45,18 @@ pub enum Verdict<P> {
 impl<P: PartialEq> Vote<P> {
     /// Whether this vote contradicts what the client knew when it chose the `last` primary.
     pub fn is_suspect(&self, last: Option<&Choice<P>>) -> bool {
-        let is_outdated = |last: &Choice<P>| self.primary != last.primary && is_older(self.epoch, last.epoch);
+        let is_outdated =
+            |last: &Choice<P>| self.primary != last.primary && is_older(self.epoch, last.epoch);
         self.is_foreign || last.is_some_and(is_outdated)
     }
 
-    /// What is left of a configured seed's vote if its name does not resolve, and it has replied at its last address.
+    /// What is left of a configured seed's vote if its name does not resolve, and it has replied at
+    /// its last address.
     ///
-    /// Its run ID shows the same process, but not that it still belongs to the group. So it counts in full only to confirm the
-    /// `last` primary. A cluster node may have joined another cluster, and can name no other. A Sentinel is asked for the
-    /// group by name, so it can report a failover, but not as part of a majority.
+    /// Its run ID shows the same process, but not that it still belongs to the group. So it counts
+    /// in full only to confirm the `last` primary. A cluster node may have joined another cluster,
+    /// and can name no other. A Sentinel is asked for the group by name, so it can report a
+    /// failover, but not as part of a majority.
     pub fn at_last_address(self, last: Option<&Choice<P>>, is_sentinel: bool) -> Option<Self> {
         if !self.is_foreign && last.is_some_and(|last| last.primary == self.primary) {
             return Some(self);
@@ -61,12 +66,13 @@ impl<P: PartialEq> Vote<P> {
 }
 
 impl<P: PartialEq> Verdict<P> {
-    /// Whether to leave the `current` primary although it still works. `is_established` says whether a majority of the
-    /// seeds has ever led this client to its group.
+    /// Whether to leave the `current` primary although it still works. `is_established` says
+    /// whether a majority of the seeds has ever led this client to its group.
     ///
-    /// An established client follows a minority of seeds only if they prove a later failover. Otherwise one stale seed
-    /// could move the client whenever the other seeds are down. A client that is not established knows no more than a
-    /// new client, so it chooses as a new client would.
+    /// An established client follows a minority of seeds only if they prove a later failover.
+    /// Otherwise one stale seed could move the client whenever the other seeds are down. A client
+    /// that is not established knows no more than a new client, so it chooses as a new client
+    /// would.
     pub fn overrules(&self, current: &Choice<P>, is_established: bool) -> bool {
         match self {
             Self::Chosen(choice) if choice.primary == current.primary => false,
@@ -83,11 +89,12 @@ fn is_older(epoch: Option<u64>, other: Option<u64>) -> bool {
     epoch.zip(other).is_some_and(|(epoch, other)| epoch < other)
 }
 
-/// Decides a search in which `awaited` seeds have neither replied nor failed. The address has `configured` seeds in all.
+/// Decides a search in which `awaited` seeds have neither replied nor failed. The address has
+/// `configured` seeds in all.
 ///
-/// A majority of the configured seeds always wins, so that a client can leave a foreign group or follow a rebuilt one.
-/// Without a majority, suspect votes are dropped and the server with the most votes wins. The highest epoch breaks a
-/// tie.
+/// A majority of the configured seeds always wins, so that a client can leave a foreign group or
+/// follow a rebuilt one. Without a majority, suspect votes are dropped and the server with the most
+/// votes wins. The highest epoch breaks a tie.
 pub fn decide<P: PartialEq + Clone>(
     votes: &[Vote<P>],
     configured: usize,
@@ -102,8 +109,9 @@ pub fn decide<P: PartialEq + Clone>(
     let Some((leader, rivals)) = ranking.split_first() else {
         return if awaited > 0 { Verdict::Pending } else { Verdict::NoVotes };
     };
-    let is_ahead =
-        |rival: &Candidate<'_, P>| leader.votes > rival.votes || is_older(rival.epoch, leader.epoch);
+    let is_ahead = |rival: &Candidate<'_, P>| {
+        leader.votes > rival.votes || is_older(rival.epoch, leader.epoch)
+    };
     if awaited > 0 && leader.votes <= rivals.first().map_or(0, |rival| rival.votes) + awaited {
         Verdict::Pending
     } else if rivals.iter().all(is_ahead) {
@@ -142,16 +150,19 @@ fn rank<'a, P: PartialEq>(votes: impl Iterator<Item = &'a Vote<P>>) -> Vec<Candi
     ranking
 }
 
-/// How long a search waits for the remaining seeds after the first usable vote. `timeout` is each seed's reply timeout.
+/// How long a search waits for the remaining seeds after the first usable vote. `timeout` is each
+/// seed's reply timeout.
 pub fn straggler_wait(timeout: Duration) -> Duration {
     (timeout / 2).min(Duration::from_secs(1))
 }
 
-/// The pause until the seeds are asked again about a primary that works, on a connection of this `age`.
+/// The pause until the seeds are asked again about a primary that works, on a connection of this
+/// `age`.
 ///
-/// Only a new connection can reach a server of another group. The seeds then need the duration of a failover to name
-/// another primary. With Sentinel's default of 30 s, the client moves before the new primary's grants count. Checks on
-/// an older connection are rare, to limit the load on the seeds.
+/// Only a new connection can reach a server of another group. The seeds then need the duration of a
+/// failover to name another primary. With Sentinel's default of 30 s, the client moves before the
+/// new primary's grants count. Checks on an older connection are rare, to limit the load on the
+/// seeds.
 pub fn recheck_pause(age: Duration) -> Duration {
     (age / 16).clamp(Duration::from_secs(1), Duration::from_secs(30))
 }
@@ -168,8 +179,8 @@ mod tests {
         Choice { primary, epoch: epoch.into(), has_majority }
     }
 
-    /// One seed of three never decides, whatever its epoch and the order of the replies. Once two seeds agree, the
-    /// search does not wait for the third.
+    /// One seed of three never decides, whatever its epoch and the order of the replies. Once two
+    /// seeds agree, the search does not wait for the third.
     #[test]
     fn a_majority_of_seeds_chooses_the_primary_at_once() {
         let ours = vote('a', 1);
@@ -203,7 +214,10 @@ mod tests {
                 Verdict::Chosen(Choice { primary: 'x', .. })
             ));
         }
-        assert_eq!(decide(&[vote('a', 0)], 3, 0, Some(&last)), Verdict::Chosen(choice('a', 0, false)));
+        assert_eq!(
+            decide(&[vote('a', 0)], 3, 0, Some(&last)),
+            Verdict::Chosen(choice('a', 0, false))
+        );
     }
 
     /// Remembered replicas stand in for a hung seed, but cannot outvote the configured ones.
@@ -215,7 +229,8 @@ mod tests {
         assert_eq!(decide(&votes, 1, 0, None), Verdict::Chosen(choice('a', None, true)));
     }
 
-    /// The last primary is `a`. A foreign seed at that address was the primary itself, and has since been reset.
+    /// The last primary is `a`. A foreign seed at that address was the primary itself, and has
+    /// since been reset.
     #[test]
     fn a_seed_at_its_last_address_is_a_majority_only_for_the_last_primary() {
         let last = choice('a', None, true);
@@ -226,7 +241,12 @@ mod tests {
             (Vote { is_foreign: true, ..vote('a', None) }, Verdict::NoVotes, Verdict::NoVotes),
         ] {
             let verdicts = [false, true].map(|is_sentinel| {
-                decide(seed.clone().at_last_address(Some(&last), is_sentinel).as_slice(), 1, 0, Some(&last))
+                decide(
+                    seed.clone().at_last_address(Some(&last), is_sentinel).as_slice(),
+                    1,
+                    0,
+                    Some(&last),
+                )
             });
             assert_eq!(verdicts, [in_cluster, as_sentinel], "{seed:?}");
         }
@@ -244,7 +264,8 @@ mod tests {
             (Verdict::Chosen(choice('a', 6, true)), false, false),
             (Verdict::NoVotes, false, false),
         ] {
-            let overrules = [true, false].map(|is_established| verdict.overrules(&current, is_established));
+            let overrules =
+                [true, false].map(|is_established| verdict.overrules(&current, is_established));
             assert_eq!(overrules, [if_established, if_not], "{verdict:?}");
         }
     }
@@ -254,7 +275,10 @@ mod tests {
         assert_eq!(decide(&[vote('a', None)], 2, 1, None), Verdict::Pending);
         let votes = ['a', 'a', 'a', 'b'].map(|primary| vote(primary, None));
         let chosen = Verdict::Chosen(choice('a', None, false));
-        assert_eq!([1, 2].map(|awaited| decide(&votes, 6, awaited, None)), [chosen, Verdict::Pending]);
+        assert_eq!(
+            [1, 2].map(|awaited| decide(&votes, 6, awaited, None)),
+            [chosen, Verdict::Pending]
+        );
         assert_eq!(
             [0, 1].map(|awaited| decide::<char>(&[], 3, awaited, None)),
             [Verdict::NoVotes, Verdict::Pending]
@@ -270,7 +294,8 @@ mod tests {
     #[test]
     fn the_seeds_are_asked_less_often_as_time_passes_but_never_continuously() {
         for pause in [recheck_pause, crate::protocol::nodes::group::discovery_pause] {
-            let [first, second, third] = [0, 60, 120].map(|seconds| pause(Duration::from_secs(seconds)));
+            let [first, second, third] =
+                [0, 60, 120].map(|seconds| pause(Duration::from_secs(seconds)));
             assert!(!first.is_zero() && first < second && second < third);
         }
     }

@@ -1,14 +1,15 @@
 //! The term record, and the evidence for when a term began (rule G3).
 //!
-//! A replica is *loyal* while it acknowledges no other primary. A term lasts while `confirm` replicas are loyal, since
-//! no other primary can be confirmed then. A *link* is a replica's connection to the primary. A replica is loyal for as
-//! long as one link lasts. Between two links it may have followed another primary, unless there is evidence that it has
-//! not.
+//! A replica is *loyal* while it acknowledges no other primary. A term lasts while `confirm`
+//! replicas are loyal, since no other primary can be confirmed then. A *link* is a replica's
+//! connection to the primary. A replica is loyal for as long as one link lasts. Between two links
+//! it may have followed another primary, unless there is evidence that it has not.
 //!
-//! The record has five fields, joined by `:`: the primary's replication ID, the number of links so far, the term's start in
-//! microseconds of Unix time, the number of full synchronisations, and the newest link's ID. Clients of 0.1.1 write only
-//! the first three. No link counts from before the client first saw this server as the primary, unless the record covers
-//! it: the replica may have connected while this server was itself a replica.
+//! The record has five fields, joined by `:`: the primary's replication ID, the number of links so
+//! far, the term's start in microseconds of Unix time, the number of full synchronisations, and the
+//! newest link's ID. Clients of 0.1.1 write only the first three. No link counts from before the
+//! client first saw this server as the primary, unless the record covers it: the replica may have
+//! connected while this server was itself a replica.
 
 use std::time::Duration;
 
@@ -17,18 +18,19 @@ use crate::protocol::nodes::restart::Id;
 
 /// A stored record that says: since this time, no other primary of the group has had a majority.
 ///
-/// It describes the past, so it stays true even if the write arrives late. Any client may therefore overwrite the
-/// record without a compare-and-set.
+/// It describes the past, so it stays true even if the write arrives late. Any client may therefore
+/// overwrite the record without a compare-and-set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Term {
     /// The primary's replication ID, which changes with each promotion and restart.
     pub history: Id,
-    /// How many replica links the primary had established. A replica cannot follow another primary and come back
-    /// without raising this count.
+    /// How many replica links the primary had established. A replica cannot follow another primary
+    /// and come back without raising this count.
     pub links: u64,
     /// When the term began, in microseconds on the primary's clock.
     pub since: u64,
-    /// The primary's state when the term was last verified. Records of release 0.1.1 do not have it.
+    /// The primary's state when the term was last verified. Records of release 0.1.1 do not have
+    /// it.
     pub verified: Option<Verified>,
 }
 
@@ -36,19 +38,23 @@ pub struct Term {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Verified {
     pub full_syncs: u64,
-    /// The highest [`Link::id`] among the replicas' connections; zero if the connections could not be listed.
+    /// The highest [`Link::id`] among the replicas' connections; zero if the connections could not
+    /// be listed.
     pub newest_link: u64,
 }
 
-/// A primary's replication counters. If two readings have equal counters, no replica connected between them.
+/// A primary's replication counters. If two readings have equal counters, no replica connected
+/// between them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Counters {
     /// The replication ID.
     pub history: Id,
-    /// How many synchronisations, full or partial, the server has begun. A backup counts as a full one.
+    /// How many synchronisations, full or partial, the server has begun. A backup counts as a full
+    /// one.
     pub syncs: u64,
     pub full_syncs: u64,
-    /// How many replicas are still synchronising. They count in `syncs`, but cannot have acknowledged anything.
+    /// How many replicas are still synchronising. They count in `syncs`, but cannot have
+    /// acknowledged anything.
     pub syncing: u64,
 }
 
@@ -76,7 +82,8 @@ pub struct Reading {
     pub sent: Instant,
     /// The client's time after the last reply was read.
     pub received: Instant,
-    /// The replicas' connections before the write, if they were requested and the ACL user may list them.
+    /// The replicas' connections before the write, if they were requested and the ACL user may list
+    /// them.
     pub links: Option<Vec<Link>>,
     /// How many replicas acknowledged the write.
     pub acks: u64,
@@ -91,13 +98,14 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// The stored term record, unless it belongs to another primary or a clock step has put its start in the future.
+    /// The stored term record, unless it belongs to another primary or a clock step has put its
+    /// start in the future.
     pub(super) fn term(&self) -> Option<Term> {
         self.record.filter(|term| term.history == self.counters.history && term.since <= self.time)
     }
 
-    /// How many replica connections were established since the term record was written. `None` if there is no record,
-    /// or if the server's statistics were reset.
+    /// How many replica connections were established since the term record was written. `None` if
+    /// there is no record, or if the server's statistics were reset.
     pub(super) fn new_links(&self) -> Option<u64> {
         let term = self.term().filter(|term| term.links <= self.counters.syncs)?;
         Some(self.counters.links().saturating_sub(term.links))
@@ -106,14 +114,15 @@ impl Reading {
     /// Whether every synchronisation since the term was verified has been a partial one.
     pub(super) fn has_only_partial_syncs(&self) -> bool {
         let verified = self.term().and_then(|term| term.verified);
-        self.new_links().is_some() && verified.is_some_and(|it| it.full_syncs == self.counters.full_syncs)
+        self.new_links().is_some()
+            && verified.is_some_and(|it| it.full_syncs == self.counters.full_syncs)
     }
 
     /// The earliest time since which `confirm` replicas have certainly followed no other primary.
     ///
-    /// Call this only if no replica connected between the previous reading and this one. The server has been the
-    /// primary since `primary_since`. `uptime` is an uptime that `confirm` replicas with this replication ID reported
-    /// between the two readings.
+    /// Call this only if no replica connected between the previous reading and this one. The server
+    /// has been the primary since `primary_since`. `uptime` is an uptime that `confirm` replicas
+    /// with this replication ID reported between the two readings.
     pub(super) fn loyal_since(
         &self,
         confirm: u64,
@@ -121,8 +130,9 @@ impl Reading {
         uptime: Option<Duration>,
         drift: Drift,
     ) -> u64 {
-        // `WAIT` does not say which replicas acknowledged, so assume the most recently connected ones. The `spare`
-        // newest of them can be disregarded, because only `confirm` acknowledgements are needed.
+        // `WAIT` does not say which replicas acknowledged, so assume the most recently connected
+        // ones. The `spare` newest of them can be disregarded, because only `confirm`
+        // acknowledgements are needed.
         let spare = self.acks.saturating_sub(confirm);
         let mut since = self.time;
         if let Some(link) = self.newest_link_after(spare) {
@@ -133,9 +143,10 @@ impl Reading {
         if self.new_links().is_some_and(|new| new <= spare) {
             since = since.min(term.since);
         }
-        // A replica that follows another primary adopts that primary's replication ID, and needs a full synchronisation
-        // to return. Only a restart from an older snapshot could restore its former ID. So if all synchronisations were
-        // partial, the replica has followed no other primary since it started.
+        // A replica that follows another primary adopts that primary's replication ID, and needs a
+        // full synchronisation to return. Only a restart from an older snapshot could restore its
+        // former ID. So if all synchronisations were partial, the replica has followed no other
+        // primary since it started.
         if let Some(uptime) = uptime
             && self.has_only_partial_syncs()
         {
@@ -153,7 +164,8 @@ impl Reading {
         links.into_iter().nth(spare as usize)
     }
 
-    /// A link that an earlier reading has verified is loyal since the term began, and any other since it connected.
+    /// A link that an earlier reading has verified is loyal since the term began, and any other
+    /// since it connected.
     fn link_loyal_since(&self, link: &Link, primary_since: u64) -> u64 {
         if let Some(term) = self.term()
             && let Some(verified) = term.verified

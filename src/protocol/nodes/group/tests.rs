@@ -5,17 +5,22 @@ use crate::protocol::lock::message::{Reply, Uncounted};
 use crate::protocol::nodes::restart::{Id, RestartDelay};
 
 fn confirmer(nodes: usize) -> Confirmer {
-    Confirmer::new(1, Quorum::of(nodes).unwrap(), Some(RestartDelay::new(ttl(10_000), Drift::default())))
+    Confirmer::new(
+        1,
+        Quorum::of(nodes).unwrap(),
+        Some(RestartDelay::new(ttl(10_000), Drift::default())),
+    )
 }
 
-/// A term record that was verified after two full synchronisations, when the replicas' connections had IDs 3 and 4.
+/// A term record that was verified after two full synchronisations, when the replicas' connections
+/// had IDs 3 and 4.
 fn term(links: u64, since_millis: u64) -> Term {
     let verified = Some(Verified { full_syncs: 2, newest_link: 4 });
     Term { history: Id::of(b"primary"), links, since: since_millis * 1_000, verified }
 }
 
-/// A healthy group of three, 100 s into a term, whose replica connections cannot be listed. Client and server have the
-/// same time.
+/// A healthy group of three, 100 s into a term, whose replica connections cannot be listed. Client
+/// and server have the same time.
 fn reading() -> Reading {
     Reading {
         sent: at(99_900),
@@ -43,8 +48,8 @@ fn links(links: &[(u64, u64)]) -> Option<Vec<Link>> {
     )
 }
 
-/// Runs a confirmation in which every round trip returns `reading`. Returns the term start that is to be stored, in
-/// seconds, and the number of round trips that it took.
+/// Runs a confirmation in which every round trip returns `reading`. Returns the term start that is
+/// to be stored, in seconds, and the number of round trips that it took.
 fn recorded(mut confirmer: Confirmer, reading: &Reading, uptimes: &[u64]) -> (u64, u8) {
     for steps in 1..MAX_STEPS {
         if confirmer.handle_reading(reading) == Outcome::AskReplicas {
@@ -64,7 +69,8 @@ fn date(reading: &Reading) -> u64 {
 #[test]
 fn confirmation_deadlines_derive_from_the_send_time_and_the_term_start() {
     let reading = Reading { record: Some(term(2, 99_000)), ..reading() };
-    let alone = Confirmation { until: at(102_900), grants_from: at(112_134), extends_from: at(102_032) };
+    let alone =
+        Confirmation { until: at(102_900), grants_from: at(112_134), extends_from: at(102_032) };
 
     assert_eq!(confirmer(1).handle_reading(&reading), Outcome::Confirmed(alone));
     let in_a_quorum = Confirmation { extends_from: alone.grants_from, ..alone };
@@ -84,8 +90,14 @@ fn grants_count_only_while_the_primary_is_confirmed_and_past_its_delay() {
     let extensions = [9, 10].map(|start| eligibility.weigh_extension(Reply::Granted, at(start)));
     assert_eq!(extensions, [early(10), Reply::Granted]);
     let lapsed = confirmation.apply(Eligibility::COUNTS, at(30));
-    assert_eq!(lapsed.weigh_extension(Reply::Granted, at(25)), Reply::Uncounted(Uncounted::Unconfirmed));
-    assert_eq!(confirmation.apply(Eligibility::CountsFrom(at(25)), at(0)).counts_from(), Some(at(25)));
+    assert_eq!(
+        lapsed.weigh_extension(Reply::Granted, at(25)),
+        Reply::Uncounted(Uncounted::Unconfirmed)
+    );
+    assert_eq!(
+        confirmation.apply(Eligibility::CountsFrom(at(25)), at(0)).counts_from(),
+        Some(at(25))
+    );
 }
 
 #[test]
@@ -98,12 +110,17 @@ fn a_missing_or_invalid_term_record_starts_a_new_term() {
             "{record:?}"
         );
     }
-    assert_eq!(date(&Reading { counters: counters(0, 0), ..reading() }), 100, "the statistics were reset");
+    assert_eq!(
+        date(&Reading { counters: counters(0, 0), ..reading() }),
+        100,
+        "the statistics were reset"
+    );
 }
 
 #[test]
 fn a_replica_reconnect_keeps_the_term_only_if_a_majority_stayed_connected() {
-    let syncing = Reading { counters: Counters { syncing: 1, ..counters(3, 3) }, replicas: 1, ..reading() };
+    let syncing =
+        Reading { counters: Counters { syncing: 1, ..counters(3, 3) }, replicas: 1, ..reading() };
     assert_eq!(date(&syncing), 0);
 
     let rejoined = Reading { counters: counters(3, 3), acks: 2, ..reading() };
@@ -111,7 +128,11 @@ fn a_replica_reconnect_keeps_the_term_only_if_a_majority_stayed_connected() {
     assert_eq!(verifying.handle_reading(&rejoined), Outcome::Again);
     assert_eq!(verifying.request(), Request { record: None, lists_links: true, acks: 2 });
     assert_eq!(recorded(confirmer(1), &rejoined, &[]), (0, 2));
-    assert_eq!(date(&Reading { counters: counters(4, 4), ..rejoined }), 100, "both replicas were away");
+    assert_eq!(
+        date(&Reading { counters: counters(4, 4), ..rejoined }),
+        100,
+        "both replicas were away"
+    );
 }
 
 #[test]
@@ -143,13 +164,15 @@ fn term_verification_restarts_if_a_replica_connects_meanwhile() {
 #[test]
 fn the_age_of_replica_connections_determines_the_start_of_the_term() {
     let after_backups = Reading { counters: counters(9, 9), acks: 2, ..reading() };
-    let dated = |acks, listed| date(&Reading { acks, links: links(listed), ..after_backups.clone() });
+    let dated =
+        |acks, listed| date(&Reading { acks, links: links(listed), ..after_backups.clone() });
 
     assert_eq!(dated(2, &[(3, 1), (20, 1)]), 0, "a verified link, whatever its age");
     assert_eq!(dated(2, &[(20, 30), (21, 10)]), 70, "the older of two new links");
     assert_eq!(dated(1, &[(3, 99), (21, 10)]), 90, "the one that acknowledged may be the new one");
     assert_eq!(dated(2, &[(21, 10)]), 100, "the list lacks a link");
-    let reset = Reading { counters: counters(0, 0), links: links(&[(3, 99), (4, 99)]), ..reading() };
+    let reset =
+        Reading { counters: counters(0, 0), links: links(&[(3, 99), (4, 99)]), ..reading() };
     assert_eq!(date(&reset), 0);
 }
 
@@ -159,8 +182,10 @@ fn a_new_primarys_term_starts_no_earlier_than_it_was_first_seen() {
     let mut confirmer = confirmer(1);
     assert!(matches!(confirmer.handle_reading(&promoted), Outcome::Failed(_)));
 
-    let dated =
-        |age| recorded(confirmer, &Reading { record: None, links: links(&[(9, age)]), ..reading() }, &[]).0;
+    let dated = |age| {
+        recorded(confirmer, &Reading { record: None, links: links(&[(9, age)]), ..reading() }, &[])
+            .0
+    };
     assert_eq!([dated(5), dated(9)], [95, 93]);
 }
 
@@ -169,8 +194,15 @@ fn a_partial_synchronisation_keeps_the_term_unless_the_replica_has_restarted() {
     let partial = Reading { counters: counters(3, 2), replicas: 1, ..reading() };
     let dated = |reading, uptimes| recorded(confirmer(1), reading, uptimes).0;
 
-    assert_eq!([dated(&partial, &[500]), dated(&partial, &[4]), dated(&partial, &[])], [0, 96, 100]);
-    assert_eq!(dated(&Reading { counters: counters(3, 3), ..partial.clone() }, &[500]), 100, "a full one");
+    assert_eq!(
+        [dated(&partial, &[500]), dated(&partial, &[4]), dated(&partial, &[])],
+        [0, 96, 100]
+    );
+    assert_eq!(
+        dated(&Reading { counters: counters(3, 3), ..partial.clone() }, &[500]),
+        100,
+        "a full one"
+    );
     let two = Confirmer::new(2, Quorum::of(1).unwrap(), None);
     let both = Reading { counters: counters(4, 2), acks: 2, ..reading() };
     assert_eq!(recorded(two, &both, &[4, 500]).0, 96, "confirm=2 needs two such replicas");
@@ -196,7 +228,10 @@ fn a_primary_without_a_majority_of_acknowledgements_is_not_confirmed() {
     let syncing = Reading { counters: Counters { syncing: 1, ..counters(3, 3) }, ..alone.clone() };
     assert!(failure(&mut confirmer, alone).contains("needs 2 running servers"));
     assert!(failure(&mut confirmer, syncing).contains("full synchronisation"));
-    assert!(failure(&mut confirmer, Reading { replicas: 3, ..reading() }).contains("1 of its 3 replicas"));
+    assert!(
+        failure(&mut confirmer, Reading { replicas: 3, ..reading() })
+            .contains("1 of its 3 replicas")
+    );
 }
 
 #[test]
@@ -241,7 +276,10 @@ fn a_connection_becomes_idle_some_time_after_its_last_request() {
 #[test]
 fn a_confirmation_is_overdue_once_it_takes_longer_than_the_interval() {
     let schedule = Schedule::new(ms(60_000), at(0));
-    assert_eq!([0, 1].map(|late| schedule.is_failing(at(late).after(CONFIRM_INTERVAL))), [false, true]);
+    assert_eq!(
+        [0, 1].map(|late| schedule.is_failing(at(late).after(CONFIRM_INTERVAL))),
+        [false, true]
+    );
 }
 
 #[test]
@@ -294,8 +332,12 @@ fn the_age_of_an_old_term_is_reduced_by_the_drift_allowance() {
 fn a_new_primary_waits_longer_with_a_larger_configured_drift() {
     let delay = RestartDelay::new(ttl(10_000), Drift::parts_per_million(100_000));
     let mut confirmer = Confirmer::new(1, Quorum::of(1).unwrap(), Some(delay));
-    let outcome = confirmer.handle_reading(&Reading { record: Some(term(2, 100_000)), ..reading() });
-    assert!(matches!(outcome, Outcome::Confirmed(it) if it.extends_from == at(103_302)), "{outcome:?}");
+    let outcome =
+        confirmer.handle_reading(&Reading { record: Some(term(2, 100_000)), ..reading() });
+    assert!(
+        matches!(outcome, Outcome::Confirmed(it) if it.extends_from == at(103_302)),
+        "{outcome:?}"
+    );
 }
 
 #[test]

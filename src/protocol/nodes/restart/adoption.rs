@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::MarkerSeen;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
-/// Nodes without a marker can be treated as never used (*adopted*) only within this time after the first one was. A
-/// node that connects later may have been used and restarted in the meantime.
+/// Nodes without a marker can be treated as never used (*adopted*) only within this time after the
+/// first one was. A node that connects later may have been used and restarted in the meantime.
 const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 
 /// Which creation time to store in the new marker of a node that has none.
@@ -14,14 +14,16 @@ const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 pub enum Adoption {
     /// No client has used any of the nodes, so the marker gets the server's start time.
     Adopt,
-    /// The nodes may have been used, so this node may have lost data. The marker gets the current time.
+    /// The nodes may have been used, so this node may have lost data. The marker gets the current
+    /// time.
     Renew,
     /// Too few nodes have been probed to decide.
     Undecided,
 }
 
 impl Adoption {
-    /// How far to backdate the new marker on a server with this uptime. `None` if the marker must not be written yet.
+    /// How far to backdate the new marker on a server with this uptime. `None` if the marker must
+    /// not be written yet.
     pub fn age(self, uptime: Duration) -> Option<Duration> {
         match self {
             Self::Adopt => Some(uptime),
@@ -31,8 +33,8 @@ impl Adoption {
     }
 }
 
-/// Decides whether the configured nodes are all new, or have been used for locks before. It collects the evidence from
-/// this client's probes.
+/// Decides whether the configured nodes are all new, or have been used for locks before. It
+/// collects the evidence from this client's probes.
 #[derive(Clone, Copy, Debug)]
 pub struct FirstUse {
     quorum: Quorum,
@@ -53,8 +55,8 @@ impl FirstUse {
         }
     }
 
-    /// Records a probe. A marker shows that a client has used the node. So does the canary, a no-op script that stays
-    /// loaded after a flush.
+    /// Records a probe. A marker shows that a client has used the node. So does the canary, a no-op
+    /// script that stays loaded after a flush.
     pub fn handle_probe(&mut self, node: NodeId, marker: MarkerSeen, has_canary: bool) {
         if marker != MarkerSeen::Unread {
             self.probed.insert(node);
@@ -63,13 +65,15 @@ impl FirstUse {
             (has_canary || matches!(marker, MarkerSeen::Found(_))) && !self.adopted.contains(node);
     }
 
-    /// Decides whether a node without a marker is new, which determines the timestamp of its new marker.
+    /// Decides whether a node without a marker is new, which determines the timestamp of its new
+    /// marker.
     ///
-    /// A node counts as new only once, and only after all nodes were probed, since a marker on any of them would show
-    /// that the nodes have been used. If `can_wait` is false, the decision is made as soon as a quorum was probed, and
-    /// the node is then not treated as new.
+    /// A node counts as new only once, and only after all nodes were probed, since a marker on any
+    /// of them would show that the nodes have been used. If `can_wait` is false, the decision is
+    /// made as soon as a quorum was probed, and the node is then not treated as new.
     pub fn decide(&mut self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
-        let is_late = self.first_adopted_at.is_some_and(|first| now.since(first) >= ADOPTION_WINDOW);
+        let is_late =
+            self.first_adopted_at.is_some_and(|first| now.since(first) >= ADOPTION_WINDOW);
         if self.was_used || self.adopted.contains(node) || is_late {
             return Adoption::Renew;
         }

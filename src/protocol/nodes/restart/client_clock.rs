@@ -1,8 +1,9 @@
 //! Distinguishes a stepped node clock from a pause of the client's clock.
 //!
-//! Each probe compares the node's time with the client's. If one node jumps forward, its clock was stepped. If a
-//! majority jumps by the same amount, the client's clock was paused, as in a suspended virtual machine. The client then
-//! advances its own clock, which shortens its leases, and the nodes keep their votes.
+//! Each probe compares the node's time with the client's. If one node jumps forward, its clock was
+//! stepped. If a majority jumps by the same amount, the client's clock was paused, as in a
+//! suspended virtual machine. The client then advances its own clock, which shortens its leases,
+//! and the nodes keep their votes.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::protocol::lock::{Instant, NodeId, Quorum};
 /// Jumps whose sizes differ by more than this, plus an allowance for drift, are separate events.
 const JUMP_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// Node clocks are assumed to differ in rate by less than one part in this many. NTP slews by at most 0.05 %.
+/// Node clocks are assumed to differ in rate by less than one part in this many. NTP slews by at
+/// most 0.05 %.
 const RATE_ERROR_DIVISOR: u32 = 1_000;
 
 /// A forward jump of a node's clock relative to the client's, between two probes.
@@ -32,7 +34,9 @@ impl Jump {
     /// Whether two jumps can be one event: their sizes are similar and their time ranges overlap.
     fn is_same(self, other: Self) -> bool {
         let tolerance = JUMP_TOLERANCE.saturating_add(self.by.max(other.by) / 50);
-        self.by.abs_diff(other.by) <= tolerance && self.after < other.before && other.after < self.before
+        self.by.abs_diff(other.by) <= tolerance
+            && self.after < other.before
+            && other.after < self.before
     }
 }
 
@@ -59,8 +63,8 @@ impl Paused {
         moment <= self.jump.after
     }
 
-    /// Converts a time that was read from the uncorrected clock to the corrected clock. `None` if it is unknown whether
-    /// `moment` was before or after the pause.
+    /// Converts a time that was read from the uncorrected clock to the corrected clock. `None` if
+    /// it is unknown whether `moment` was before or after the pause.
     pub fn on_corrected(self, moment: Instant) -> Option<Instant> {
         if self.began_after(moment) {
             Some(moment)
@@ -76,15 +80,15 @@ impl Paused {
         self.jump.is_same(jump)
     }
 
-    /// Whether several nodes showed the same jump, so that the client's clock certainly paused. With a single node,
-    /// that node's clock may have been stepped instead.
+    /// Whether several nodes showed the same jump, so that the client's clock certainly paused.
+    /// With a single node, that node's clock may have been stepped instead.
     pub fn is_certain(self) -> bool {
         self.is_certain
     }
 
-    /// Whether this pause of the client fully explains a node's clock jump. A node that jumped further than the others
-    /// had its own clock stepped as well. Unusually large drift is mistaken for such a step, which only costs an
-    /// unnecessary restart delay.
+    /// Whether this pause of the client fully explains a node's clock jump. A node that jumped
+    /// further than the others had its own clock stepped as well. Unusually large drift is mistaken
+    /// for such a step, which only costs an unnecessary restart delay.
     pub fn clears(self, jump: Jump) -> bool {
         let limit = self
             .smallest_jump
@@ -94,7 +98,8 @@ impl Paused {
     }
 }
 
-/// Detects pauses of the client's clock: a quorum of node clocks then seems to jump forward by the same amount.
+/// Detects pauses of the client's clock: a quorum of node clocks then seems to jump forward by the
+/// same amount.
 #[derive(Clone, Debug)]
 pub struct ClientClock {
     quorum: Quorum,
@@ -107,7 +112,8 @@ impl ClientClock {
         Self { quorum, jumps: PerNode::new(quorum.node_count()), last_pause: None }
     }
 
-    /// Records a node's jump. Returns the pause once a quorum shows the same jump; each pause is returned once.
+    /// Records a node's jump. Returns the pause once a quorum shows the same jump; each pause is
+    /// returned once.
     pub fn handle_jump(&mut self, node: NodeId, jump: Jump) -> Option<Paused> {
         *self.jumps.get_mut(node.index())? = Some(jump);
         if self.last_pause.is_some_and(|pause| pause.jump.is_same(jump)) {
@@ -129,12 +135,13 @@ impl ClientClock {
         let within = within.max(by.saturating_sub(shortest));
         let smallest_jump = same().map(|jump| jump.by).min().unwrap_or(by);
         let jump = Jump { by, within, after, before };
-        self.last_pause = Some(Paused { jump, smallest_jump, is_certain: self.quorum.all().len() > 1 });
+        self.last_pause =
+            Some(Paused { jump, smallest_jump, is_certain: self.quorum.all().len() > 1 });
         self.last_pause
     }
 
-    /// Records a pause that was detected elsewhere, on another of this client's node lists during a reconfiguration.
-    /// The client's clock has already been corrected for it.
+    /// Records a pause that was detected elsewhere, on another of this client's node lists during a
+    /// reconfiguration. The client's clock has already been corrected for it.
     pub fn handle_pause(&mut self, pause: Paused) {
         self.last_pause = Some(pause);
     }
@@ -170,17 +177,24 @@ mod tests {
         clock.handle_jump(NodeId::new(node), jump).map(Paused::by)
     }
 
-    /// Similar, simultaneous jumps on a majority of nodes are one pause of the client. The largest jump gives the
-    /// pause's length.
+    /// Similar, simultaneous jumps on a majority of nodes are one pause of the client. The largest
+    /// jump gives the pause's length.
     #[test]
     fn equal_clock_jumps_on_a_majority_indicate_a_client_pause() {
         let mut clock = clock(5);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), None);
         assert_eq!(handle(&mut clock, 3, jump(60_300, 11, 14)), None);
-        assert_eq!(handle(&mut clock, 1, jump(59_900, 12, 16)), Some(Duration::from_millis(60_300)));
+        assert_eq!(
+            handle(&mut clock, 1, jump(59_900, 12, 16)),
+            Some(Duration::from_millis(60_300))
+        );
         assert_eq!(handle(&mut clock, 2, jump(60_100, 9, 13)), None, "told once");
         let pause = clock.paused().unwrap();
-        assert_eq!(pause.within(), Duration::from_millis(400), "the smallest of them may be the right one");
+        assert_eq!(
+            pause.within(),
+            Duration::from_millis(400),
+            "the smallest of them may be the right one"
+        );
         assert!(pause.matches(jump(60_100, 9, 13)) && pause.matches(jump(60_000, 10, 15)));
         assert!(pause.is_certain() && pause.clears(jump(60_300, 11, 14)));
         assert_eq!(pause.on_corrected(at(12)), Some(at(12)), "before");
@@ -189,7 +203,8 @@ mod tests {
         assert!(!pause.matches(jump(90_000, 10, 15)) && !pause.matches(jump(60_000, 20, 25)));
     }
 
-    /// Jumps of different sizes, at different times, or on a minority are steps of the nodes' clocks.
+    /// Jumps of different sizes, at different times, or on a minority are steps of the nodes'
+    /// clocks.
     #[test]
     fn unequal_clock_jumps_do_not_indicate_a_client_pause() {
         let mut apart = clock(3);
@@ -202,8 +217,8 @@ mod tests {
         assert_eq!(handle(&mut alone, 0, jump(60_000, 10, 15)), None, "one node counts once");
     }
 
-    /// With only one node, it is unknown whose clock caused a jump. So the client assumes both: it shortens its leases,
-    /// and starts the node's restart delay.
+    /// With only one node, it is unknown whose clock caused a jump. So the client assumes both: it
+    /// shortens its leases, and starts the node's restart delay.
     #[test]
     fn a_clock_jump_on_the_only_node_shortens_leases_and_starts_its_restart_delay() {
         let mut clock = clock(1);
@@ -219,7 +234,9 @@ mod tests {
         assert_eq!(handle(&mut clock, 1, jump(612_000, 10, 15)), None);
         assert_eq!(handle(&mut clock, 0, jump(600_000, 10, 15)), Some(Duration::from_secs(612)));
         let pause = clock.paused().unwrap();
-        for (millis, clears) in [(600_000, true), (601_600, true), (601_601, false), (612_000, false)] {
+        for (millis, clears) in
+            [(600_000, true), (601_600, true), (601_601, false), (612_000, false)]
+        {
             assert_eq!(pause.clears(jump(millis, 10, 15)), clears, "{millis} ms");
         }
     }
@@ -229,7 +246,10 @@ mod tests {
         let mut clock = clock(2);
         for (after, before) in [(10, 15), (20, 25)] {
             assert_eq!(handle(&mut clock, 0, jump(60_000, after, before)), None);
-            assert_eq!(handle(&mut clock, 1, jump(60_000, after, before)), Some(Duration::from_secs(60)));
+            assert_eq!(
+                handle(&mut clock, 1, jump(60_000, after, before)),
+                Some(Duration::from_secs(60))
+            );
         }
     }
 

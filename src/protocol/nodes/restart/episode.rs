@@ -1,5 +1,5 @@
-//! Groups the symptoms of one data loss into one event, so that it is logged and counted once. A single flush shows up
-//! as a missing marker, then a recent marker, then a lower probe counter.
+//! Groups the symptoms of one data loss into one event, so that it is logged and counted once. A
+//! single flush shows up as a missing marker, then a recent marker, then a lower probe counter.
 
 use std::time::Duration;
 
@@ -17,9 +17,15 @@ pub struct Episode {
 }
 
 impl Episode {
-    /// Applies the result of a probe, and returns whether it shows a new data loss that should be reported. `cause` is
-    /// the evidence of data loss that the probe found, if any. `eligibility` is the node's eligibility after the probe.
-    pub fn handle(&mut self, cause: Option<Evidence>, eligibility: Eligibility, now: Instant) -> bool {
+    /// Applies the result of a probe, and returns whether it shows a new data loss that should be
+    /// reported. `cause` is the evidence of data loss that the probe found, if any. `eligibility`
+    /// is the node's eligibility after the probe.
+    pub fn handle(
+        &mut self,
+        cause: Option<Evidence>,
+        eligibility: Eligibility,
+        now: Instant,
+    ) -> bool {
         let is_delayed = now < self.until;
         self.until = eligibility.counts_from().unwrap_or_default();
         let Some(cause) = cause else { return false };
@@ -43,8 +49,8 @@ mod tests {
         Instant::default().after(Duration::from_secs(seconds))
     }
 
-    /// Further symptoms of the same data loss are not reported. A second loss is reported, and so is any symptom after
-    /// the restart delay has ended.
+    /// Further symptoms of the same data loss are not reported. A second loss is reported, and so
+    /// is any symptom after the restart delay has ended.
     #[test]
     fn several_symptoms_of_one_data_loss_are_reported_once() {
         let mut episode = Episode::default();
@@ -59,7 +65,10 @@ mod tests {
         assert!(is_new_event(Some(Evidence::MarkerLost), at(25), 12), "after two");
         assert!(is_new_event(Some(Evidence::MarkerLost), at(27), 17), "a second flush");
         assert!(!is_new_event(None, at(27), 22));
-        assert!(is_new_event(Some(Evidence::WentBack), at(28), 27), "at the moment at which it counts again");
+        assert!(
+            is_new_event(Some(Evidence::WentBack), at(28), 27),
+            "at the moment at which it counts again"
+        );
         assert!(is_new_event(Some(Evidence::WentBack), at(40), 30), "it counted in between");
         assert!(!is_new_event(Some(Evidence::Restarted), at(41), 31), "the same restart");
         assert!(is_new_event(Some(Evidence::Young), at(60), 50));

@@ -1,8 +1,10 @@
-//! Detects nodes that are the same server, or that inherited another node's marker through replication.
+//! Detects nodes that are the same server, or that inherited another node's marker through
+//! replication.
 //!
-//! Equal run IDs prove that two addresses lead to one server. Equal markers only suggest that, because a replica has
-//! its primary's marker and keeps it after promotion. Markers are therefore compared only between primaries. If one of
-//! two such primaries is a promoted replica, that one loses its vote until it has a marker of its own.
+//! Equal run IDs prove that two addresses lead to one server. Equal markers only suggest that,
+//! because a replica has its primary's marker and keeps it after promotion. Markers are therefore
+//! compared only between primaries. If one of two such primaries is a promoted replica, that one
+//! loses its vote until it has a marker of its own.
 
 use super::{Id, Role};
 
@@ -15,17 +17,19 @@ pub struct Identity {
     pub replication: Option<Id>,
     /// The node's previous replication ID, which a promoted replica reports.
     pub former: Option<Id>,
-    /// The node's marker at the time when it was last seen as a replica. If it still has that marker as a primary, the
-    /// marker is a copy.
+    /// The node's marker at the time when it was last seen as a replica. If it still has that
+    /// marker as a primary, the marker is a copy.
     pub marker_as_replica: Option<Id>,
 }
 
 /// How a node duplicates another. A duplicate does not vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Double {
-    /// The node is the same server as the earlier node at this index, or cannot be distinguished from it.
+    /// The node is the same server as the earlier node at this index, or cannot be distinguished
+    /// from it.
     SameAs(usize),
-    /// The node is a different server, but it copied the marker of the node at this index while it was a replica.
+    /// The node is a different server, but it copied the marker of the node at this index while it
+    /// was a replica.
     CopyOf(usize),
 }
 
@@ -45,10 +49,14 @@ impl Identity {
 
     fn has_same_marker(&self, other: &Self) -> bool {
         let may_own_it = |node: &Self| node.role != Some(Role::Replica);
-        self.marker.is_some() && self.marker == other.marker && may_own_it(self) && may_own_it(other)
+        self.marker.is_some()
+            && self.marker == other.marker
+            && may_own_it(self)
+            && may_own_it(other)
     }
 
-    /// Whether this node got its marker from `other` by replication. Call it only if both have the same marker.
+    /// Whether this node got its marker from `other` by replication. Call it only if both have the
+    /// same marker.
     fn inherited_marker_from(&self, other: &Self) -> bool {
         let promoted = self.former.is_some() && self.former == other.replication;
         promoted || self.marker_as_replica == self.marker
@@ -98,7 +106,10 @@ mod tests {
         let nodes = [primary("a", "x"), primary("b", "y"), primary("a", "z"), primary("c", "y")];
         assert_eq!(doubles(&nodes), [None, None, Some(Double::SameAs(0)), Some(Double::SameAs(1))]);
         let replica = |run, marker| Identity { role: Some(Role::Replica), ..primary(run, marker) };
-        assert_eq!(doubles(&[replica("a", "x"), replica("a", "x")]), [None, Some(Double::SameAs(0))]);
+        assert_eq!(
+            doubles(&[replica("a", "x"), replica("a", "x")]),
+            [None, Some(Double::SameAs(0))]
+        );
         // If the run ID cannot be read, only the marker identifies the server.
         let unknown = Identity { marker: id("x"), ..Identity::default() };
         assert_eq!(doubles(&[unknown, unknown]), [None, Some(Double::SameAs(0))]);
@@ -113,7 +124,8 @@ mod tests {
         assert_eq!([Double::SameAs(2), Double::CopyOf(3)].map(Double::other), [2, 3]);
     }
 
-    /// A replica that has its primary's marker is not a duplicate, whichever of the two comes first in the list.
+    /// A replica that has its primary's marker is not a duplicate, whichever of the two comes first
+    /// in the list.
     #[test]
     fn a_replica_never_takes_the_vote_from_its_primary() {
         let replica = Identity { role: Some(Role::Replica), ..primary("a", "x") };
@@ -121,8 +133,9 @@ mod tests {
         assert_eq!(doubles(&[primary("b", "x"), replica]), [None, None]);
     }
 
-    /// A promoted replica with its former primary's marker loses its vote, and the former primary keeps its own. The
-    /// replica is recognised by its previous replication ID, or because the client saw it as a replica.
+    /// A promoted replica with its former primary's marker loses its vote, and the former primary
+    /// keeps its own. The replica is recognised by its previous replication ID, or because the
+    /// client saw it as a replica.
     #[test]
     fn a_promoted_replica_with_its_primarys_marker_loses_its_vote() {
         let primary_of_it = primary("b", "x");

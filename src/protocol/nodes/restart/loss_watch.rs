@@ -1,59 +1,63 @@
 //! Decides when a client must check its held leases because a node may have lost their keys.
 //!
-//! The restart delay protects a lock only from clients whose configured delay covers the lock's TTL. Any other client
-//! may count the node's vote too early, so the holder must restore its key or learn of the loss as soon as possible.
+//! The restart delay protects a lock only from clients whose configured delay covers the lock's
+//! TTL. Any other client may count the node's vote too early, so the holder must restore its key or
+//! learn of the loss as soon as possible.
 
 use std::time::Duration;
 
 use super::Eligibility;
 use crate::protocol::lock::Instant;
 
-/// The end of a replicated group's restart delay is estimated anew at each confirmation of its primary, and varies with
-/// latency. Only a change larger than this is taken for a new primary. A false alarm merely costs one extra check of
-/// the held leases.
+/// The end of a replicated group's restart delay is estimated anew at each confirmation of its
+/// primary, and varies with latency. Only a change larger than this is taken for a new primary. A
+/// false alarm merely costs one extra check of the held leases.
 const CONFIRMATION_JITTER: Duration = Duration::from_millis(250);
 
-/// Watches one node's [`Eligibility`] for signs that it may have lost the keys of held locks. Both data loss and a
-/// failover show as a new restart delay.
+/// Watches one node's [`Eligibility`] for signs that it may have lost the keys of held locks. Both
+/// data loss and a failover show as a new restart delay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LossWatch {
-    /// The end time of the last restart delay for which the held leases were checked. The same delay causes no second
-    /// check, unless the node was unreachable in between.
+    /// The end time of the last restart delay for which the held leases were checked. The same
+    /// delay causes no second check, unless the node was unreachable in between.
     checked: Instant,
     /// Whether the node's eligibility has ever been known.
     was_known: bool,
-    /// Whether the node has just become reachable again, and its eligibility has not been evaluated yet.
+    /// Whether the node has just become reachable again, and its eligibility has not been evaluated
+    /// yet.
     has_returned: bool,
     was_connected: bool,
-    /// Whether the node is a group whose primary was last seen unconfirmed. Its denials do not count meanwhile, so the held
-    /// leases must be checked at its next confirmation.
+    /// Whether the node is a group whose primary was last seen unconfirmed. Its denials do not
+    /// count meanwhile, so the held leases must be checked at its next confirmation.
     awaits_confirmation: bool,
 }
 
 impl LossWatch {
-    /// Records that the node was unreachable for a while, so the last check of the held leases may not have reached it.
+    /// Records that the node was unreachable for a while, so the last check of the held leases may
+    /// not have reached it.
     pub fn handle_interruption(&mut self) {
         self.checked = Instant::default();
         self.has_returned = self.was_known;
     }
 
-    /// Records that the node accepts calls, and returns whether to check all held leases now, so that the node gets the
-    /// keys that it missed.
+    /// Records that the node accepts calls, and returns whether to check all held leases now, so
+    /// that the node gets the keys that it missed.
     ///
-    /// A new client starts locking as soon as a quorum is connected, and a lock on a bare quorum would not survive the
-    /// restart of one node. Only a node's first connection triggers this, since a flapping node could otherwise do so
-    /// ten times a second.
+    /// A new client starts locking as soon as a quorum is connected, and a lock on a bare quorum
+    /// would not survive the restart of one node. Only a node's first connection triggers this,
+    /// since a flapping node could otherwise do so ten times a second.
     pub fn handle_connected(&mut self, has_missed_lock: bool) -> bool {
         !std::mem::replace(&mut self.was_connected, true) && has_missed_lock
     }
 
-    /// Processes the current eligibility of a connected node. Returns whether the node may have lost keys, so that all
-    /// held leases must be checked now.
+    /// Processes the current eligibility of a connected node. Returns whether the node may have
+    /// lost keys, so that all held leases must be checked now.
     pub fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
         let has_returned = std::mem::take(&mut self.has_returned);
         if eligibility == Eligibility::UNSEEN {
-            // A node that has just returned may have restarted. Its eligibility then stays unknown until another probe
-            // confirms its new marker. Check the leases now instead of waiting for that probe.
+            // A node that has just returned may have restarted. Its eligibility then stays unknown
+            // until another probe confirms its new marker. Check the leases now instead of waiting
+            // for that probe.
             return has_returned;
         }
         self.was_known = true;
@@ -80,7 +84,9 @@ mod tests {
     fn held_leases_are_rechecked_once_each_time_a_restart_delay_starts() {
         let mut watch = LossWatch::default();
         let delayed = |until| Eligibility::CountsFrom(at(until));
-        for settled in [delayed(900), Eligibility::UNSEEN, Eligibility::Unconfirmed, Eligibility::Replica] {
+        for settled in
+            [delayed(900), Eligibility::UNSEEN, Eligibility::Unconfirmed, Eligibility::Replica]
+        {
             assert!(!watch.handle_eligibility(settled, at(1_000)), "{settled:?}");
         }
 

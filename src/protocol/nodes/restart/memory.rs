@@ -10,15 +10,18 @@ use super::{
 };
 use crate::protocol::lock::{Drift, Instant};
 
-/// A node's clock counts as stepped if it gains or loses more than this between two probes, in addition to drift.
+/// A node's clock counts as stepped if it gains or loses more than this between two probes, in
+/// addition to drift.
 const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// A jump of one node's clock may really be a pause of the client's clock. The node's restart delay starts at once, but
-/// its marker is replaced only if the other nodes have not shown the same jump within this time.
+/// A jump of one node's clock may really be a pause of the client's clock. The node's restart delay
+/// starts at once, but its marker is replaced only if the other nodes have not shown the same jump
+/// within this time.
 pub const CLOCK_SETTLES: Duration = Duration::from_secs(1);
 
-/// A server that fsyncs every write may vote right after a restart, but only if it restarted within this time after the
-/// last probe. The probe counter proves only that the writes up to that probe survived.
+/// A server that fsyncs every write may vote right after a restart, but only if it restarted within
+/// this time after the last probe. The probe counter proves only that the writes up to that probe
+/// survived.
 const MAX_RESTART_GAP: Duration = Duration::from_secs(60);
 
 /// How many earlier run IDs are kept to recognise servers that alternate behind one address.
@@ -29,18 +32,19 @@ const ALTERNATION_HOLDOFF: Duration = Duration::from_secs(60);
 
 /// The evidence of data loss for one address, kept across connections.
 ///
-/// The memory age is the smallest of three values: the uptime minus 1 s, the age of the marker, and the time since this
-/// client detected a possible loss. A restart, a changed role, marker or replication history, a rollback and a clock
-/// step each count as a possible loss.
+/// The memory age is the smallest of three values: the uptime minus 1 s, the age of the marker, and
+/// the time since this client detected a possible loss. A restart, a changed role, marker or
+/// replication history, a rollback and a clock step each count as a possible loss.
 ///
-/// A restart does not count as a loss if both runs fsync every write, the marker is unchanged, the probe counter is
-/// intact, and the new run began within a minute after the last probe.
+/// A restart does not count as a loss if both runs fsync every write, the marker is unchanged, the
+/// probe counter is intact, and the new run began within a minute after the last probe.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Memory {
     delay: Option<RestartDelay>,
     /// When the restart delay ends.
     votes_from: Instant,
-    /// Separate from `votes_from`, because it is withdrawn if the jump turns out to be a pause of the client.
+    /// Separate from `votes_from`, because it is withdrawn if the jump turns out to be a pause of
+    /// the client.
     step: StepEffects,
     lacks_marker: bool,
     run: Option<Run>,
@@ -63,15 +67,16 @@ pub struct Memory {
     primary_time: Option<u64>,
     /// The forward jump that the last probe showed, if any.
     jump: Option<Jump>,
-    /// The most recent forward jump of the node's clock. Cleared if a pause of the client's clock explains it.
+    /// The most recent forward jump of the node's clock. Cleared if a pause of the client's clock
+    /// explains it.
     unexplained_jump: Option<Jump>,
-    /// The value of `step` before `unexplained_jump`. It is restored if that jump turns out to be a pause of the client's
-    /// clock.
+    /// The value of `step` before `unexplained_jump`. It is restored if that jump turns out to be a
+    /// pause of the client's clock.
     step_before_jump: StepEffects,
     /// The last pause of the client's clock that has been applied to the times in this struct.
     applied_pause: Option<Paused>,
-    /// The ID of a marker that must be replaced, because the node may have lost data since it was written. New clients
-    /// could not detect that loss in any other way.
+    /// The ID of a marker that must be replaced, because the node may have lost data since it was
+    /// written. New clients could not detect that loss in any other way.
     outdated_marker: Option<Id>,
 }
 
@@ -97,7 +102,8 @@ struct ClockSample {
 }
 
 impl ClockSample {
-    /// The same sample on the client's corrected clock, unless it may have been taken on either side of the pause.
+    /// The same sample on the client's corrected clock, unless it may have been taken on either
+    /// side of the pause.
     fn corrected_for(self, pause: Paused) -> Option<Self> {
         let sent = pause.on_corrected(self.probe.sent)?;
         let received = pause.on_corrected(self.probe.received)?;
@@ -113,8 +119,8 @@ struct StepEffects {
     suspect: Option<SuspectMarker>,
 }
 
-/// The marker that a node had when its clock jumped forward. Unless the jump turns out to be a pause of the client within
-/// [`CLOCK_SETTLES`], it must be replaced.
+/// The marker that a node had when its clock jumped forward. Unless the jump turns out to be a
+/// pause of the client within [`CLOCK_SETTLES`], it must be replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct SuspectMarker {
     id: Id,
@@ -122,13 +128,14 @@ struct SuspectMarker {
 }
 
 impl Memory {
-    /// The state of a node that has not been probed. Without a `delay`, data loss never suspends the node's vote.
+    /// The state of a node that has not been probed. Without a `delay`, data loss never suspends
+    /// the node's vote.
     pub fn new(delay: Option<RestartDelay>) -> Self {
         Self { delay, ..Self::default() }
     }
 
-    /// Declares the node a replicated group. A run ID that reappears then means a failback to the old primary, not a
-    /// load balancer in front of several servers.
+    /// Declares the node a replicated group. A run ID that reappears then means a failback to the
+    /// old primary, not a load balancer in front of several servers.
     pub fn expect_failovers(&mut self) {
         self.expects_failovers = true;
     }
@@ -156,9 +163,9 @@ impl Memory {
         self.postpone_vote(&bound, reading.received).or(ahead.then_some(Evidence::ClockSet))
     }
 
-    /// Applies the result of incrementing the probe counter, a value on the node that every probe raises. If the result
-    /// is not above the previous one, the node's data was rolled back. Returns the reason if this postpones the node's
-    /// vote.
+    /// Applies the result of incrementing the probe counter, a value on the node that every probe
+    /// raises. If the result is not above the previous one, the node's data was rolled back.
+    /// Returns the reason if this postpones the node's vote.
     pub fn handle_count(&mut self, count: u64, now: Instant) -> Option<Evidence> {
         let mut bound = AgeBound { age: None, cause: Evidence::WentBack, is_hidden: true };
         if self.probe_counter.handle_incremented(self.run.and_then(|run| run.id), count) {
@@ -168,8 +175,8 @@ impl Memory {
         self.postpone_vote(&bound, now)
     }
 
-    /// Handles a server's refusal to increment the probe counter. An unchanged counter no longer proves that recent
-    /// writes survived, so the remembered value is discarded.
+    /// Handles a server's refusal to increment the probe counter. An unchanged counter no longer
+    /// proves that recent writes survived, so the remembered value is discarded.
     pub fn handle_refused_count(&mut self) {
         self.probe_counter = ProbeCounter::default();
     }
@@ -188,8 +195,9 @@ impl Memory {
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
         let delay = self.delay?;
         let age = bound.age?;
-        // `from` may lie in the past, if the restart delay has already ended. The node's grant then also counts in a
-        // round that began before this probe, while the client was still connecting.
+        // `from` may lie in the past, if the restart delay has already ended. The node's grant then
+        // also counts in a round that began before this probe, while the client was still
+        // connecting.
         let excess = age.saturating_sub(delay.min_age);
         let from = now
             .after(delay.min_age.saturating_sub(age))
@@ -199,14 +207,14 @@ impl Memory {
         later.then_some(bound.cause)
     }
 
-    /// Whether the marker predates a possible data loss that new clients cannot detect. They would trust that marker,
-    /// and let the node vote too early.
+    /// Whether the marker predates a possible data loss that new clients cannot detect. They would
+    /// trust that marker, and let the node vote too early.
     pub fn is_marker_outdated(&self) -> bool {
         self.marker.is_some_and(|marker| self.outdated_marker == Some(marker.id))
     }
 
-    /// Whether a clock jump has been seen, but it is not known yet whether the node's or the client's clock caused it.
-    /// The next probe should then be sent early.
+    /// Whether a clock jump has been seen, but it is not known yet whether the node's or the
+    /// client's clock caused it. The next probe should then be sent early.
     pub fn awaits_clock(&self) -> bool {
         self.step.suspect.is_some()
     }
@@ -221,17 +229,24 @@ impl Memory {
         self.unexplained_jump.is_some()
     }
 
-    /// Converts the stored times after the client's clock was advanced to make up for a pause. Returns whether the
-    /// pause fully explains a jump that was attributed to this node.
+    /// Converts the stored times after the client's clock was advanced to make up for a pause.
+    /// Returns whether the pause fully explains a jump that was attributed to this node.
     pub fn handle_pause(&mut self, pause: Paused) -> bool {
         if self.applied_pause.replace(pause) != Some(pause) {
-            // The clock may have been advanced by up to `pause.within()` too much, which must not end a restart delay early.
-            // A delay that may have begun after the pause gains nothing from it at all, even if this node showed no jump.
+            // The clock may have been advanced by up to `pause.within()` too much, which must not
+            // end a restart delay early. A delay that may have begun after the pause gains nothing
+            // from it at all, even if this node showed no jump.
             let showed_pause = self.unexplained_jump.is_some_and(|jump| pause.matches(jump));
-            let last_probe = self.last_probe_sent.max(self.clock.map(|sample| sample.probe.received));
-            let may_be_later = !showed_pause && last_probe.is_some_and(|probed| !pause.began_after(probed));
+            let last_probe =
+                self.last_probe_sent.max(self.clock.map(|sample| sample.probe.received));
+            let may_be_later =
+                !showed_pause && last_probe.is_some_and(|probed| !pause.began_after(probed));
             let corrected = |end: Instant| {
-                end.after(if may_be_later && !pause.began_after(end) { pause.by() } else { pause.within() })
+                end.after(if may_be_later && !pause.began_after(end) {
+                    pause.by()
+                } else {
+                    pause.within()
+                })
             };
             self.votes_from = corrected(self.votes_from);
             self.step.delay_until = corrected(self.step.delay_until);
@@ -240,19 +255,21 @@ impl Memory {
                 self.clock = self.clock.and_then(|sample| sample.corrected_for(pause));
             }
         }
-        let Some(jump) = self.unexplained_jump.take_if(|jump| pause.matches(*jump)) else { return false };
+        let Some(jump) = self.unexplained_jump.take_if(|jump| pause.matches(*jump)) else {
+            return false;
+        };
         let by = pause.by();
         let cleared = pause.clears(jump);
         if cleared {
-            // Restore the state from before the jump instead of clearing it: the restart delay for an earlier clock
-            // step may still be running.
+            // Restore the state from before the jump instead of clearing it: the restart delay for
+            // an earlier clock step may still be running.
             self.step = self.step_before_jump;
         } else {
             self.step.delay_until = self.step.delay_until.after(by);
             self.step.suspect = self.step.suspect.filter(|_| pause.is_certain());
         }
-        // The probe that showed the jump was timed on the uncorrected clock, and so was any restart delay that the
-        // probe started. Convert these times to the corrected clock.
+        // The probe that showed the jump was timed on the uncorrected clock, and so was any restart
+        // delay that the probe started. Convert these times to the corrected clock.
         if self.votes_from > jump.before {
             self.votes_from = self.votes_from.after(by);
         }
@@ -263,8 +280,8 @@ impl Memory {
         cleared
     }
 
-    /// Compares the probe's marker with the remembered one, and limits `bound` accordingly. Returns true if the marker
-    /// is unchanged, or is seen for the first time and was never missing.
+    /// Compares the probe's marker with the remembered one, and limits `bound` accordingly. Returns
+    /// true if the marker is unchanged, or is seen for the first time and was never missing.
     fn check_marker(&mut self, reading: &Reading, bound: &mut AgeBound) -> bool {
         match (self.marker, reading.marker) {
             (_, MarkerSeen::Unread) => {
@@ -275,8 +292,8 @@ impl Memory {
                 if known.is_some() {
                     bound.add(Duration::ZERO, Evidence::MarkerLost);
                 }
-                // Forget the old marker. The next one is then treated as new, and its timestamp gives a restart delay
-                // in addition to the one for this loss.
+                // Forget the old marker. The next one is then treated as new, and its timestamp
+                // gives a restart delay in addition to the one for this loss.
                 self.marker = None;
                 self.lacks_marker = true;
                 false
@@ -292,7 +309,8 @@ impl Memory {
                 false
             }
             (None, MarkerSeen::Found(marker)) => {
-                // After a backward clock step the marker's timestamp is in the future. The marker's age is then zero.
+                // After a backward clock step the marker's timestamp is in the future. The marker's
+                // age is then zero.
                 let age = reading.time.unwrap_or(0).saturating_sub(marker.since);
                 bound.add(Duration::from_micros(age), Evidence::MarkedLately);
                 self.marker = Some(marker);
@@ -317,8 +335,11 @@ impl Memory {
             let was_durable = before.is_some_and(|before| before.durable);
             let replaced = restarted && self.is_replaced(run, reading);
             let is_continuous = !restarted
-                || (state == State::Intact && !replaced && self.started_soon_after_probe(run, reading));
-            let kept_data = run.id.is_some() && run.durable && was_durable && same_marker && is_continuous;
+                || (state == State::Intact
+                    && !replaced
+                    && self.started_soon_after_probe(run, reading));
+            let kept_data =
+                run.id.is_some() && run.durable && was_durable && same_marker && is_continuous;
             is_durable_restart = restarted && kept_data;
             if restarted && !kept_data {
                 let older = run.durable && was_durable && state == State::RolledBack;
@@ -331,7 +352,11 @@ impl Memory {
                         () => Evidence::Restarted,
                     },
                 );
-                self.record_run_change(before.and_then(|before| before.id), run.id, reading.received);
+                self.record_run_change(
+                    before.and_then(|before| before.id),
+                    run.id,
+                    reading.received,
+                );
             }
             match run.uptime {
                 _ if kept_data => {}
@@ -343,10 +368,11 @@ impl Memory {
             bound.add(Duration::ZERO, Evidence::WentBack);
             bound.is_hidden |= !restarted;
         }
-        // The replication ID also changes on a restart and when the first replica connects. A change indicates a
-        // promotion only if the server also reports a previous replication ID.
-        let other_history =
-            changed(self.replication, reading.replication) && reading.former.is_some() && !is_durable_restart;
+        // The replication ID also changes on a restart and when the first replica connects. A
+        // change indicates a promotion only if the server also reports a previous replication ID.
+        let other_history = changed(self.replication, reading.replication)
+            && reading.former.is_some()
+            && !is_durable_restart;
         let other_role = self.role.is_some() && reading.role.is_some() && self.role != reading.role;
         let promoted = looks_promoted(reading);
         if promoted {
@@ -360,30 +386,35 @@ impl Memory {
         self.role = reading.role.or(self.role);
     }
 
-    /// Detects a restart of a server without a run ID. Without a restart, the uptime grows by the time between the two
-    /// probes.
+    /// Detects a restart of a server without a run ID. Without a restart, the uptime grows by the
+    /// time between the two probes.
     fn uptime_shows_restart(&self, reading: &Reading) -> bool {
         let (Some(before), Some(run)) = (self.run, reading.run) else { return false };
-        let (Some(earlier), Some(uptime), None) = (before.uptime, run.uptime, before.id.and(run.id)) else {
+        let (Some(earlier), Some(uptime), None) =
+            (before.uptime, run.uptime, before.id.and(run.id))
+        else {
             return false;
         };
         let shortest = reading.sent.since(self.run_probe.received);
         let longest = reading.received.since(self.run_probe.sent);
-        let tolerance =
-            2 * UPTIME_ROUNDING + self.delay.map_or_else(Drift::default, |delay| delay.drift).share(longest);
+        let tolerance = 2 * UPTIME_ROUNDING
+            + self.delay.map_or_else(Drift::default, |delay| delay.drift).share(longest);
         uptime.saturating_add(tolerance) < earlier.saturating_add(shortest)
             || uptime.saturating_sub(tolerance) > earlier.saturating_add(longest)
     }
 
-    /// Whether the new run is a different server rather than a restart. That is so if it was already running at the
-    /// last probe, or if it reports a previous replication ID, as a promoted replica does.
+    /// Whether the new run is a different server rather than a restart. That is so if it was
+    /// already running at the last probe, or if it reports a previous replication ID, as a promoted
+    /// replica does.
     ///
-    /// The reported previous replication ID is not compared with the ID from the last probe, because the old server's
-    /// ID may have changed since. A matching marker or probe counter proves nothing, because a replica has copies of
-    /// both.
+    /// The reported previous replication ID is not compared with the ID from the last probe,
+    /// because the old server's ID may have changed since. A matching marker or probe counter
+    /// proves nothing, because a replica has copies of both.
     fn is_replaced(&self, run: Run, reading: &Reading) -> bool {
         let ran_before = run.uptime.is_some()
-            && self.last_probe_sent.is_some_and(|probed| run.latest_start(reading.received) < probed);
+            && self
+                .last_probe_sent
+                .is_some_and(|probed| run.latest_start(reading.received) < probed);
         ran_before || reading.former.is_some()
     }
 
@@ -393,8 +424,8 @@ impl Memory {
         self.last_probe_sent.is_some_and(|probed| start.since(probed) <= MAX_RESTART_GAP)
     }
 
-    /// Remembers the previous run ID. A restart never reuses a run ID, so if `run` was seen before, several servers
-    /// share the address.
+    /// Remembers the previous run ID. A restart never reuses a run ID, so if `run` was seen before,
+    /// several servers share the address.
     fn record_run_change(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
         if !self.expects_failovers && run.is_some() && self.earlier_runs.contains(&run) {
             let min_age = self.delay.map(RestartDelay::min_age).unwrap_or_default();
@@ -404,12 +435,14 @@ impl Memory {
         self.run_changes += 1;
     }
 
-    /// Returns whether the node's clock jumped forward. A pause of the client's clock looks the same.
+    /// Returns whether the node's clock jumped forward. A pause of the client's clock looks the
+    /// same.
     fn check_clock(&mut self, reading: &Reading, bound: &mut AgeBound) -> bool {
         self.jump = None;
         let Some(time) = reading.time else { return false };
         let before = self.clock.replace(ClockSample { time, probe: RoundTrip::of(reading) });
-        let Some(ClockSample { time: earlier, probe: RoundTrip { sent, received } }) = before else {
+        let Some(ClockSample { time: earlier, probe: RoundTrip { sent, received } }) = before
+        else {
             return false;
         };
         let shortest = reading.sent.since(received);
@@ -423,8 +456,9 @@ impl Memory {
         }
         let ahead = node_elapsed > micros(longest.saturating_add(tolerance));
         if ahead {
-            let by =
-                Duration::from_micros(u64::try_from(node_elapsed - micros(shortest)).unwrap_or(u64::MAX));
+            let by = Duration::from_micros(
+                u64::try_from(node_elapsed - micros(shortest)).unwrap_or(u64::MAX),
+            );
             let within = longest.saturating_sub(shortest);
             self.jump = Some(Jump { by, within, after: sent, before: reading.received });
             self.unexplained_jump = self.jump;
@@ -432,14 +466,21 @@ impl Memory {
         ahead
     }
 
-    /// Flags the marker for replacement after a data loss that new clients cannot detect, such as a rollback, a role
-    /// change or a forward clock step. A restart or a missing marker needs no such flag, since new clients see those
-    /// themselves.
+    /// Flags the marker for replacement after a data loss that new clients cannot detect, such as a
+    /// rollback, a role change or a forward clock step. A restart or a missing marker needs no such
+    /// flag, since new clients see those themselves.
     ///
     /// `ahead` is true if the node's clock has jumped forward since the probe `before`.
-    fn check_marker_date(&mut self, before: Snapshot, ahead: bool, bound: &AgeBound, reading: &Reading) {
-        // If several servers alternate behind this address, only this client's route is at fault. Replacing their
-        // markers would start a restart delay for the clients that reach them directly.
+    fn check_marker_date(
+        &mut self,
+        before: Snapshot,
+        ahead: bool,
+        bound: &AgeBound,
+        reading: &Reading,
+    ) {
+        // If several servers alternate behind this address, only this client's route is at fault.
+        // Replacing their markers would start a restart delay for the clients that reach them
+        // directly.
         let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
         // A server that reports no replication ID must not inherit the remembered one.
         let after = Snapshot { replication: reading.replication, ..self.snapshot() };
@@ -447,13 +488,17 @@ impl Memory {
         if bound.is_hidden && !is_covered {
             self.outdated_marker = Some(marker.id);
         }
-        if let Some(suspect) =
-            self.step.suspect.take_if(|suspect| reading.sent.since(suspect.jump_seen) >= CLOCK_SETTLES)
+        if let Some(suspect) = self
+            .step
+            .suspect
+            .take_if(|suspect| reading.sent.since(suspect.jump_seen) >= CLOCK_SETTLES)
         {
             self.outdated_marker = Some(suspect.id);
         }
         if ahead && !is_covered {
-            self.step.suspect.get_or_insert(SuspectMarker { id: marker.id, jump_seen: reading.received });
+            self.step
+                .suspect
+                .get_or_insert(SuspectMarker { id: marker.id, jump_seen: reading.received });
         }
     }
 
@@ -474,9 +519,9 @@ impl Memory {
     }
 }
 
-/// Whether the node looks like a promoted replica: it has a marker and a previous replication ID, but not the canary
-/// script, which is not replicated. A restarted primary that had replicas looks the same, and gets an unnecessary
-/// restart delay.
+/// Whether the node looks like a promoted replica: it has a marker and a previous replication ID,
+/// but not the canary script, which is not replicated. A restarted primary that had replicas looks
+/// the same, and gets an unnecessary restart delay.
 fn looks_promoted(reading: &Reading) -> bool {
     reading.role != Some(Role::Replica)
         && reading.former.is_some()
@@ -484,8 +529,8 @@ fn looks_promoted(reading: &Reading) -> bool {
         && matches!(reading.marker, MarkerSeen::Found(_))
 }
 
-/// How long the node has certainly kept its data, according to one probe. Each kind of evidence limits that time; `age`
-/// is the smallest, and `cause` is the evidence that gave it.
+/// How long the node has certainly kept its data, according to one probe. Each kind of evidence
+/// limits that time; `age` is the smallest, and `cause` is the evidence that gave it.
 struct AgeBound {
     age: Option<Duration>,
     cause: Evidence,

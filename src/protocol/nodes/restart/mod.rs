@@ -1,10 +1,12 @@
-//! The restart delay: detects that a node may have lost data, and decides when its grants count again.
+//! The restart delay: detects that a node may have lost data, and decides when its grants count
+//! again.
 //!
-//! A node that lost a key may grant a lock that another client still holds. Its grants therefore count only once every
-//! lock that it may have lost has expired.
+//! A node that lost a key may grant a lock that another client still holds. Its grants therefore
+//! count only once every lock that it may have lost has expired.
 //!
-//! A node's *memory age* is the time for which it has certainly lost nothing. Its grants count once that age exceeds
-//! the longest TTL in use. The node layer sends the probes; this module interprets them.
+//! A node's *memory age* is the time for which it has certainly lost nothing. Its grants count once
+//! that age exceeds the longest TTL in use. The node layer sends the probes; this module interprets
+//! them.
 //!
 //! | File | Decides |
 //! | --- | --- |
@@ -16,8 +18,9 @@
 //! | `client_clock` | Whether a clock jump was the node's or the client's |
 //! | `loss_watch` | When held leases must be checked |
 //!
-//! Scripts are not replicated, so a marker without the canary script suggests a promoted replica. In doubt the client
-//! waits: after `SCRIPT FLUSH`, a primary that once had replicas costs a new client one restart delay.
+//! Scripts are not replicated, so a marker without the canary script suggests a promoted replica.
+//! In doubt the client waits: after `SCRIPT FLUSH`, a primary that once had replicas costs a new
+//! client one restart delay.
 
 mod adoption;
 mod client_clock;
@@ -68,7 +71,8 @@ impl RestartDelay {
     }
 }
 
-/// The hash of an identifier that a server reported, such as its run ID. It is only compared within one process.
+/// The hash of an identifier that a server reported, such as its run ID. It is only compared within
+/// one process.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Id(u64);
 
@@ -105,7 +109,8 @@ pub struct Marker {
 pub enum MarkerSeen {
     /// The client is not permitted to read or write the marker, so only the other evidence applies.
     Unread,
-    /// The marker does not exist. Until a client creates one, it is unknown when the node last lost data.
+    /// The marker does not exist. Until a client creates one, it is unknown when the node last lost
+    /// data.
     Absent,
     Found(Marker),
 }
@@ -123,20 +128,22 @@ pub struct Reading {
     pub replication: Option<Id>,
     pub role: Option<Role>,
     pub marker: MarkerSeen,
-    /// The server process. It is read on a new connection, and on an existing one if the server may have been replaced
-    /// behind a proxy.
+    /// The server process. It is read on a new connection, and on an existing one if the server may
+    /// have been replaced behind a proxy.
     pub run: Option<Run>,
     /// The node's previous replication ID (`master_replid2`), which a promoted replica reports.
     pub former: Option<Id>,
-    /// The stored value of the probe counter, which detects rollbacks. The node keeps one counter per run ID; this is
-    /// the one for the run ID that the client saw last. See [`Memory::handle_count`].
+    /// The stored value of the probe counter, which detects rollbacks. The node keeps one counter
+    /// per run ID; this is the one for the run ID that the client saw last. See
+    /// [`Memory::handle_count`].
     pub probe_count: Option<u64>,
-    /// Whether the canary, a no-op script, is loaded. If so, clients have already used this server process as a
-    /// primary.
+    /// Whether the canary, a no-op script, is loaded. If so, clients have already used this server
+    /// process as a primary.
     pub has_served: Option<bool>,
 }
 
-/// Servers count uptime from the beginning of the second in which they started, so it can be up to a second too long.
+/// Servers count uptime from the beginning of the second in which they started, so it can be up to
+/// a second too long.
 pub const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
 
 /// One server process, from its start to its exit.
@@ -150,7 +157,8 @@ pub struct Run {
 }
 
 impl Run {
-    /// The latest time at which the process can have started, given that its uptime was read at `received`.
+    /// The latest time at which the process can have started, given that its uptime was read at
+    /// `received`.
     fn latest_start(&self, received: Instant) -> Instant {
         received.before(self.uptime.unwrap_or_default().saturating_sub(UPTIME_ROUNDING))
     }

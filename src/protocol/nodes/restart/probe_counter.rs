@@ -1,14 +1,16 @@
 //! Detects rollbacks with a counter that every probe increments.
 //!
-//! A node has one counter per run ID, and no client increments the counter of a finished run. After a restart, the
-//! previous run's counter therefore shows whether the writes up to the last probe survived.
+//! A node has one counter per run ID, and no client increments the counter of a finished run. After
+//! a restart, the previous run's counter therefore shows whether the writes up to the last probe
+//! survived.
 //!
-//! One counter for all runs would not work: after a rollback, other clients could raise it past the remembered value
-//! before this client reads it.
+//! One counter for all runs would not work: after a rollback, other clients could raise it past the
+//! remembered value before this client reads it.
 
 use super::Id;
 
-/// The last counter value that this client wrote, and the run ID of the server process that it belongs to.
+/// The last counter value that this client wrote, and the run ID of the server process that it
+/// belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ProbeCounter {
     run: Option<Id>,
@@ -25,8 +27,8 @@ pub(super) enum State {
 }
 
 impl ProbeCounter {
-    /// Compares the remembered value with `stored`, the node's counter for the remembered run ID. `run` is the server's
-    /// current run ID.
+    /// Compares the remembered value with `stored`, the node's counter for the remembered run ID.
+    /// `run` is the server's current run ID.
     pub(super) fn handle_read(&mut self, run: Option<Id>, stored: Option<u64>) -> State {
         let state = match (self.run, stored) {
             (Some(_), Some(stored)) if stored < self.count => {
@@ -59,7 +61,8 @@ mod tests {
         Some(Id::of(name.as_bytes()))
     }
 
-    /// A lower counter shows a rollback, in the same run and after a restart. Increments by other clients do not.
+    /// A lower counter shows a rollback, in the same run and after a restart. Increments by other
+    /// clients do not.
     #[test]
     fn a_lower_probe_counter_indicates_a_rollback() {
         let mut probe_counter = ProbeCounter::default();
@@ -75,10 +78,20 @@ mod tests {
             ("b", Some(0), State::RolledBack),
             ("b", None, State::Unknown),
         ] {
-            assert_eq!(probe_counter.clone().handle_read(run(now), stored), state, "{now} {stored:?}");
+            assert_eq!(
+                probe_counter.clone().handle_read(run(now), stored),
+                state,
+                "{now} {stored:?}"
+            );
         }
-        for (now, raised, older) in [("a", 8, false), ("a", 7, true), ("a", 1, true), ("b", 1, false)] {
-            assert_eq!(probe_counter.clone().handle_incremented(run(now), raised), older, "{now} {raised}");
+        for (now, raised, older) in
+            [("a", 8, false), ("a", 7, true), ("a", 1, true), ("b", 1, false)]
+        {
+            assert_eq!(
+                probe_counter.clone().handle_incremented(run(now), raised),
+                older,
+                "{now} {raised}"
+            );
         }
     }
 
@@ -102,7 +115,8 @@ mod tests {
             "nothing was raised in this run"
         );
         assert!(
-            !probe_counter.handle_incremented(run("b"), 1) && probe_counter.handle_incremented(run("b"), 1)
+            !probe_counter.handle_incremented(run("b"), 1)
+                && probe_counter.handle_incremented(run("b"), 1)
         );
     }
 }

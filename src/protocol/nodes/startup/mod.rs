@@ -1,20 +1,23 @@
 //! How long a new client waits for its first connections, and whether it can then start.
 //!
-//! The driver takes a [`Snapshot`] of the nodes, calls [`Startup::next`], and sleeps until a node's state changes or the
-//! returned time comes. This module knows neither addresses nor the wording of errors.
+//! The driver takes a [`Snapshot`] of the nodes, calls [`Startup::next`], and sleeps until a node's
+//! state changes or the returned time comes. This module knows neither addresses nor the wording of
+//! errors.
 
 use std::time::Duration;
 
 use crate::protocol::lock::{Instant, NodeSet, Quorum};
 
-/// Once a quorum is connected, `build` waits for the other nodes, so that the client starts with all healthy ones. They
-/// get this long from the start, for a busy machine.
+/// Once a quorum is connected, `build` waits for the other nodes, so that the client starts with
+/// all healthy ones. They get this long from the start, for a busy machine.
 const TIME_FOR_ALL: Duration = Duration::from_millis(100);
 
-/// They also get at least this long after the quorum. It is all that a hung node costs a client far from its nodes.
+/// They also get at least this long after the quorum. It is all that a hung node costs a client far
+/// from its nodes.
 const GRACE_FOR_THE_REST: Duration = Duration::from_millis(50);
 
-/// How long the last nodes get if the list looks wrong. Without them, the error could not name the right address.
+/// How long the last nodes get if the list looks wrong. Without them, the error could not name the
+/// right address.
 const GRACE_FOR_ADVICE: Duration = Duration::from_secs(2);
 
 /// The nodes of a client at one moment.
@@ -37,8 +40,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Whether too few connected nodes may vote, as after a restart, and those that are still connecting could complete a
-    /// quorum.
+    /// Whether too few connected nodes may vote, as after a restart, and those that are still
+    /// connecting could complete a quorum.
     pub fn needs_connecting_node(&self) -> bool {
         let voters = self.up & self.eligible;
         !self.is_quorum(voters) && self.is_quorum(voters | self.connecting)
@@ -56,8 +59,11 @@ impl Snapshot {
 
     /// Whether waiting cannot bring a quorum that is not there yet.
     fn is_hopeless(&self) -> bool {
-        let is_rejected = !self.refused.is_empty() && !self.is_quorum(self.quorum.all() - self.refused);
-        is_rejected || !self.quorum.is_reached_without(self.misconfigured) || self.up == self.quorum.all()
+        let is_rejected =
+            !self.refused.is_empty() && !self.is_quorum(self.quorum.all() - self.refused);
+        is_rejected
+            || !self.quorum.is_reached_without(self.misconfigured)
+            || self.up == self.quorum.all()
     }
 }
 
@@ -87,7 +93,8 @@ pub enum Step {
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Quorum,
-    /// All first attempts, briefly. Without a quorum, those that time out at this moment still give their reasons.
+    /// All first attempts, briefly. Without a quorum, those that time out at this moment still give
+    /// their reasons.
     Rest(Instant),
     /// A node without which no lock could be granted.
     Votes,
@@ -101,7 +108,8 @@ pub struct Startup {
     began: Instant,
     limits: Limits,
     phase: Phase,
-    /// Whether the first phase found a quorum. The client then starts even if a node fails during the later ones.
+    /// Whether the first phase found a quorum. The client then starts even if a node fails during
+    /// the later ones.
     had_quorum: bool,
     /// The length of the first phase, in whole seconds.
     waited: Duration,
@@ -141,7 +149,9 @@ impl Startup {
             Phase::Quorum => after(self.limits.quorum),
             _ if nodes.connecting.is_empty() => None,
             Phase::Rest(until) => Some(until),
-            Phase::Votes if self.had_quorum && nodes.needs_connecting_node() => after(self.limits.votes),
+            Phase::Votes if self.had_quorum && nodes.needs_connecting_node() => {
+                after(self.limits.votes)
+            }
             Phase::Advice(until) if nodes.is_unfit_without(nodes.connecting) => Some(until),
             Phase::Votes | Phase::Advice(_) => None,
         }

@@ -72,13 +72,18 @@ impl Case {
             let result = startup.next(&snapshot(nodes, now), now);
             let Step::WaitUntil(until) = result else { return Self { nodes, result, ended: now } };
             assert!(until > now, "it would spin: {nodes:?}");
-            now = nodes.iter().map(|(_, time)| at(*time)).filter(|time| *time > now).fold(until, Ord::min);
+            now = nodes
+                .iter()
+                .map(|(_, time)| at(*time))
+                .filter(|time| *time > now)
+                .fold(until, Ord::min);
         }
     }
 
     /// When a majority of the nodes has turned out to be of these kinds.
     fn majority_at(&self, kinds: &[Kind]) -> Instant {
-        let mut times = self.nodes.map(|(kind, time)| if kinds.contains(&kind) { time } else { NEVER });
+        let mut times =
+            self.nodes.map(|(kind, time)| if kinds.contains(&kind) { time } else { NEVER });
         times.sort_unstable();
         at(times[1])
     }
@@ -96,7 +101,8 @@ impl Case {
 fn check(applies: impl Fn(&Case) -> bool, rule: impl Fn(&Case) -> bool) {
     static CASES: std::sync::LazyLock<Vec<Case>> = std::sync::LazyLock::new(|| {
         let kinds = [Voter, Young, Double, Replica, Misconfigured, Refused, Down];
-        let mut nodes: Vec<Node> = kinds.iter().flat_map(|kind| TIMES.map(|time| (*kind, time))).collect();
+        let mut nodes: Vec<Node> =
+            kinds.iter().flat_map(|kind| TIMES.map(|time| (*kind, time))).collect();
         nodes.push((Down, NEVER));
         let mut cases = Vec::new();
         for &first in &nodes {
@@ -124,11 +130,16 @@ fn three_nodes_in_any_order_get_the_right_result_in_time() {
     check(|case| !looks_wrong(case), |case| case.ended <= grace_after(first_attempts));
     check(|_| true, |case| case.ended <= grace_after(first_attempts).after(GRACE_FOR_ADVICE));
 
-    // Only a quorum of distinct servers starts a client, and only an unfit majority is called unfit.
-    check(|case| case.result == Step::Ready, |case| case.majority_at(&[Voter, Young, Replica]) <= case.ended);
+    // Only a quorum of distinct servers starts a client, and only an unfit majority is called
+    // unfit.
+    check(
+        |case| case.result == Step::Ready,
+        |case| case.majority_at(&[Voter, Young, Replica]) <= case.ended,
+    );
     check(|case| case.result == Step::Unfit, |case| case.majority_at(UNFIT) <= case.ended);
 
-    // A quorum of first attempts that end in time starts the client, without waiting once all have ended.
+    // A quorum of first attempts that end in time starts the client, without waiting once all have
+    // ended.
     check(
         |case| case.majority_at(USABLE) <= first_attempts,
         |case| case.result == Step::Ready && case.ended <= case.last_at(),
@@ -136,7 +147,10 @@ fn three_nodes_in_any_order_get_the_right_result_in_time() {
 
     // The third node is awaited briefly, and costs no more if it hangs.
     check(
-        |case| case.majority_at(&[Voter]) <= first_attempts.min(case.majority_at(&[Voter, Young, Replica])),
+        |case| {
+            case.majority_at(&[Voter])
+                <= first_attempts.min(case.majority_at(&[Voter, Young, Replica]))
+        },
         |case| case.ended == grace_after(case.majority_at(&[Voter])).min(case.last_at()),
     );
 
@@ -145,7 +159,10 @@ fn three_nodes_in_any_order_get_the_right_result_in_time() {
         |case| case.has(Young) && case.majority_at(&[Voter]) <= votes,
         |case| case.ended >= case.majority_at(&[Voter]),
     );
-    check(|case| case.majority_at(USABLE) <= votes && !looks_wrong(case), |case| case.ended <= votes);
+    check(
+        |case| case.majority_at(USABLE) <= votes && !looks_wrong(case),
+        |case| case.ended <= votes,
+    );
 
     // Nodes that are down may come up, so they get the whole time, but no more.
     check(
@@ -153,38 +170,46 @@ fn three_nodes_in_any_order_get_the_right_result_in_time() {
         |case| case.result == Step::NoQuorum(quorum.since(at(0))),
     );
 
-    // Waiting helps neither against a refused login, nor if all addresses are up and lead to too few servers.
+    // Waiting helps neither against a refused login, nor if all addresses are up and lead to too
+    // few servers.
     check(
         |case| case.majority_at(&[Refused]) <= quorum && !looks_wrong(case),
-        |case| case.result != Step::Ready && case.ended <= grace_after(case.majority_at(&[Refused])),
+        |case| {
+            case.result != Step::Ready && case.ended <= grace_after(case.majority_at(&[Refused]))
+        },
     );
     check(
         |case| case.has(Voter) && case.majority_at(&[Double]) <= quorum && case.last_at() <= quorum,
         |case| case.result != Step::Ready && case.ended <= case.last_at(),
     );
 
-    // The members of a group, or its Sentinels, are rejected. The advice includes a member that connects late, but a hung
-    // one does not hold it up.
+    // The members of a group, or its Sentinels, are rejected. The advice includes a member that
+    // connects late, but a hung one does not hold it up.
     let is_group = |case: &Case| {
         case.majority_at(&[Replica]) <= quorum && case.has(Voter)
             || case.majority_at(&[Misconfigured]) <= quorum
                 && case.nodes.iter().all(|node| node.0 == Misconfigured)
     };
-    let advice_due = |case: &Case| case.majority_at(&[Voter, Replica, Misconfigured]).after(GRACE_FOR_ADVICE);
+    let advice_due =
+        |case: &Case| case.majority_at(&[Voter, Replica, Misconfigured]).after(GRACE_FOR_ADVICE);
     check(
         |case| is_group(case) && case.last_at() <= advice_due(case),
         |case| case.result == Step::Unfit && case.ended == case.last_at(),
     );
     check(
         |case| case.majority_at(&[Replica]) <= quorum,
-        |case| case.ended <= grace_after(case.majority_at(&[Replica])).max(votes).after(GRACE_FOR_ADVICE),
+        |case| {
+            case.ended
+                <= grace_after(case.majority_at(&[Replica])).max(votes).after(GRACE_FOR_ADVICE)
+        },
     );
 }
 
 #[test]
 fn a_quorum_that_breaks_while_the_third_node_is_awaited_still_starts_the_client() {
     let mut startup = startup();
-    let [whole, broken] = [Voter, Down].map(|kind| snapshot([(Voter, 1), (kind, 1), (Down, NEVER)], at(1)));
+    let [whole, broken] =
+        [Voter, Down].map(|kind| snapshot([(Voter, 1), (kind, 1), (Down, NEVER)], at(1)));
 
     assert_eq!(startup.next(&whole, at(1)), Step::WaitUntil(at(0).after(TIME_FOR_ALL)));
     assert_eq!(startup.next(&broken, at(LIMITS[0])), Step::Ready);

@@ -9,15 +9,17 @@ use crate::protocol::lock::message::{Data, Reply};
 /// How many periods a history keeps.
 pub const MAX_HISTORY: usize = 10;
 
-/// How many of those are kept for having the latest dates, however long ago they ran. Monitoring needs the latest period even
-/// after many reruns of earlier ones. There are several, since a mistyped ID can name a date in the future.
+/// How many of those are kept for having the latest dates, however long ago they ran. Monitoring
+/// needs the latest period even after many reruns of earlier ones. There are several, since a
+/// mistyped ID can name a date in the future.
 const KEPT_BY_DATE: usize = 5;
 
 /// The longest description of a runner or of a failure, in bytes.
 const MAX_TEXT: usize = 128;
 
-/// One attempt. Stored as a line of tab-separated fields: the version 1, serial, attempt, start, end, `running`, `ok`
-/// or `failed`, the period in hex, runner, reason, and optionally the UTC offset. Further fields are ignored.
+/// One attempt. Stored as a line of tab-separated fields: the version 1, serial, attempt, start,
+/// end, `running`, `ok` or `failed`, the period in hex, runner, reason, and optionally the UTC
+/// offset. Further fields are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Run {
     /// Orders the runs of a job without comparing the clocks of its hosts.
@@ -27,12 +29,13 @@ pub struct Run {
     pub attempt: u32,
     /// A description of the caller that ran this attempt.
     pub runner: String,
-    /// The UTC offset in seconds of the time zone that the period is named in, if the caller gave it.
+    /// The UTC offset in seconds of the time zone that the period is named in, if the caller gave
+    /// it.
     pub utc_offset: Option<i32>,
     /// When the attempt started, in milliseconds since 1970 on the runner's clock.
     pub started: u64,
-    /// When the attempt ended, in milliseconds since 1970, and its result with the reason for a failure. `None` while
-    /// the attempt runs.
+    /// When the attempt ended, in milliseconds since 1970, and its result with the reason for a
+    /// failure. `None` while the attempt runs.
     pub ended: Option<(u64, Result<(), String>)>,
 }
 
@@ -48,12 +51,15 @@ impl Run {
         let runner = field(&self.runner);
         let reason = field(reason);
         let offset = self.utc_offset.map_or_else(String::new, |offset| format!("\t{offset}"));
-        format!("1\t{serial}\t{attempt}\t{started}\t{ended}\t{result}\t{period}\t{runner}\t{reason}{offset}")
+        format!(
+            "1\t{serial}\t{attempt}\t{started}\t{ended}\t{result}\t{period}\t{runner}\t{reason}{offset}"
+        )
     }
 
     pub fn decode(line: &[u8]) -> Option<Self> {
         let fields: Vec<_> = str::from_utf8(line).ok()?.split('\t').collect();
-        let ["1", serial, attempt, started, ended, result, period, runner, reason, ..] = fields[..] else {
+        let ["1", serial, attempt, started, ended, result, period, runner, reason, ..] = fields[..]
+        else {
             return None;
         };
         let result = match result {
@@ -76,8 +82,11 @@ impl Run {
 
 /// Truncates `text` to [`MAX_TEXT`] bytes, and replaces the field and line separators with spaces.
 fn field(text: &str) -> String {
-    let fitting = text.char_indices().take_while(|(at, character)| at + character.len_utf8() <= MAX_TEXT);
-    fitting.map(|(_, character)| if matches!(character, '\t' | '\n') { ' ' } else { character }).collect()
+    let fitting =
+        text.char_indices().take_while(|(at, character)| at + character.len_utf8() <= MAX_TEXT);
+    fitting
+        .map(|(_, character)| if matches!(character, '\t' | '\n') { ' ' } else { character })
+        .collect()
 }
 
 /// The last run of each of a job's latest periods, newest first. Each run is stored as one line.
@@ -87,7 +96,8 @@ pub struct History(Vec<Run>);
 impl History {
     /// Merges the nodes' copies of the history, since any node may have missed a write.
     pub fn merge(replies: &[Reply]) -> Self {
-        let lines = replies.iter().filter_map(stored).flat_map(|copy| copy.split(|byte| *byte == b'\n'));
+        let lines =
+            replies.iter().filter_map(stored).flat_map(|copy| copy.split(|byte| *byte == b'\n'));
         Self::of(lines.filter_map(Run::decode).collect())
     }
 
@@ -96,10 +106,12 @@ impl History {
         let mut seen = BTreeSet::new();
         runs.retain(|run| seen.insert(run.period.clone()));
 
-        // Dates sort as text if they have the same form. A job that has stopped using dates keeps none.
+        // Dates sort as text if they have the same form. A job that has stopped using dates keeps
+        // none.
         let form = runs.iter().take(KEPT_BY_DATE).find_map(|run| date_form(&run.period));
         let has_same_form = |period: &&Vec<u8>| form.is_some() && date_form(period) == form;
-        let mut kept: Vec<_> = seen.iter().rev().filter(has_same_form).take(KEPT_BY_DATE).cloned().collect();
+        let mut kept: Vec<_> =
+            seen.iter().rev().filter(has_same_form).take(KEPT_BY_DATE).cloned().collect();
         for run in &runs {
             if kept.len() < MAX_HISTORY && !kept.contains(&run.period) {
                 kept.push(run.period.clone());
@@ -124,9 +136,11 @@ impl History {
     }
 }
 
-/// A period's ID with each digit replaced by zero, if the ID contains a year as dates, weeks and times do.
+/// A period's ID with each digit replaced by zero, if the ID contains a year as dates, weeks and
+/// times do.
 fn date_form(period: &[u8]) -> Option<Vec<u8>> {
-    let form: Vec<_> = period.iter().map(|byte| if byte.is_ascii_digit() { b'0' } else { *byte }).collect();
+    let form: Vec<_> =
+        period.iter().map(|byte| if byte.is_ascii_digit() { b'0' } else { *byte }).collect();
     form.windows(5).any(|part| part == b"0000-" || part == b"0000/").then_some(form)
 }
 
@@ -196,8 +210,11 @@ mod tests {
         let kept = |periods: &[String]| {
             let mut history = History::default();
             for period in periods {
-                let run =
-                    Run { serial: history.next_serial(), period: period.clone().into(), ..Run::default() };
+                let run = Run {
+                    serial: history.next_serial(),
+                    period: period.clone().into(),
+                    ..Run::default()
+                };
                 history = History::merge(&[copy(&history.encode_with(&run))]);
             }
             history
@@ -227,8 +244,12 @@ mod tests {
 
     #[test]
     fn merging_histories_keeps_the_last_run_of_each_period() {
-        let run =
-            |serial, period: &str, ended| Run { serial, period: period.into(), ended, ..Run::default() };
+        let run = |serial, period: &str, ended| Run {
+            serial,
+            period: period.into(),
+            ended,
+            ..Run::default()
+        };
         let first = run(1, "a", None);
         let retry = run(3, "a", Some((5, Ok(()))));
         let other = run(2, "b", None);

@@ -1,12 +1,15 @@
-//! Running a job once per period: a lock, and for each period a count of its attempts and a record of its success.
+//! Running a job once per period: a lock, and for each period a count of its attempts and a record
+//! of its success.
 //!
-//! The count and the record are read and written under the lock. If a quorum confirms a write while the lock is valid,
-//! the next holder sees it: that holder reads from a quorum later, and any two quorums share a node. Two facts may also
-//! be read without the lock, because they are final: that the period has succeeded, and that its attempts are used up.
+//! The count and the record are read and written under the lock. If a quorum confirms a write while
+//! the lock is valid, the next holder sees it: that holder reads from a quorum later, and any two
+//! quorums share a node. Two facts may also be read without the lock, because they are final: that
+//! the period has succeeded, and that its attempts are used up.
 //!
-//! A replicated group confirms a write only once its replicas have it. If attempts are limited, the replicas must also
-//! have the lock before an attempt is counted there. Otherwise a primary that is being replaced could use up an attempt
-//! whose work never starts, or is stopped at the first renewal.
+//! A replicated group confirms a write only once its replicas have it. If attempts are limited, the
+//! replicas must also have the lock before an attempt is counted there. Otherwise a primary that is
+//! being replaced could use up an attempt whose work never starts, or is stopped at the first
+//! renewal.
 
 mod history;
 mod records;
@@ -17,7 +20,9 @@ mod tests;
 use std::time::Duration;
 
 pub use self::history::{History, MAX_HISTORY, Run};
-pub use self::records::{Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success};
+pub use self::records::{
+    Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success,
+};
 use self::records::{Keys, Reading};
 pub use self::replication::{Acks, Followers};
 use self::replication::{Progress, Replication};
@@ -28,16 +33,16 @@ use crate::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// While a replicated group lacks a replica, a job's record counts only after a settling time. This is the interval
-/// between checks during that time.
+/// While a replicated group lacks a replica, a job's record counts only after a settling time. This
+/// is the interval between checks during that time.
 const SETTLING_PAUSE: Duration = Duration::from_millis(200);
 
-/// With replicated groups, writing the success record is retried for this long beyond the lock's validity, so that the
-/// record reaches the new primary after a failover.
+/// With replicated groups, writing the success record is retried for this long beyond the lock's
+/// validity, so that the record reaches the new primary after a failover.
 const FAILOVER_ALLOWANCE: Duration = Duration::from_secs(10);
 
-/// How many times a job may release and reacquire its lock because a failover prevented its attempt from being
-/// recorded.
+/// How many times a job may release and reacquire its lock because a failover prevented its attempt
+/// from being recorded.
 const MAX_RELOCKS: u32 = 2;
 
 /// The settings for running one period of a job.
@@ -74,8 +79,8 @@ pub struct Context {
 /// What the driver does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Wait until each node's first connection attempt has ended, since the slowest may have the only copy of a record.
-    /// Then call [`Job::handle_connected`].
+    /// Wait until each node's first connection attempt has ended, since the slowest may have the
+    /// only copy of a record. Then call [`Job::handle_connected`].
     Connect,
     /// Release the lock if there is one, acquire it, and call [`Job::handle_lock`].
     Lock,
@@ -104,11 +109,11 @@ pub enum Until {
     Sent,
     /// Until a quorum has confirmed each call.
     Confirmed,
-    /// Until all nodes have replied, so that the process can exit afterwards without losing a write. Once a quorum has
-    /// replied, the other nodes are given only the short reply timeout.
+    /// Until all nodes have replied, so that the process can exit afterwards without losing a
+    /// write. Once a quorum has replied, the other nodes are given only the short reply timeout.
     Replied,
-    /// Until all nodes have replied. Unlike `Replied`, slow nodes get the round's full timeout even after a quorum has
-    /// replied.
+    /// Until all nodes have replied. Unlike `Replied`, slow nodes get the round's full timeout even
+    /// after a quorum has replied.
     Exhaustive,
 }
 
@@ -128,8 +133,8 @@ pub enum End {
     },
     /// Too few nodes replied to tell whether the period is due. These are their replies.
     Unknown(Vec<Reply>),
-    /// The work was not started, because its attempt could not be recorded. The value is the nodes' replies: too few of
-    /// them confirm the write, or they arrived after the lock had ended.
+    /// The work was not started, because its attempt could not be recorded. The value is the nodes'
+    /// replies: too few of them confirm the write, or they arrived after the lock had ended.
     StartUnrecorded(Vec<Reply>),
     /// The work has ended.
     Finished {
@@ -138,8 +143,8 @@ pub enum End {
     },
 }
 
-/// The state machine of one caller for one period. It begins with [`Step::Connect`], and each handler returns the next
-/// step.
+/// The state machine of one caller for one period. It begins with [`Step::Connect`], and each
+/// handler returns the next step.
 #[derive(Clone, Debug)]
 pub struct Job {
     params: Params,
@@ -160,8 +165,8 @@ pub struct Job {
     /// Until when writing the attempt count or the success record is retried.
     deadline: Instant,
     history: History,
-    /// The expiry times of the job's records, as read under the lock. Later writes keep at least these, so that no
-    /// record's TTL is shortened.
+    /// The expiry times of the job's records, as read under the lock. Later writes keep at least
+    /// these, so that no record's TTL is shortened.
     expiries: Vec<(Key, Instant)>,
     run: Run,
 }
@@ -169,8 +174,8 @@ pub struct Job {
 /// What the current batch is for.
 #[derive(Clone, Debug)]
 enum State {
-    /// Reading the success record before or without holding the lock. If there is none, the job continues with the
-    /// contained step.
+    /// Reading the success record before or without holding the lock. If there is none, the job
+    /// continues with the contained step.
     Peeking(Step),
     Reading {
         is_retry: bool,
@@ -218,8 +223,8 @@ impl Job {
         }
     }
 
-    /// Limits the wait. After `end`, the job does not acquire its lock again. Nor does it retry a start, unless giving up
-    /// could waste an attempt that is already counted.
+    /// Limits the wait. After `end`, the job does not acquire its lock again. Nor does it retry a
+    /// start, unless giving up could waste an attempt that is already counted.
     pub fn wait_until(&mut self, end: Instant) {
         self.wait_ends = end;
     }
@@ -229,20 +234,21 @@ impl Job {
         self.run.attempt
     }
 
-    /// Whether a failover probably happened just after the work had succeeded under a valid lock. The sign is that the
-    /// success record had to be rewritten on a replicated group. A lock lost in such a failover does not affect the
-    /// finished work.
+    /// Whether a failover probably happened just after the work had succeeded under a valid lock.
+    /// The sign is that the success record had to be rewritten on a replicated group. A lock lost
+    /// in such a failover does not affect the finished work.
     pub fn met_failover(&self) -> bool {
         self.met_failover
     }
 
-    /// Begins by reading the records without the lock. If the period is already done, the caller then need not wait
-    /// while another period's run holds the lock.
+    /// Begins by reading the records without the lock. If the period is already done, the caller
+    /// then need not wait while another period's run holds the lock.
     pub fn handle_connected(&mut self, context: Context) -> Step {
         self.peek(Step::Lock, context)
     }
 
-    /// Handles the result of [`Step::Lock`]: the lock's value on the nodes, or `None` if another client has the lock.
+    /// Handles the result of [`Step::Lock`]: the lock's value on the nodes, or `None` if another
+    /// client has the lock.
     pub fn handle_lock(&mut self, owner: Option<&[u8]>, context: Context) -> Step {
         let Some(owner) = owner else { return self.peek(Step::End(End::InProgress), context) };
         self.owner = owner.into();
@@ -264,16 +270,29 @@ impl Job {
             State::Reading { is_retry } => self.decide(&reading, is_retry, context),
             State::Starting if is_confirmed => {
                 let count = self.run.attempt.to_string();
-                match Replication::after_write(&self.keys.attempts, count.as_bytes(), first, context) {
-                    Some(replication) => self.replicate(Value::Count, replication, Duration::ZERO, context),
+                match Replication::after_write(
+                    &self.keys.attempts,
+                    count.as_bytes(),
+                    first,
+                    context,
+                ) {
+                    Some(replication) => {
+                        self.replicate(Value::Count, replication, Duration::ZERO, context)
+                    }
                     None => self.start_if_locked(first, context),
                 }
             }
             State::Starting => self.retry_start(first, context),
             State::Recording if is_confirmed => {
-                match Replication::after_write(&self.keys.done, self.run.encode().as_bytes(), first, context)
-                {
-                    Some(replication) => self.replicate(Value::Success, replication, Duration::ZERO, context),
+                match Replication::after_write(
+                    &self.keys.done,
+                    self.run.encode().as_bytes(),
+                    first,
+                    context,
+                ) {
+                    Some(replication) => {
+                        self.replicate(Value::Success, replication, Duration::ZERO, context)
+                    }
                     None => Step::End(End::Finished { recorded: true }),
                 }
             }
@@ -284,18 +303,20 @@ impl Job {
         }
     }
 
-    /// The work has succeeded, or failed for this reason. A success is recorded even if the lock has ended.
+    /// The work has succeeded, or failed for this reason. A success is recorded even if the lock
+    /// has ended.
     pub fn handle_result(&mut self, result: Result<(), String>, context: Context) -> Step {
         let has_succeeded = result.is_ok();
         self.run.ended = Some((context.wall, result));
         self.has_ended_locked = !context.validity.is_zero();
         if has_succeeded {
-            let allowance = if context.groups.is_empty() { Duration::ZERO } else { FAILOVER_ALLOWANCE };
+            let allowance =
+                if context.groups.is_empty() { Duration::ZERO } else { FAILOVER_ALLOWANCE };
             self.deadline = context.now.after(context.validity).after(allowance);
             return self.record_success(Duration::ZERO, context);
         }
-        // Rewrite the attempt count, so that its retention starts at the end of the work, like that of a success
-        // record.
+        // Rewrite the attempt count, so that its retention starts at the end of the work, like that
+        // of a success record.
         let calls = self.under_lock([self.count(context), self.log(context)], context);
         self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
     }
@@ -314,13 +335,17 @@ impl Job {
     }
 
     fn skip_if_done(&mut self, reading: &Reading<'_>, context: Context) -> Option<Step> {
-        let Period::Done { missing } = Period::of(context.quorum, reading.done) else { return None };
+        let Period::Done { missing } = Period::of(context.quorum, reading.done) else {
+            return None;
+        };
         let repair = reading.repair_success(&self.keys, missing).into_iter().collect();
-        (!self.params.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
+        (!self.params.again)
+            .then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
     }
 
-    /// Ends the job if a read without the lock shows that the period's attempts are used up. This requires that the
-    /// last attempt is over: it has failed, or a later run has started. Otherwise it may still be running, and succeed.
+    /// Ends the job if a read without the lock shows that the period's attempts are used up. This
+    /// requires that the last attempt is over: it has failed, or a later run has started. Otherwise
+    /// it may still be running, and succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
         let limit = self.params.max_attempts?;
         let attempts = reading.attempts();
@@ -328,8 +353,11 @@ impl Job {
         let (position, last) =
             history.runs().iter().enumerate().find(|(_, run)| run.period == self.params.period)?;
         let has_failed = last.ended.as_ref().map_or(position > 0, |(_, result)| result.is_err());
-        (attempts >= limit && last.attempt == attempts && has_failed && is_read(context.quorum, reading.done))
-            .then(|| Step::End(End::Exhausted { attempts, last: Some(last.clone()) }))
+        (attempts >= limit
+            && last.attempt == attempts
+            && has_failed
+            && is_read(context.quorum, reading.done))
+        .then(|| Step::End(End::Exhausted { attempts, last: Some(last.clone()) }))
     }
 
     fn decide(&mut self, reading: &Reading<'_>, is_retry: bool, context: Context) -> Step {
@@ -338,7 +366,9 @@ impl Job {
         }
         let limit = self.params.max_attempts;
         let unread = match is_read(context.quorum, reading.done) {
-            true => (limit.is_some() && !reading.is_counted(context.quorum)).then_some(reading.counts),
+            true => {
+                (limit.is_some() && !reading.is_counted(context.quorum)).then_some(reading.counts)
+            }
             false => Some(reading.done),
         };
         match unread {
@@ -357,16 +387,23 @@ impl Job {
         self.history = reading.history();
         self.expiries = reading.expiries(&self.keys, context.now);
         if !self.params.again && limit.is_some_and(|limit| attempts >= limit) {
-            let last = self.history.runs().iter().find(|run| run.period == self.params.period).cloned();
+            let last =
+                self.history.runs().iter().find(|run| run.period == self.params.period).cloned();
             let repair = reading.repair_count(&self.keys).into_iter().collect();
-            return self.send_before(Step::End(End::Exhausted { attempts, last }), repair, Until::Replied);
+            return self.send_before(
+                Step::End(End::Exhausted { attempts, last }),
+                repair,
+                Until::Replied,
+            );
         }
         self.run.serial = self.history.next_serial();
         self.run.attempt = attempts.saturating_add(1);
         self.run.started = context.wall;
         match limit {
             None => self.start(context),
-            Some(_) if context.validity.is_zero() => Step::End(End::StartUnrecorded(reading.counts.to_vec())),
+            Some(_) if context.validity.is_zero() => {
+                Step::End(End::StartUnrecorded(reading.counts.to_vec()))
+            }
             Some(_) => {
                 self.deadline = context.now.after(context.validity);
                 self.prepare_start(Duration::ZERO, context)
@@ -374,8 +411,8 @@ impl Job {
         }
     }
 
-    /// Begins counting an attempt of a job with an attempt limit. If the quorum depends on replicated groups, their
-    /// replicas must first have the lock.
+    /// Begins counting an attempt of a job with an attempt limit. If the quorum depends on
+    /// replicated groups, their replicas must first have the lock.
     fn prepare_start(&mut self, delay: Duration, context: Context) -> Step {
         let granted = vec![Reply::Granted; context.quorum.node_count()];
         match Replication::after_write(&self.keys.lock, &self.owner, &granted, context) {
@@ -414,13 +451,18 @@ impl Job {
         let replies = &replication.replies;
         let absent = nodes_where(replies, |reply| *reply == Reply::Absent);
         match (value, progress) {
-            (Value::Lock | Value::Count, _) if context.validity.is_zero() => self.relock(replies, context),
+            (Value::Lock | Value::Count, _) if context.validity.is_zero() => {
+                self.relock(replies, context)
+            }
             (_, Progress::Settling) => self.replicate(value, replication, SETTLING_PAUSE, context),
             (Value::Lock, Progress::Safe) => self.record_start(Duration::ZERO, context),
             (Value::Count, Progress::Safe) => self.start(context),
             (Value::Success, Progress::Safe) => Step::End(End::Finished { recorded: true }),
-            // Too many nodes lack the lock's key, so the lock was granted by a primary that has since been replaced.
-            (Value::Lock, _) if !context.quorum.is_reached_without(absent) => self.relock(replies, context),
+            // Too many nodes lack the lock's key, so the lock was granted by a primary that has
+            // since been replaced.
+            (Value::Lock, _) if !context.quorum.is_reached_without(absent) => {
+                self.relock(replies, context)
+            }
             (Value::Lock | Value::Count, Progress::Failed) => self.retry_start(replies, context),
             (Value::Success, Progress::Failed) => self.retry_success(context),
         }
@@ -442,18 +484,20 @@ impl Job {
         }
     }
 
-    /// Handles an attempt that could not be recorded. With replicated groups, the job reacquires the lock a few times,
-    /// since after a failover the new primary may grant it with the attempt still unused. Otherwise the job gives up.
+    /// Handles an attempt that could not be recorded. With replicated groups, the job reacquires
+    /// the lock a few times, since after a failover the new primary may grant it with the attempt
+    /// still unused. Otherwise the job gives up.
     fn relock(&mut self, replies: &[Reply], context: Context) -> Step {
-        if context.groups.is_empty() || self.relocks == MAX_RELOCKS || context.now >= self.wait_ends {
+        if context.groups.is_empty() || self.relocks == MAX_RELOCKS || context.now >= self.wait_ends
+        {
             return Step::End(End::StartUnrecorded(replies.to_vec()));
         }
         self.relocks += 1;
         Step::Lock
     }
 
-    /// Starts the work without waiting for any write. With an attempt limit, a quorum has already confirmed the count.
-    /// Without a limit, the count only serves the history and is sent here.
+    /// Starts the work without waiting for any write. With an attempt limit, a quorum has already
+    /// confirmed the count. Without a limit, the count only serves the history and is sent here.
     fn start(&mut self, context: Context) -> Step {
         let count = self.params.max_attempts.is_none().then(|| self.count(context));
         let calls = self.under_lock(count.into_iter().chain([self.log(context)]), context);
@@ -483,15 +527,15 @@ impl Job {
         Step::Send(Batch { delay: Duration::ZERO, calls, until })
     }
 
-    /// Returns the calls only while the lock is valid. Once it has ended, they could overwrite the next holder's
-    /// records.
+    /// Returns the calls only while the lock is valid. Once it has ended, they could overwrite the
+    /// next holder's records.
     fn under_lock(&self, calls: impl IntoIterator<Item = Call>, context: Context) -> Vec<Call> {
         calls.into_iter().filter(|_| !context.validity.is_zero()).collect()
     }
 
-    /// The call that writes the attempt count. With an attempt limit, a late write must not lower the count, so a
-    /// script is used that only raises it. Jobs without a limit use a plain write, so that they work on servers without
-    /// scripts.
+    /// The call that writes the attempt count. With an attempt limit, a late write must not lower
+    /// the count, so a script is used that only raises it. Jobs without a limit use a plain write,
+    /// so that they work on servers without scripts.
     fn count(&self, context: Context) -> Call {
         let count = self.run.attempt;
         let ttl = self.params.retention;
@@ -506,8 +550,9 @@ impl Job {
         self.write(&self.keys.history, &self.history.encode_with(&self.run), context)
     }
 
-    /// Returns the call that writes a record. Its TTL is the longest of the retention, the record's current TTL and the
-    /// TTL of the period's attempt count. So a rerun with a shorter retention keeps the retention of the first attempt.
+    /// Returns the call that writes a record. Its TTL is the longest of the retention, the record's
+    /// current TTL and the TTL of the period's attempt count. So a rerun with a shorter retention
+    /// keeps the retention of the first attempt.
     fn write(&self, key: &Key, value: &str, context: Context) -> Call {
         let expiries =
             self.expiries.iter().filter(|(record, _)| [key, &self.keys.attempts].contains(&record));

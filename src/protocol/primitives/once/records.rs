@@ -13,8 +13,8 @@ use crate::protocol::primitives::nodes_where;
 /// The longest period id, in bytes.
 pub const MAX_PERIOD: usize = 128;
 
-/// The key of a period's success record. The record's existence alone marks the period as done, whatever its value,
-/// because older client versions store just `1`.
+/// The key of a period's success record. The record's existence alone marks the period as done,
+/// whatever its value, because older client versions store just `1`.
 pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
     period_key(key, prefix, period, DONE_SUFFIX)
 }
@@ -24,8 +24,8 @@ pub fn history_key(key: &Key, prefix: &[u8]) -> Key {
     auxiliary_key(key, prefix, HISTORY_SUFFIX)
 }
 
-/// The key of one of a period's records. The period ID is hex-encoded, so that different pairs of lock name and ID
-/// never give the same key.
+/// The key of one of a period's records. The period ID is hex-encoded, so that different pairs of
+/// lock name and ID never give the same key.
 fn period_key(key: &Key, prefix: &[u8], period: &[u8], suffix: &[u8]) -> Key {
     auxiliary_key(key, prefix, &[b":", hex(period).as_bytes(), suffix].concat())
 }
@@ -57,7 +57,8 @@ impl Keys {
         }
     }
 
-    /// Returns the calls that read all of the period's records and their TTLs. [`Reading::new`] interprets the replies.
+    /// Returns the calls that read all of the period's records and their TTLs. [`Reading::new`]
+    /// interprets the replies.
     pub(super) fn read(&self, nodes: NodeSet) -> Vec<Call> {
         let requests = [
             (&self.done, Auxiliary::ReadRecord),
@@ -106,7 +107,9 @@ pub fn is_recorded(quorum: Quorum, replies: &[Reply]) -> bool {
 
 /// Whether a quorum has replied to a read, with or without a record.
 pub fn is_read(quorum: Quorum, replies: &[Reply]) -> bool {
-    quorum.is_reached_by(nodes_where(replies, |reply| *reply == Reply::Absent || stored(reply).is_some()))
+    quorum.is_reached_by(nodes_where(replies, |reply| {
+        *reply == Reply::Absent || stored(reply).is_some()
+    }))
 }
 
 /// The latest successful run in the replies to a read of the success record.
@@ -157,15 +160,20 @@ impl<'a> Reading<'a> {
 
     /// For each of the job's records that exists, the time at which its longest-lived copy expires.
     pub(super) fn expiries(&self, keys: &Keys, now: Instant) -> Vec<(Key, Instant)> {
-        let ttl = |reply: &Reply| if let Reply::Data(Data::Ttl(ttl)) = reply { Some(*ttl) } else { None };
+        let ttl =
+            |reply: &Reply| if let Reply::Data(Data::Ttl(ttl)) = reply { Some(*ttl) } else { None };
         let expiry = |(key, replies): (&Key, &[Reply])| {
             let longest = replies.iter().filter_map(ttl).max()?;
             Some((key.clone(), now.after(longest.min(Retention::LONGEST))))
         };
-        [(&keys.done, self.done_ttls), (&keys.attempts, self.count_ttls), (&keys.history, self.history_ttls)]
-            .into_iter()
-            .filter_map(expiry)
-            .collect()
+        [
+            (&keys.done, self.done_ttls),
+            (&keys.attempts, self.count_ttls),
+            (&keys.history, self.history_ttls),
+        ]
+        .into_iter()
+        .filter_map(expiry)
+        .collect()
     }
 
     /// The call that copies the success record to the nodes that lack it.
@@ -181,16 +189,20 @@ impl<'a> Reading<'a> {
     /// The call that copies the highest attempt count to the nodes that have a lower one.
     pub(super) fn repair_count(&self, keys: &Keys) -> Option<Call> {
         let highest = self.attempts();
-        let nodes = nodes_where(self.counts, |reply| count(reply).is_some_and(|count| count < highest));
-        let copies =
-            self.counts.iter().zip(self.count_ttls).filter(|(reply, _)| count(reply) == Some(highest));
+        let nodes =
+            nodes_where(self.counts, |reply| count(reply).is_some_and(|count| count < highest));
+        let copies = self
+            .counts
+            .iter()
+            .zip(self.count_ttls)
+            .filter(|(reply, _)| count(reply) == Some(highest));
         let ttl = copies.filter_map(|(_, ttl)| self.left(ttl)).max_by_key(|ttl| ttl.duration())?;
         let request = Auxiliary::RaiseCount { count: highest, ttl };
         (!nodes.is_empty()).then(|| Call { nodes, key: keys.attempts.clone(), request })
     }
 
-    /// The TTL for a copy of a record, given the reply with the original's TTL. The copy expires with the original: if
-    /// copies got the full retention, they could renew each other forever.
+    /// The TTL for a copy of a record, given the reply with the original's TTL. The copy expires
+    /// with the original: if copies got the full retention, they could renew each other forever.
     fn left(&self, reply: &Reply) -> Option<Ttl> {
         let Reply::Data(Data::Ttl(ttl)) = reply else { return None };
         let millis = u64::try_from(ttl.saturating_sub(self.age).as_millis()).ok()?;

@@ -1,9 +1,10 @@
 //! When a job's record on a replicated group is safe from a failover.
 //!
-//! A record is safe once every replica has it. A missing replica may be down, or it may just have been promoted. The
-//! primary cannot tell which, and in a planned failover it keeps its other replicas for a while. So with a replica
-//! missing, a record counts only if a majority still follows the primary after a *settling time*. A failover would have
-//! taken that majority away by then.
+//! A record is safe once every replica has it. A missing replica may be down, or it may just have
+//! been promoted. The primary cannot tell which, and in a planned failover it keeps its other
+//! replicas for a while. So with a replica missing, a record counts only if a majority still
+//! follows the primary after a *settling time*. A failover would have taken that majority away by
+//! then.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +15,12 @@ use crate::protocol::lock::message::{Auxiliary, Data, Key, Reply};
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::primitives::nodes_where;
 
-/// How long a majority must keep following the primary if one replica is missing. Sentinel reconfigures the next
-/// replica about a second after a promotion.
+/// How long a majority must keep following the primary if one replica is missing. Sentinel
+/// reconfigures the next replica about a second after a promotion.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
-/// The additional settling time for each further missing replica. Sentinel reconfigures the replicas one at a time, and
-/// Redis delays each replica's full synchronisation by 5 s.
+/// The additional settling time for each further missing replica. Sentinel reconfigures the
+/// replicas one at a time, and Redis delays each replica's full synchronisation by 5 s.
 const SETTLING_TIME_PER_REPLICA: Duration = Duration::from_secs(8);
 
 /// What a primary reports about its replicas after a `WAIT`.
@@ -33,8 +34,8 @@ pub struct Acks {
     pub syncs: u64,
 }
 
-/// Decides from successive [`Acks`] whether a write to a primary would survive a failover. It tracks one connection,
-/// and must be replaced on a reconnect.
+/// Decides from successive [`Acks`] whether a write to a primary would survive a failover. It
+/// tracks one connection, and must be replaced on a reconnect.
 #[derive(Clone, Copy, Debug)]
 pub struct Followers {
     confirm: u64,
@@ -43,30 +44,34 @@ pub struct Followers {
 }
 
 impl Followers {
-    /// `confirm` is the option of that name in the node's address. It implies a group with up to 2 × `confirm`
-    /// replicas.
+    /// `confirm` is the option of that name in the node's address. It implies a group with up to 2
+    /// × `confirm` replicas.
     pub fn new(confirm: u8) -> Self {
         Self { confirm: confirm.into(), last: None }
     }
 
-    /// Turns the primary's report on its replicas into the reply to [`Auxiliary::AwaitReplicas`]. The caller has
-    /// checked that the key has the expected value.
+    /// Turns the primary's report on its replicas into the reply to [`Auxiliary::AwaitReplicas`].
+    /// The caller has checked that the key has the expected value.
     pub fn handle_acks(&mut self, report: Acks, sent: Instant, received: Instant) -> Reply {
-        let since = self.last.filter(|(last, _)| *last == report).map_or(received, |(_, since)| since);
+        let since =
+            self.last.filter(|(last, _)| *last == report).map_or(received, |(_, since)| since);
         self.last = Some((report, since));
         let Acks { acks, replicas, .. } = report;
         if acks < self.confirm {
             let message = format!(
-                "{acks} of the {} required replicas acknowledged the record, so a replica is slow or missing",
+                "{acks} of the {} required replicas acknowledged the record, so a replica is slow \
+                 or missing",
                 self.confirm
             );
             return Reply::Refused(message.into());
         }
         let missing = replicas.max(2 * self.confirm).saturating_sub(acks);
         let Some(further) = missing.checked_sub(1) else { return Reply::Granted };
-        let further = SETTLING_TIME_PER_REPLICA.saturating_mul(further.try_into().unwrap_or(u32::MAX));
+        let further =
+            SETTLING_TIME_PER_REPLICA.saturating_mul(further.try_into().unwrap_or(u32::MAX));
         let settling_time = SETTLING_TIME.saturating_add(further);
-        // If the set of replicas has already been stable for the settling time, this write need not wait for it again.
+        // If the set of replicas has already been stable for the settling time, this write need not
+        // wait for it again.
         match sent >= since.after(settling_time) {
             true => Reply::Granted,
             false => Reply::Data(Data::PartlyReplicated(settling_time)),
@@ -78,13 +83,14 @@ impl Followers {
 pub(super) enum Progress {
     /// The value would survive a failover on a quorum of the nodes.
     Safe,
-    /// A replica is missing. The value counts as replicated once the settling time has passed without a failover.
+    /// A replica is missing. The value counts as replicated once the settling time has passed
+    /// without a failover.
     Settling,
     Failed,
 }
 
-/// Tracks whether a written value would survive a failover on a quorum of the nodes. Only nodes that are replicated
-/// groups have to be asked.
+/// Tracks whether a written value would survive a failover on a quorum of the nodes. Only nodes
+/// that are replicated groups have to be asked.
 #[derive(Clone, Debug)]
 pub(super) struct Replication {
     key: Key,
@@ -93,15 +99,22 @@ pub(super) struct Replication {
     pending: NodeSet,
     /// For each group with a missing replica: since when a majority of the group has had the value.
     settling_since: BTreeMap<usize, Instant>,
-    /// Each node's latest reply. A grant means that the value would survive a failover of that node.
+    /// Each node's latest reply. A grant means that the value would survive a failover of that
+    /// node.
     pub(super) replies: Vec<Reply>,
 }
 
 impl Replication {
-    /// Starts the wait for replicas, given the `replies` to a write. Returns `None` if the independent servers that
-    /// confirmed the write already form a quorum.
-    pub(super) fn after_write(key: &Key, value: &[u8], replies: &[Reply], context: Context) -> Option<Self> {
-        let is_safe = context.quorum.is_reached_by(nodes_where(replies, Reply::is_granted) - context.groups);
+    /// Starts the wait for replicas, given the `replies` to a write. Returns `None` if the
+    /// independent servers that confirmed the write already form a quorum.
+    pub(super) fn after_write(
+        key: &Key,
+        value: &[u8],
+        replies: &[Reply],
+        context: Context,
+    ) -> Option<Self> {
+        let is_safe =
+            context.quorum.is_reached_by(nodes_where(replies, Reply::is_granted) - context.groups);
         (!is_safe).then(|| Self {
             key: key.clone(),
             value: value.into(),
@@ -117,7 +130,12 @@ impl Replication {
     }
 
     /// Processes the replies to [`Replication::call`]. The call was sent no earlier than `sent`.
-    pub(super) fn handle_replies(&mut self, replies: &[Reply], sent: Instant, context: Context) -> Progress {
+    pub(super) fn handle_replies(
+        &mut self,
+        replies: &[Reply],
+        sent: Instant,
+        context: Context,
+    ) -> Progress {
         let mut settling = NodeSet::EMPTY;
         for (index, (latest, reply)) in self.replies.iter_mut().zip(replies).enumerate() {
             let node = NodeId::new(index);
@@ -127,7 +145,9 @@ impl Replication {
             *latest = reply.clone();
             let since = self.settling_since.remove(&index).unwrap_or(context.now);
             match reply {
-                Reply::Data(Data::PartlyReplicated(settling_time)) if sent < since.after(*settling_time) => {
+                Reply::Data(Data::PartlyReplicated(settling_time))
+                    if sent < since.after(*settling_time) =>
+                {
                     self.settling_since.insert(index, since);
                     settling.insert(node);
                 }
@@ -140,7 +160,10 @@ impl Replication {
         }
         if is_recorded(context.quorum, &self.replies) {
             Progress::Safe
-        } else if context.quorum.is_reached_by(nodes_where(&self.replies, Reply::is_granted) | settling) {
+        } else if context
+            .quorum
+            .is_reached_by(nodes_where(&self.replies, Reply::is_granted) | settling)
+        {
             Progress::Settling
         } else {
             Progress::Failed
@@ -173,7 +196,11 @@ mod tests {
     #[test]
     fn each_further_missing_replica_lengthens_the_settling_time() {
         let now = Instant::default();
-        let reply = Followers::new(2).handle_acks(Acks { acks: 2, replicas: 2, syncs: 4 }, now, now);
-        assert_eq!(reply, Reply::Data(Data::PartlyReplicated(SETTLING_TIME + SETTLING_TIME_PER_REPLICA)));
+        let reply =
+            Followers::new(2).handle_acks(Acks { acks: 2, replicas: 2, syncs: 4 }, now, now);
+        assert_eq!(
+            reply,
+            Reply::Data(Data::PartlyReplicated(SETTLING_TIME + SETTLING_TIME_PER_REPLICA))
+        );
     }
 }

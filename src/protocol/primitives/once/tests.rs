@@ -49,7 +49,13 @@ fn partly_replicated() -> Reply {
 }
 
 fn run(serial: u64, period: &str, attempt: u32, result: Option<Result<(), String>>) -> Run {
-    Run { serial, period: period.into(), attempt, ended: result.map(|result| (1, result)), ..Run::default() }
+    Run {
+        serial,
+        period: period.into(),
+        attempt,
+        ended: result.map(|result| (1, result)),
+        ..Run::default()
+    }
 }
 
 /// The positions of the records among the calls of a read. Each is followed by its TTL.
@@ -66,7 +72,8 @@ fn stored<const N: usize>(found: [(usize, Vec<Reply>); N]) -> Vec<Vec<Reply>> {
     replies
 }
 
-/// A job with its current step. Time passes only in the pauses that the job asks for, and in [`Caller::wait`].
+/// A job with its current step. Time passes only in the pauses that the job asks for, and in
+/// [`Caller::wait`].
 struct Caller {
     job: Job,
     context: Context,
@@ -155,10 +162,12 @@ impl Caller {
         self.reply(&[all(Reply::Granted)])
     }
 
-    /// Gives every batch the same replies until the job takes another step. Returns how long that took.
+    /// Gives every batch the same replies until the job takes another step. Returns how long that
+    /// took.
     fn repeat(&mut self, replies: &[Reply]) -> Duration {
         let started = self.context.now;
-        let has_ended = (0..1_000).any(|_| !matches!(self.reply(&[replies.to_vec()]), Step::Send(_)));
+        let has_ended =
+            (0..1_000).any(|_| !matches!(self.reply(&[replies.to_vec()]), Step::Send(_)));
         assert!(has_ended, "the job retries forever");
         self.context.now.since(started)
     }
@@ -176,16 +185,27 @@ fn a_due_period_runs_under_the_lock_and_records_its_success() {
     let earlier = run(4, "p", 2, None);
     caller.reply(&stored([(COUNT, all(record("2"))), (HISTORY, one(record(&earlier.encode())))]));
     assert_eq!(caller.calls(), ["write count", "write history"]);
-    assert_eq!((caller.written(0), caller.batch().until), ((&b"3"[..], ms(RETENTION)), Until::Sent));
+    assert_eq!(
+        (caller.written(0), caller.batch().until),
+        ((&b"3"[..], ms(RETENTION)), Until::Sent)
+    );
     assert_eq!((caller.reply(&[]), caller.job.attempt()), (Step::Start, 3));
 
     caller.context.wall = 9;
     caller.finish(Ok(()));
     assert_eq!(caller.calls(), ["write success", "write history"]);
     let ended = Some((9, Ok(())));
-    let expected =
-        Run { runner: "me".into(), utc_offset: Some(60), started: 7, ended, ..run(5, "p", 3, None) };
-    assert_eq!([0, 1].map(|call| Run::decode(caller.written(call).0).unwrap()), [expected.clone(), expected]);
+    let expected = Run {
+        runner: "me".into(),
+        utc_offset: Some(60),
+        started: 7,
+        ended,
+        ..run(5, "p", 3, None)
+    };
+    assert_eq!(
+        [0, 1].map(|call| Run::decode(caller.written(call).0).unwrap()),
+        [expected.clone(), expected]
+    );
     assert_eq!(caller.grant(), Step::End(End::Finished { recorded: true }));
     assert!(!caller.job.met_failover());
 }
@@ -212,7 +232,10 @@ fn one_success_record_proves_a_period_done_but_only_a_quorum_proves_it_due() {
 #[test]
 fn the_latest_successful_run_is_reported() {
     let [first, second] = [1, 2].map(|started| Run { started, ..Run::default() });
-    assert_eq!(success(&[record(&second.encode()), record(&first.encode()), record("1")]), Some(second));
+    assert_eq!(
+        success(&[record(&second.encode()), record(&first.encode()), record("1")]),
+        Some(second)
+    );
 }
 
 /// The read took 10 ms, so the longest-lived original may have that much less time left.
@@ -246,13 +269,19 @@ fn a_rerun_ignores_an_earlier_success_and_the_attempt_limit() {
     assert_eq!(caller.step, Step::Lock);
     caller.lock();
     caller.reply(&stored([(DONE, all(record("1"))), (COUNT, all(record("1")))]));
-    assert_eq!(caller.batch().calls[0].request, Auxiliary::RaiseCount { count: 2, ttl: ttl(RETENTION) });
+    assert_eq!(
+        caller.batch().calls[0].request,
+        Auxiliary::RaiseCount { count: 2, ttl: ttl(RETENTION) }
+    );
 }
 
 #[test]
 fn a_write_keeps_the_ttl_of_its_record_and_of_the_attempt_count() {
     let mut caller = Caller::locked(params(None), SERVERS);
-    caller.reply(&stored([(COUNT + 1, one(expires_in(100_000))), (HISTORY + 1, one(expires_in(200_000)))]));
+    caller.reply(&stored([
+        (COUNT + 1, one(expires_in(100_000))),
+        (HISTORY + 1, one(expires_in(200_000))),
+    ]));
     caller.wait(ms(1_000));
     caller.finish(Ok(()));
     assert_eq!([0, 1].map(|call| caller.written(call).1), [ms(99_000), ms(199_000)]);
@@ -291,7 +320,10 @@ fn an_exhausted_period_does_not_run_and_its_count_is_copied_to_nodes_with_a_lowe
 
     let mut caller = read(vec![record("1"), record("2"), record("2")]);
     let request = Auxiliary::RaiseCount { count: 2, ttl: ttl(500) };
-    assert_eq!(caller.batch().calls, [Call { nodes: NodeSet::first(1), key: keys().attempts, request }]);
+    assert_eq!(
+        caller.batch().calls,
+        [Call { nodes: NodeSet::first(1), key: keys().attempts, request }]
+    );
     assert_eq!(caller.grant(), exhausted);
 }
 
@@ -301,7 +333,13 @@ fn without_the_lock_a_period_is_exhausted_only_once_its_last_attempt_is_over() {
     let absent = || all(Reply::Absent);
     for (what, count, runs, done, is_exhausted) in [
         ("it failed", "2", vec![failed(2)], absent(), true),
-        ("a later run started", "2", vec![run(1, "p", 2, None), run(2, "q", 1, None)], absent(), true),
+        (
+            "a later run started",
+            "2",
+            vec![run(1, "p", 2, None), run(2, "q", 1, None)],
+            absent(),
+            true,
+        ),
         ("it is running", "2", vec![run(1, "p", 2, None)], absent(), false),
         ("it succeeded", "2", vec![run(1, "p", 2, Some(Ok(())))], absent(), false),
         ("the history lacks it", "2", vec![failed(1)], absent(), false),
@@ -311,9 +349,14 @@ fn without_the_lock_a_period_is_exhausted_only_once_its_last_attempt_is_over() {
         let mut caller = Caller::connected(params(Some(2)), SERVERS);
         caller.step = caller.job.handle_lock(None, caller.context);
         let history = runs.iter().map(|run| record(&run.encode())).collect();
-        let step = caller.reply(&stored([(DONE, done), (COUNT, all(record(count))), (HISTORY, history)]));
+        let step =
+            caller.reply(&stored([(DONE, done), (COUNT, all(record(count))), (HISTORY, history)]));
         let exhausted = End::Exhausted { attempts: 2, last: Some(runs[0].clone()) };
-        assert_eq!(step, Step::End(if is_exhausted { exhausted } else { End::InProgress }), "{what}");
+        assert_eq!(
+            step,
+            Step::End(if is_exhausted { exhausted } else { End::InProgress }),
+            "{what}"
+        );
     }
 }
 
@@ -336,7 +379,10 @@ fn a_limited_attempt_does_not_start_once_the_lock_has_ended() {
     for replies in [all(Reply::Granted), all(SILENT)] {
         let mut counting = Caller::due(Some(1), SERVERS);
         counting.context.validity = Duration::ZERO;
-        assert_eq!(counting.reply(std::slice::from_ref(&replies)), Step::End(End::StartUnrecorded(replies)));
+        assert_eq!(
+            counting.reply(std::slice::from_ref(&replies)),
+            Step::End(End::StartUnrecorded(replies))
+        );
     }
 }
 
@@ -391,7 +437,10 @@ fn recording_a_success_is_retried_while_the_lock_lasts_and_through_a_failover() 
 #[test]
 fn on_groups_the_replicas_get_the_lock_and_then_the_count_before_the_work_starts() {
     let mut caller = Caller::due(Some(1), GROUPS);
-    assert_eq!(caller.batch().calls[0].request, Auxiliary::AwaitReplicas { value: b"owner"[..].into() });
+    assert_eq!(
+        caller.batch().calls[0].request,
+        Auxiliary::AwaitReplicas { value: b"owner"[..].into() }
+    );
     for call in ["await lock", "raise count", "await count", "write history"] {
         assert_eq!(caller.calls(), [call]);
         caller.grant();
@@ -469,7 +518,10 @@ fn a_lock_from_replaced_primaries_is_acquired_again_a_limited_number_of_times() 
         caller.lock();
         caller.reply(&stored([]));
     }
-    assert_eq!(caller.reply(&[all(Reply::Absent)]), Step::End(End::StartUnrecorded(all(Reply::Absent))));
+    assert_eq!(
+        caller.reply(&[all(Reply::Absent)]),
+        Step::End(End::StartUnrecorded(all(Reply::Absent)))
+    );
 }
 
 #[test]

@@ -1,6 +1,8 @@
-//! Confirms on a majority the holder that a queue node shows, before a request gives up on its word.
+//! Confirms on a majority the holder that a queue node shows, before a request gives up on its
+//! word.
 //!
-//! An attempt could do that too. But it costs each node a write and an undo, and can take the key from a waiter.
+//! An attempt could do that too. But it costs each node a write and an undo, and can take the key
+//! from a waiter.
 
 use super::KeyRequest;
 use crate::protocol::lock::NodeSet;
@@ -10,7 +12,8 @@ use crate::protocol::request::Host;
 use crate::protocol::request::spec::{Role, Spec};
 
 impl KeyRequest {
-    /// A waiter reads the other nodes again. A single attempt has left the queue, and reads them beside its next poll.
+    /// A waiter reads the other nodes again. A single attempt has left the queue, and reads them
+    /// beside its next poll.
     pub(super) fn ask_again(&mut self, spec: &Spec, host: &mut impl Host) {
         self.has_asked_again = true;
         if let Some(queued) = &mut self.queued {
@@ -19,10 +22,11 @@ impl KeyRequest {
         }
     }
 
-    /// Reads the key on the nearest nodes that make a majority with the queue node. A request that asks again reads all nodes,
-    /// since a holder may lack the nearest.
+    /// Reads the key on the nearest nodes that make a majority with the queue node. A request that
+    /// asks again reads all nodes, since a holder may lack the nearest.
     pub(super) fn confirm_holder(&mut self, spec: &Spec, host: &mut impl Host) {
-        let Some(queued) = self.queued.as_mut().filter(|queued| queued.confirming_until.is_none()) else {
+        let Some(queued) = self.queued.as_mut().filter(|queued| queued.confirming_until.is_none())
+        else {
             return;
         };
         let quorum = spec.params.quorum;
@@ -44,7 +48,8 @@ impl KeyRequest {
             Role::Permit(semaphore) => semaphore.probe(),
             role => Operation::Inspect { key: role.queue().clone() },
         };
-        queued.confirming_until = Some(host.now().after(spec.params.timeouts.adapted(host.slowest()).reply));
+        queued.confirming_until =
+            Some(host.now().after(spec.params.timeouts.adapted(host.slowest()).reply));
         host.query(nodes - queue_node, operation);
     }
 

@@ -1,5 +1,5 @@
-//! What follows a failed round before the request waits or gives up: a retry after a split vote or a broken connection, or the
-//! search for a free slot.
+//! What follows a failed round before the request waits or gives up: a retry after a split vote or
+//! a broken connection, or the search for a free slot.
 
 use super::{Activity, KeyRequest, Start};
 use crate::protocol::lock::lease::Failure;
@@ -16,12 +16,17 @@ use crate::protocol::waiting::strategy::Failed;
 const SEARCH_ROUND_TRIPS: u32 = 3;
 
 impl KeyRequest {
-    /// A wait that is too short for a reply ends with an attempt, unless its claim has shown a holder. Another slot may be free,
-    /// and a claim neither settles a split vote nor survives a broken connection.
+    /// A wait that is too short for a reply ends with an attempt, unless its claim has shown a
+    /// holder. Another slot may be free, and a claim neither settles a split vote nor survives a
+    /// broken connection.
     pub(super) fn handle_failed_claim(&mut self, failed: Failed, spec: &Spec, host: &impl Host) {
         let is_permit = matches!(spec.target, Target::Permit(_));
-        let is_held = !is_permit && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
-        if (spec.has_short_wait(host) || self.strategy.is_single()) && !is_held && !failed.is_final() {
+        let is_held =
+            !is_permit && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
+        if (spec.has_short_wait(host) || self.strategy.is_single())
+            && !is_held
+            && !failed.is_final()
+        {
             self.strategy.end_with_attempt(host.now());
             // It had the key on the queue's node, so it is the one to try again.
             self.split_retries = u8::from(!is_permit);
@@ -29,15 +34,23 @@ impl KeyRequest {
         self.strategy.handle_claim_failed(failed, host.now());
     }
 
-    /// Handles a failed attempt, also again with each late vote. Without time to queue, it first settles a split vote.
-    pub(super) fn handle_failed_attempt(&mut self, mut failed: Failed, spec: &Spec, host: &mut impl Host) {
+    /// Handles a failed attempt, also again with each late vote. Without time to queue, it first
+    /// settles a split vote.
+    pub(super) fn handle_failed_attempt(
+        &mut self,
+        mut failed: Failed,
+        spec: &Spec,
+        host: &mut impl Host,
+    ) {
         let now = host.now();
         let began = failed.round.started();
-        let until =
-            began.after(spec.params.timeouts.adapted(host.slowest()).of_round(Some(failed.at.since(began))));
+        let until = began.after(
+            spec.params.timeouts.adapted(host.slowest()).of_round(Some(failed.at.since(began))),
+        );
         let is_last = spec.wait.deadline(self.strategy.started()) <= until;
-        let may_retry =
-            is_last && self.start != Start::Following && self.split_retries < host.max_split_retries();
+        let may_retry = is_last
+            && self.start != Start::Following
+            && self.split_retries < host.max_split_retries();
         let may_be_split = failed.failure == Failure::Contended && !failed.is_final();
         let Some(lease) = host.lease(self.index).filter(|_| may_retry && may_be_split) else {
             return self.repeat_or_wait(failed, spec, host);
@@ -47,14 +60,20 @@ impl KeyRequest {
         let ranked = ranks.as_slice().iter().copied().chain(spec.params.quorum.all());
         let voters = voters(&failed.round, host);
         let round_trip = host.slowest().smoothed().unwrap_or_default();
-        match split_vote::judge(&failed.round, ranked, voters, now < until, self.has_split_the_vote()) {
+        match split_vote::judge(
+            &failed.round,
+            ranked,
+            voters,
+            now < until,
+            self.has_split_the_vote(),
+        ) {
             Verdict::CheckRivals(rivals) if !self.strategy.would_queue(now) => {
                 let until = now.after(split_vote::time_for_undo(round_trip));
                 self.activity = Activity::AwaitingUndos { failed: Box::new(failed), rivals, until };
             }
-            // The key's owner may have asked for all keys at once, as waiting requests and releases before 0.1.6 do. It has then
-            // lost the first key to this request, and its undo is under way. The first retry has no pause, which would
-            // keep the first key from others.
+            // The key's owner may have asked for all keys at once, as waiting requests and releases
+            // before 0.1.6 do. It has then lost the first key to this request, and its undo is
+            // under way. The first retry has no pause, which would keep the first key from others.
             Verdict::GiveUp
                 if self.index > 0 && !self.has_split_the_vote() && spec.is_multi_key_try(host) =>
             {
@@ -70,13 +89,18 @@ impl KeyRequest {
 
     pub(super) fn pause_after_split(&mut self, spec: &Spec, host: &mut impl Host) {
         let round_trip = host.slowest().smoothed().unwrap_or_default();
-        let mut until = host.now().after(split_vote::pause(self.split_retries, round_trip, host.random()));
+        let mut until =
+            host.now().after(split_vote::pause(self.split_retries, round_trip, host.random()));
         self.split_retries += 1;
         if self.split_retries == host.max_split_retries() {
             // A rival that has yet to learn of a hung node keeps its keys for a reply timeout.
             let timeout = spec.params.timeouts.adapted(host.slowest()).reply;
-            until = until
-                .max(self.strategy.started().after(timeout).after(2 * split_vote::time_for_undo(round_trip)));
+            until = until.max(
+                self.strategy
+                    .started()
+                    .after(timeout)
+                    .after(2 * split_vote::time_for_undo(round_trip)),
+            );
         }
         self.activity = Activity::PausingAfterSplit { until };
     }
@@ -91,12 +115,17 @@ impl KeyRequest {
         let Some(key) = host.lease(self.index).map(|lease| lease.key().clone()) else { return };
         host.query(rivals, Operation::Inspect { key });
         let took = failed.at.since(failed.round.started());
-        let until = host.now().after(spec.params.timeouts.adapted(host.slowest()).of_round(Some(took)));
+        let until =
+            host.now().after(spec.params.timeouts.adapted(host.slowest()).of_round(Some(took)));
         self.activity = Activity::CheckingRivals { failed, until };
     }
 
     /// Call this when the lease has had replies, but no event.
-    pub(in crate::protocol::request) fn handle_late_votes(&mut self, spec: &Spec, host: &mut impl Host) {
+    pub(in crate::protocol::request) fn handle_late_votes(
+        &mut self,
+        spec: &Spec,
+        host: &mut impl Host,
+    ) {
         if let Activity::AwaitingVotes { failed, .. } = &self.activity {
             let failed = Failed::clone(failed);
             self.activity = Activity::Idle;
@@ -107,7 +136,8 @@ impl KeyRequest {
         }
     }
 
-    /// Whether a failed attempt for a following key may have met only rivals that then failed on an earlier key.
+    /// Whether a failed attempt for a following key may have met only rivals that then failed on an
+    /// earlier key.
     pub(in crate::protocol::request) fn deserves_own_attempt(&self, host: &impl Host) -> bool {
         let Some(lease) = host.lease(self.index).filter(|_| self.start == Start::Following) else {
             return false;
@@ -116,11 +146,12 @@ impl KeyRequest {
             && !split_vote::is_plainly_held(lease.round(), voters(lease.round(), host))
     }
 
-    /// Repeats a failed attempt at once if it failed only on broken connections, or if another semaphore slot may be free.
-    /// Otherwise the strategy decides how to wait.
+    /// Repeats a failed attempt at once if it failed only on broken connections, or if another
+    /// semaphore slot may be free. Otherwise the strategy decides how to wait.
     pub(super) fn repeat_or_wait(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
-        match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
+        match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now)
+        {
             Retry::Now => return,
             // A quorum that has replied needs no silent node to tell that there is a rival.
             Retry::CheckAt(check_at) if failed.failure != Failure::Contended => {
@@ -129,7 +160,8 @@ impl KeyRequest {
             }
             Retry::CheckAt(_) | Retry::No => {}
         }
-        if let (Role::Permit(semaphore), Failure::Contended) = (spec.target.role(self.index), failed.failure)
+        if let (Role::Permit(semaphore), Failure::Contended) =
+            (spec.target.role(self.index), failed.failure)
         {
             match &self.candidates {
                 None if self.probes(semaphore, now) => {
@@ -151,7 +183,8 @@ impl KeyRequest {
         spec: &Spec,
         host: &mut impl Host,
     ) {
-        match (std::mem::replace(&mut self.activity, Activity::Idle), spec.target.role(self.index)) {
+        match (std::mem::replace(&mut self.activity, Activity::Idle), spec.target.role(self.index))
+        {
             (Activity::CheckingRivals { failed, .. }, _)
                 if split_vote::has_living_rival(&failed.round, replies) =>
             {
@@ -160,7 +193,8 @@ impl KeyRequest {
             (Activity::CheckingRivals { .. }, _) => self.pause_after_split(spec, host),
             (Activity::AskingQueue { .. }, _) => self.handle_queue_probe(replies),
             (Activity::Probing(failed), Role::Permit(semaphore)) => {
-                let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
+                let candidates =
+                    semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
                 if candidates.is_empty() {
                     self.strategy.handle_failure(*failed, host.random(), host.now());
                 } else {
@@ -175,15 +209,15 @@ impl KeyRequest {
         self.advance(spec, host);
     }
 
-    /// Whether to ask the nodes which semaphore slots are free after a failed attempt. That is unnecessary if the
-    /// request is going to queue.
+    /// Whether to ask the nodes which semaphore slots are free after a failed attempt. That is
+    /// unnecessary if the request is going to queue.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
         let has_time = self.strategy.is_first_attempt() || !self.strategy.is_overdue(now);
         semaphore.slots().len() > 1 && !self.strategy.would_queue(now) && has_time
     }
 
-    /// The search for a free slot ends with the wait. A wait that is too short for a search counts as none, so that it is
-    /// never less successful.
+    /// The search for a free slot ends with the wait. A wait that is too short for a search counts
+    /// as none, so that it is never less successful.
     fn may_search(&self, host: &impl Host) -> bool {
         let wait = self.deadline().since(self.strategy.started());
         let is_short = wait <= SEARCH_ROUND_TRIPS * host.slowest().smoothed().unwrap_or_default();
@@ -191,7 +225,8 @@ impl KeyRequest {
     }
 }
 
-/// The nodes whose grants would have counted in this round. A reply still counts after its connection has ended.
+/// The nodes whose grants would have counted in this round. A reply still counts after its
+/// connection has ended.
 fn voters(round: &Round, host: &impl Host) -> NodeSet {
     let may_vote =
         |node: &_| host.eligibility(*node).is_none_or(|it| it.objection(round.started()).is_none());

@@ -1,5 +1,5 @@
-//! Acquires one of a request's keys. The key's [`WaitStrategy`] decides whether to attempt, queue or back off, and this
-//! module carries that out.
+//! Acquires one of a request's keys. The key's [`WaitStrategy`] decides whether to attempt, queue
+//! or back off, and this module carries that out.
 
 mod confirmation;
 mod failures;
@@ -15,7 +15,9 @@ use crate::protocol::lock::{Instant, NodeSet};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::waiting::signal::Signals;
-use crate::protocol::waiting::strategy::{Availability, End, Failed, Rules, Step, Wait, WaitStrategy};
+use crate::protocol::waiting::strategy::{
+    Availability, End, Failed, Rules, Step, Wait, WaitStrategy,
+};
 use crate::protocol::waiting::waiter::{Event as WaiterEvent, Waiter};
 
 /// The state of acquiring one lease.
@@ -34,17 +36,19 @@ pub(super) struct KeyRequest {
     bypasses_queue: bool,
     /// Boxed, because most requests never queue.
     queued: Option<Box<Queued>>,
-    /// The semaphore slots that the nodes reported as free and that have not been tried yet, the best candidate last.
-    /// `None` until the nodes have been asked.
+    /// The semaphore slots that the nodes reported as free and that have not been tried yet, the
+    /// best candidate last. `None` until the nodes have been asked.
     candidates: Option<Vec<u8>>,
 }
 
 /// How a request comes to acquire a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Start {
-    /// The request may wait for this key. It was `refused` if its caller knows of a holder or of other waiters.
+    /// The request may wait for this key. It was `refused` if its caller knows of a holder or of
+    /// other waiters.
     MayWait { refused: bool },
-    /// The request is a try that has given this key up for a possible waiter, and now asks the queue.
+    /// The request is a try that has given this key up for a possible waiter, and now asks the
+    /// queue.
     Yielded,
     /// One attempt for the first key that the request lacks, beside those for the following keys.
     Leading,
@@ -57,13 +61,14 @@ enum Activity {
     /// No attempt or query is in progress. [`WaitStrategy::step`] determines what happens next.
     Idle,
     Attempting,
-    /// The attempt failed, but could have reached a quorum with nodes that have stopped replying. Those nodes may
-    /// recover, so they are checked again at `check_at`.
+    /// The attempt failed, but could have reached a quorum with nodes that have stopped replying.
+    /// Those nodes may recover, so they are checked again at `check_at`.
     AwaitingNodes {
         failed: Box<Failed>,
         check_at: Instant,
     },
-    /// The attempt may have split the vote. The votes that are missing decide who tries again, unless they take until `until`.
+    /// The attempt may have split the vote. The votes that are missing decide who tries again,
+    /// unless they take until `until`.
     AwaitingVotes {
         failed: Box<Failed>,
         until: Instant,
@@ -72,7 +77,8 @@ enum Activity {
     PausingAfterSplit {
         until: Instant,
     },
-    /// The attempt has split the vote with `rivals` on better nodes. Those that are alive undo their keys by `until`.
+    /// The attempt has split the vote with `rivals` on better nodes. Those that are alive undo
+    /// their keys by `until`.
     AwaitingUndos {
         failed: Box<Failed>,
         rivals: NodeSet,
@@ -83,7 +89,8 @@ enum Activity {
         failed: Box<Failed>,
         until: Instant,
     },
-    /// The attempt found its semaphore slot taken, and the nodes are being asked which slots are free.
+    /// The attempt found its semaphore slot taken, and the nodes are being asked which slots are
+    /// free.
     Probing(Box<Failed>),
     Claiming,
     /// The try has its quorum, and awaits the queue node's vote.
@@ -102,8 +109,8 @@ enum Activity {
 }
 
 impl KeyRequest {
-    /// Starts acquiring lease `index`, for a request whose wait began at `started` and allows for a restart delay until
-    /// `delay_end`.
+    /// Starts acquiring lease `index`, for a request whose wait began at `started` and allows for a
+    /// restart delay until `delay_end`.
     pub(super) fn start(
         index: usize,
         start: Start,
@@ -114,7 +121,8 @@ impl KeyRequest {
     ) -> Self {
         let role = spec.target.role(index);
         let is_single = spec.wait.deadline_after(started, delay_end) <= host.now();
-        let is_crowded = |crowd: u32| spec.contended || host.attempts_in_flight(role.queue()) >= crowd;
+        let is_crowded =
+            |crowd: u32| spec.contended || host.attempts_in_flight(role.queue()) >= crowd;
         let contended = match (start, role) {
             (Start::Yielded, _) => true,
             // Concurrent readers do not contend with each other; they queue only behind a writer.
@@ -122,18 +130,20 @@ impl KeyRequest {
             (Start::MayWait { refused }, _) if refused || host.is_contended(role.queue()) => true,
             // Only waiters must not be overtaken.
             _ if is_single => false,
-            // Allow at least as many concurrent attempts as the semaphore has slots. They may all be free, and queueing
-            // costs far more than a direct attempt.
+            // Allow at least as many concurrent attempts as the semaphore has slots. They may all
+            // be free, and queueing costs far more than a direct attempt.
             (_, Role::Permit(semaphore)) => {
                 is_crowded(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32))
             }
             (_, Role::Lock(_) | Role::Gate(_)) => is_crowded(MAX_DIRECT_ATTEMPTS),
         };
-        let wait = if let Start::MayWait { .. } | Start::Yielded = start { spec.wait } else { Wait::No };
+        let wait =
+            if let Start::MayWait { .. } | Start::Yielded = start { spec.wait } else { Wait::No };
         let Spec { backoff, queues, .. } = *spec;
         // The host answers one query at a time, and that is the leading key's.
         let may_yield = queues && start != Start::Following && !matches!(role, Role::Reader { .. });
-        let rules = Rules { quorum: spec.params.quorum, wait, backoff, queues, contended, is_single };
+        let rules =
+            Rules { quorum: spec.params.quorum, wait, backoff, queues, contended, is_single };
         let mut request = Self {
             index,
             strategy: WaitStrategy::new(rules, started),
@@ -168,8 +178,8 @@ impl KeyRequest {
         matches!(self.activity, Activity::Attempting)
     }
 
-    /// Whether the request should try its following keys now. Their holder has probably released them together with this
-    /// one, or has split their votes too.
+    /// Whether the request should try its following keys now. Their holder has probably released
+    /// them together with this one, or has split their votes too.
     pub(super) fn needs_followers(&self) -> bool {
         match self.activity {
             Activity::Claiming => true,
@@ -199,15 +209,21 @@ impl KeyRequest {
             && self.waiter().is_some_and(Waiter::awaits_first_poll)
     }
 
-    /// Whether a pause between two attempts is over, by its time or because silent nodes reply again.
+    /// Whether a pause between two attempts is over, by its time or because silent nodes reply
+    /// again.
     pub(super) fn ends_backoff(&self, spec: &Spec, host: &impl Host, now: Instant) -> bool {
         match (&self.activity, self.strategy.step()) {
             (Activity::Idle, Step::Sleep(until)) => until <= now,
             (Activity::AwaitingNodes { failed, check_at }, _) => {
                 let mut retries = self.retries;
                 *check_at <= now
-                    && retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now)
-                        == Retry::Now
+                    && retries.after(
+                        &failed.round,
+                        spec.params.quorum,
+                        spec.params.timeouts,
+                        host,
+                        now,
+                    ) == Retry::Now
             }
             _ => false,
         }
@@ -268,7 +284,9 @@ impl KeyRequest {
                 _,
             ) => Some(*until),
             (Activity::Idle, Step::Sleep(until)) => Some(until),
-            (Activity::Idle, Step::Queue { .. }) if self.awaits_first_poll() => self.waiter()?.poll_timeout(),
+            (Activity::Idle, Step::Queue { .. }) if self.awaits_first_poll() => {
+                self.waiter()?.poll_timeout()
+            }
             (Activity::Idle, Step::Queue { until }) => {
                 let Some(queued) = &self.queued else { return Some(until) };
                 let confirming_until =
@@ -286,8 +304,12 @@ impl KeyRequest {
         }
         match std::mem::replace(&mut self.activity, Activity::Idle) {
             Activity::AwaitingNodes { failed, .. } => self.repeat_or_wait(*failed, spec, host),
-            Activity::AwaitingVotes { failed, .. } => self.handle_failed_attempt(*failed, spec, host),
-            Activity::AwaitingUndos { failed, rivals, .. } => self.check_rivals(failed, rivals, spec, host),
+            Activity::AwaitingVotes { failed, .. } => {
+                self.handle_failed_attempt(*failed, spec, host)
+            }
+            Activity::AwaitingUndos { failed, rivals, .. } => {
+                self.check_rivals(failed, rivals, spec, host)
+            }
             Activity::CheckingRivals { .. } => self.pause_after_split(spec, host),
             Activity::PausingAfterSplit { .. } => {
                 let key = host.lease(self.index).map(|lease| lease.key().clone());
@@ -350,7 +372,8 @@ impl KeyRequest {
                 {
                     failed.failure = Failure::of(&failed.round);
                 }
-                // The round counts on its pending nodes, but a rival's key beside silent ones proves no holder.
+                // The round counts on its pending nodes, but a rival's key beside silent ones
+                // proves no holder.
                 let silent = failed.round.pending().filter(|node| !host.is_usable(*node)).collect();
                 if failed.failure == Failure::Contended
                     && !spec.params.quorum.is_reached_without(failed.round.failed() | silent)
@@ -369,8 +392,8 @@ impl KeyRequest {
         }
     }
 
-    /// Passes queue replies and signals to the waiter. Any that arrive while the waiter is claiming the key are
-    /// dropped, because the claim's result makes them obsolete.
+    /// Passes queue replies and signals to the waiter. Any that arrive while the waiter is claiming
+    /// the key are dropped, because the claim's result makes them obsolete.
     pub(super) fn handle_queue(
         &mut self,
         replies: impl IntoIterator<Item = Answer>,
@@ -387,15 +410,16 @@ impl KeyRequest {
         self.advance(spec, host);
     }
 
-    /// See [`Waiter::donate_turn`]. A single attempt has withdrawn its entry, which the node would take for its turn.
+    /// See [`Waiter::donate_turn`]. A single attempt has withdrawn its entry, which the node would
+    /// take for its turn.
     pub(super) fn donate_turn(&mut self, host: &mut impl Host) {
         if let Some(queued) = self.queued.as_mut().filter(|_| !self.strategy.is_single()) {
             queued.donate_turn(host);
         }
     }
 
-    /// Leaves the queue, if the request is in one. Returns the waiter's score, which restores its position in another
-    /// queue.
+    /// Leaves the queue, if the request is in one. Returns the waiter's score, which restores its
+    /// position in another queue.
     pub(super) fn leave_queue(&mut self, host: &mut impl Host) -> Option<u64> {
         self.queued.take()?.leave(host)
     }
@@ -407,10 +431,11 @@ impl KeyRequest {
             if step == Step::Fail {
                 self.donate_turn(host);
             }
-            // The waiter's reservation would block the key on the queue node. So a request that fails waits for the
-            // node to confirm the reservation's release, just as it does for the release of a failed attempt.
-            let is_releasing =
-                step == Step::Fail && self.queued.as_mut().is_some_and(|queued| queued.give_up(host));
+            // The waiter's reservation would block the key on the queue node. So a request that
+            // fails waits for the node to confirm the reservation's release, just as it does for
+            // the release of a failed attempt.
+            let is_releasing = step == Step::Fail
+                && self.queued.as_mut().is_some_and(|queued| queued.give_up(host));
             if !is_releasing && !matches!(step, Step::Queue { .. }) {
                 self.leave_queue(host);
             }
@@ -428,13 +453,15 @@ impl KeyRequest {
                     host.handle_event(RequestEvent::Availability(availability));
                     self.strategy.handle_availability(availability, host.random(), host.now());
                 }
-                // Keep the failed lease, so that the request can wait until its keys have been released.
+                // Keep the failed lease, so that the request can wait until its keys have been
+                // released.
                 Step::Fail => return,
             }
         }
     }
 
-    /// Starts one attempt to acquire the key, with a new owner value (rule 2). A semaphore's is for `slot`, if that is given.
+    /// Starts one attempt to acquire the key, with a new owner value (rule 2). A semaphore's is for
+    /// `slot`, if that is given.
     fn attempt(&mut self, asking: Asking, slot: Option<Key>, spec: &Spec, host: &mut impl Host) {
         let role = spec.target.role(self.index);
         let (key, kind) = match role {
@@ -443,7 +470,8 @@ impl KeyRequest {
             Role::Permit(semaphore) => {
                 let next = || {
                     let candidate = self.candidates.as_mut().and_then(Vec::pop);
-                    semaphore.slot(candidate.unwrap_or_else(|| semaphore.random_slot(host.random())))
+                    semaphore
+                        .slot(candidate.unwrap_or_else(|| semaphore.random_slot(host.random())))
                 };
                 (slot.unwrap_or_else(next), OwnerKind::Plain)
             }
@@ -472,7 +500,8 @@ impl KeyRequest {
         host.start_lease(self.index, lease, Some(role.queue()));
     }
 
-    /// Enters the queue if necessary, and handles the waiter's next event. Returns whether there was an event.
+    /// Enters the queue if necessary, and handles the waiter's next event. Returns whether there
+    /// was an event.
     fn advance_queue(&mut self, spec: &Spec, host: &mut impl Host) -> bool {
         let role = spec.target.role(self.index);
         let is_entering = self.queued.is_none();
@@ -493,7 +522,8 @@ impl KeyRequest {
         let has_time = host.now().after(spec.params.timeouts.reply) < self.strategy.deadline();
         match (queued.waiter.poll_event(), role) {
             (None, _) => {
-                // Beside the poll, so that a refusal takes one round trip. Only sending it has shown which node is the queue's.
+                // Beside the poll, so that a refusal takes one round trip. Only sending it has
+                // shown which node is the queue's.
                 if is_entering && self.strategy.is_single() {
                     self.confirm_holder(spec, host);
                 }
@@ -520,7 +550,8 @@ impl KeyRequest {
             {
                 let score = self.leave_queue(host);
                 let slot = semaphore.random_slot(host.random());
-                self.queued = Queued::for_slot(spec, role, &semaphore.slot(slot), score, host).map(Box::new);
+                self.queued =
+                    Queued::for_slot(spec, role, &semaphore.slot(slot), score, host).map(Box::new);
             }
             (Some(WaiterEvent::Unable(reply)), _) => {
                 host.handle_event(RequestEvent::QueueUnavailable(role.queue(), &reply));

@@ -1,14 +1,17 @@
 //! Whether a try that has won its quorum must yield to a waiter.
 //!
-//! A hand-over reserves the key on the queue node alone, so an attempt can win the other nodes until the waiter's claim arrives.
-//! A client that knows of waiters asks the queue instead of attempting. This covers a client that did not know yet.
+//! A hand-over reserves the key on the queue node alone, so an attempt can win the other nodes
+//! until the waiter's claim arrives. A client that knows of waiters asks the queue instead of
+//! attempting. This covers a client that did not know yet.
 //!
-//! Yielding has a price: other tries may have been refused by the keys that this one gives up. So it needs a sign of a real
-//! waiter, and the try keeps its keys while it asks. A key on the queue node is no such sign: it may be a dead client's, or
-//! another try's. If tries yielded to those, a tick or a stream of tries could end without a winner.
+//! Yielding has a price: other tries may have been refused by the keys that this one gives up. So
+//! it needs a sign of a real waiter, and the try keeps its keys while it asks. A key on the queue
+//! node is no such sign: it may be a dead client's, or another try's. If tries yielded to those, a
+//! tick or a stream of tries could end without a winner.
 //!
-//! A free key must not await more than a quorum, so two cases remain. A client without a [`Clue`] can overtake a waiter once,
-//! and a queue node that is much further away than a quorum is not awaited.
+//! A free key must not await more than a quorum, so two cases remain. A client without a [`Clue`]
+//! can overtake a waiter once, and a queue node that is much further away than a quorum is not
+//! awaited.
 
 use super::{Activity, KeyRequest};
 use crate::protocol::load::delay::slow_after;
@@ -41,9 +44,11 @@ impl KeyRequest {
         };
     }
 
-    /// The waiter that the reply suggests may be dead. The request finds that out when it asks the queue for the key.
+    /// The waiter that the reply suggests may be dead. The request finds that out when it asks the
+    /// queue for the key.
     pub(super) fn handle_queue_probe(&mut self, replies: &[Reply]) {
-        self.activity = if replies.contains(&Reply::Awaited) { Activity::Yielded } else { Activity::Held };
+        self.activity =
+            if replies.contains(&Reply::Awaited) { Activity::Yielded } else { Activity::Held };
     }
 
     fn judge_grant(&self, spec: &Spec, host: &impl Host) -> Next {

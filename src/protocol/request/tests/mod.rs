@@ -121,7 +121,9 @@ fn standing_aside(wait: Wait) -> Run {
     run.reply(|call, usual| {
         Some(if call.node.index() == 0 { usual } else { Reply::NotSent(NotSent::Suspect) })
     });
-    assert!(matches!(run.last_call().operation, Operation::HandOver { .. }) && run.asked().is_empty());
+    assert!(
+        matches!(run.last_call().operation, Operation::HandOver { .. }) && run.asked().is_empty()
+    );
     run.settle();
     run
 }
@@ -187,12 +189,15 @@ fn at_its_deadline_a_waiter_leaves_the_queue_and_reports_the_holder() {
     assert_eq!(run.timeout(), Some(at(500)));
 
     run.tick(at(500));
-    let Some(Outcome::Failed { end, .. }) = run.request.poll_outcome() else { panic!("not failed") };
+    let Some(Outcome::Failed { end, .. }) = run.request.poll_outcome() else {
+        panic!("not failed")
+    };
     assert_eq!((end.waited, end.holder.is_some()), (Some(ms(500)), true));
     assert_eq!((run.released(), run.client.listening), (vec!["a".into()], None));
 }
 
-/// The reservation would block the key on the queue node. A node that takes no calls is not waited for.
+/// The reservation would block the key on the queue node. A node that takes no calls is not waited
+/// for.
 #[test]
 fn a_waiter_that_fails_with_a_reservation_waits_for_its_release() {
     for is_reachable in [true, false] {
@@ -203,7 +208,9 @@ fn a_waiter_that_fails_with_a_reservation_waits_for_its_release() {
         run.client.suspect = NodeSet::first(usize::from(!is_reachable));
         run.reply(|call, _| (call.operation.name() == "set").then(busy));
         if is_reachable {
-            run.reply(|call, usual| (call.node.index() != 0 || call.operation.creates()).then_some(usual));
+            run.reply(|call, usual| {
+                (call.node.index() != 0 || call.operation.creates()).then_some(usual)
+            });
             assert_eq!((run.failure(), run.released()), (None, vec!["a".into()]));
             run.round_trip();
         }
@@ -261,13 +268,16 @@ fn without_a_usable_queue_a_request_retries_after_a_pause() {
 
 #[test]
 fn a_waiter_polls_with_the_clients_current_wake_up_mode() {
-    let mut run = Client { contended: vec!["a"], ..Client::new(&["a"]) }.start(lock(Wait::Unlimited));
+    let mut run =
+        Client { contended: vec!["a"], ..Client::new(&["a"]) }.start(lock(Wait::Unlimited));
     for hears in [true, false, true] {
         run.client.hears_wake_ups = hears;
         if run.client.calls.is_empty() {
             run.tick(run.timeout().unwrap());
         }
-        assert!(matches!(run.last_call().operation, Operation::Queue { polls, .. } if polls != hears));
+        assert!(
+            matches!(run.last_call().operation, Operation::Queue { polls, .. } if polls != hears)
+        );
         run.round_trip();
     }
 }
@@ -334,7 +344,10 @@ fn silent_nodes_are_waited_for_until_the_limit_of_the_round() {
     let silent = Client { suspect: NodeSet::first(2), ..Client::new(&[]) };
     let mut retries = Retries::default();
     for (now, next) in [(0, 1), (80, 90), (1_000, 1_050), (1_990, 2_000)] {
-        assert_eq!(retries.after(&round, quorum, ADAPTIVE, &silent, at(now)), Retry::CheckAt(at(next)));
+        assert_eq!(
+            retries.after(&round, quorum, ADAPTIVE, &silent, at(now)),
+            Retry::CheckAt(at(next))
+        );
     }
     assert_eq!(retries.after(&round, quorum, ADAPTIVE, &silent, at(2_000)), Retry::No);
     assert_eq!(retries.after(&round, quorum, Timeouts::fixed(ms(200)), &silent, at(0)), Retry::No);
@@ -371,7 +384,8 @@ fn a_key_on_groups_that_may_not_vote_is_not_reported_as_a_holder() {
 
 #[test]
 fn a_wait_that_ends_during_a_failover_reports_the_delay() {
-    for (from, failure) in [(at(9_000), Failure::TooYoung { until: at(9_000) }), (at(0), Failure::Contended)]
+    for (from, failure) in
+        [(at(9_000), Failure::TooYoung { until: at(9_000) }), (at(0), Failure::Contended)]
     {
         let mut run = waiting(lock(at_most(3_000)), &["a"]);
         run.client.eligibility = Eligibility::Confirmed { from, extends_from: at(0) };

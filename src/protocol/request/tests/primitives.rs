@@ -57,25 +57,29 @@ fn a_key_that_failed_without_a_holder_is_attempted_again_instead_of_queued_for()
 #[test]
 fn known_waiters_are_not_overtaken() {
     for wait in [Wait::No, Wait::Unlimited] {
-        let mut run = Client { contended: vec!["b"], ..Client::new(&["b"]) }.start(all("abc", wait));
+        let mut run =
+            Client { contended: vec!["b"], ..Client::new(&["b"]) }.start(all("abc", wait));
         assert_eq!(run.asked(), ["set a"]);
         run.round_trip();
         assert_eq!(run.asked()[0], "queue b");
     }
 }
 
-/// Each claim also tries the following keys, within a budget of two attempts per key. An acquired key adds two more,
-/// and a request that starts again gets a new budget.
+/// Each claim also tries the following keys, within a budget of two attempts per key. An acquired
+/// key adds two more, and a request that starts again gets a new budget.
 #[test]
 fn the_parallel_attempts_of_a_request_are_limited() {
     for starts_again in [false, true] {
-        let mut run = waiting(all("abcdef", Wait::Unlimited), if starts_again { &["b"] } else { &["a"] });
+        let mut run =
+            waiting(all("abcdef", Wait::Unlimited), if starts_again { &["b"] } else { &["a"] });
         run.client.taken.push("a");
         run.run_until(4_000);
         for following in [5, 1, 0] {
             run.signal(Signal::Woken);
             assert_eq!(run.client.leases.len(), 1 + following);
-            run.reply(|call, usual| Some(if *call.operation.key() == "a" { busy() } else { usual }));
+            run.reply(|call, usual| {
+                Some(if *call.operation.key() == "a" { busy() } else { usual })
+            });
             run.settle();
             assert!(run.client.leases.is_empty());
         }
@@ -105,7 +109,9 @@ fn a_failure_reports_the_time_waited_only_if_the_wait_ran_out() {
     {
         let mut run = Client::new(&[]).start(all("ab", at_most(100)));
         run.client.now = at(now);
-        run.reply(|call, usual| Some(if *call.operation.key() == "b" { reply.clone() } else { usual }));
+        run.reply(|call, usual| {
+            Some(if *call.operation.key() == "b" { reply.clone() } else { usual })
+        });
         assert!(run.asked().is_empty());
         run.round_trip();
         assert_eq!(run.failure(), Some((1, Failure::Unavailable, waited)));
@@ -153,7 +159,10 @@ fn a_request_succeeds_only_with_the_minimum_validity_on_each_key() {
 
     let mut late = finish(8_899, at_most(8_899));
     late.settle();
-    assert_eq!(late.failure(), Some((0, Failure::Exhausted { remaining: ms(999) }, Some(ms(8_899)))));
+    assert_eq!(
+        late.failure(),
+        Some((0, Failure::Exhausted { remaining: ms(999) }, Some(ms(8_899))))
+    );
 }
 
 #[test]
@@ -253,7 +262,10 @@ fn a_release_looks_for_waiters_where_they_queue() {
         let mut client = Client { on_last_node: vec!["a", SLOTS[0]], ..Client::new(&[]) };
         let options = spec.options(spec.target.role(0), &mut client);
         let queues = options.queues.unwrap();
-        assert_eq!((queues.best.index(), queues.nodes.len(), options.contended), (best, nodes, hands_over));
+        assert_eq!(
+            (queues.best.index(), queues.nodes.len(), options.contended),
+            (best, nodes, hands_over)
+        );
     }
 }
 
@@ -279,7 +291,8 @@ fn a_reader_yields_to_a_writer_until_its_turn_in_the_gates_queue() {
 #[test]
 fn a_semaphore_allows_as_many_direct_attempts_as_it_has_slots() {
     for (attempts_in_flight, first) in [(99, "set"), (100, "queue")] {
-        let run = Client { attempts_in_flight, ..Client::new(&[]) }.start(permit(100, Wait::Unlimited));
+        let run =
+            Client { attempts_in_flight, ..Client::new(&[]) }.start(permit(100, Wait::Unlimited));
         assert_eq!(run.last_call().operation.name(), first);
     }
 }
@@ -352,7 +365,10 @@ fn a_waiter_keeps_its_position_during_a_stay_in_a_single_slots_queue() {
     assert_eq!(poll(&run), (SLOTS[0].into(), Some(SCORE)));
 
     run.run_until(2_999);
-    assert_eq!((run.request.waiter().unwrap().key(), run.timeout()), (&key(SLOTS[0]), Some(at(3_000))));
+    assert_eq!(
+        (run.request.waiter().unwrap().key(), run.timeout()),
+        (&key(SLOTS[0]), Some(at(3_000)))
+    );
     run.tick(at(3_000));
     assert_eq!(poll(&run), (PERMITS.into(), Some(SCORE)));
 }

@@ -1,4 +1,5 @@
-//! A restart delay postpones the end of a default wait, even if the request makes no attempt during it.
+//! A restart delay postpones the end of a default wait, even if the request makes no attempt during
+//! it.
 
 use super::*;
 use crate::protocol::load::admission::Admission;
@@ -29,8 +30,11 @@ fn a_waiter_that_sleeps_through_a_restart_delay_gets_its_whole_wait_afterwards()
 
 #[test]
 fn a_restart_delay_that_ended_before_the_request_adds_nothing() {
-    let client =
-        Client { now: at(4_000), eligibility: Eligibility::CountsFrom(at(3_000)), ..Client::new(&["a"]) };
+    let client = Client {
+        now: at(4_000),
+        eligibility: Eligibility::CountsFrom(at(3_000)),
+        ..Client::new(&["a"])
+    };
     assert_ends_at(client.start(lock(DEFAULT)), 9_000);
 }
 
@@ -41,14 +45,17 @@ fn a_request_in_the_backlog_gets_its_whole_wait_too() {
     let spec = lock(DEFAULT);
     let [_, backlogged] =
         [(); 2].map(|()| AdmissionState::enter(&spec, at(5_000), false, &mut admission, at(0)));
-    let mut client = Client { eligibility: Eligibility::CountsFrom(at(3_000)), ..Client::new(&["a"]) };
-    let mut run = Run { request: Request::start(backlogged, spec.clone(), at(0), &mut client), client };
+    let mut client =
+        Client { eligibility: Eligibility::CountsFrom(at(3_000)), ..Client::new(&["a"]) };
+    let mut run =
+        Run { request: Request::start(backlogged, spec.clone(), at(0), &mut client), client };
 
     run.tick(at(5_000));
     assert_eq!((run.failure(), run.timeout()), (None, Some(at(8_000))));
 
     let mut client = Client { now: at(6_000), ..run.client };
-    let mut run = Run { request: Request::start(AdmissionState::None, spec, at(0), &mut client), client };
+    let mut run =
+        Run { request: Request::start(AdmissionState::None, spec, at(0), &mut client), client };
     run.settle();
     assert!(run.request.has_place());
     assert_ends_at(run, 8_000);

@@ -75,7 +75,10 @@ impl Client {
     }
 
     pub fn start(mut self, spec: Spec) -> Run {
-        Run { request: Request::start(AdmissionState::None, spec, self.now, &mut self), client: self }
+        Run {
+            request: Request::start(AdmissionState::None, spec, self.now, &mut self),
+            client: self,
+        }
     }
 
     fn usual_reply(&self, operation: &Operation) -> Reply {
@@ -160,7 +163,8 @@ impl Host for Client {
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {
         let nodes = if is_among(key, &self.on_last_node) { [2, 0] } else { [0, 1] };
-        self.has_queues.then(|| nodes.map(NodeId::new).into_iter().fold(Ranks::default(), Ranks::and))
+        self.has_queues
+            .then(|| nodes.map(NodeId::new).into_iter().fold(Ranks::default(), Ranks::and))
     }
 
     fn is_contended(&self, key: &Key) -> bool {
@@ -223,7 +227,12 @@ impl Host for Client {
         if self.is_suspect(send.node) {
             return Err(NotSent::Suspect);
         }
-        self.calls.push(Call { lease: None, id: send.call, node: send.node, operation: send.operation });
+        self.calls.push(Call {
+            lease: None,
+            id: send.call,
+            node: send.node,
+            operation: send.operation,
+        });
         Ok(CONNECTION)
     }
 
@@ -257,7 +266,8 @@ pub struct Run {
 }
 
 impl Run {
-    /// The calls in flight other than releases, such as `set a`. A round's calls to several nodes appear once.
+    /// The calls in flight other than releases, such as `set a`. A round's calls to several nodes
+    /// appear once.
     pub fn asked(&self) -> Vec<String> {
         self.calls(false, |operation| format!("{} {}", operation.name(), operation.key()))
     }
@@ -269,7 +279,8 @@ impl Run {
 
     fn calls(&self, releases: bool, text: impl Fn(&Operation) -> String) -> Vec<String> {
         let operations = self.client.calls.iter().map(|call| &call.operation);
-        let mut calls: Vec<_> = operations.filter(|it| it.releases() == releases).map(text).collect();
+        let mut calls: Vec<_> =
+            operations.filter(|it| it.releases() == releases).map(text).collect();
         calls.dedup();
         calls
     }
@@ -278,7 +289,8 @@ impl Run {
         self.client.calls.last().unwrap()
     }
 
-    /// Delivers the replies that `script` chooses for the calls in flight. The other calls stay in flight.
+    /// Delivers the replies that `script` chooses for the calls in flight. The other calls stay in
+    /// flight.
     pub fn reply(&mut self, script: impl Fn(&Call, Reply) -> Option<Reply>) {
         let mut replies = Vec::new();
         for call in std::mem::take(&mut self.client.calls) {
@@ -290,8 +302,15 @@ impl Run {
         for (Call { lease, id, node, operation }, reply) in replies {
             let Client { now, eligibility, .. } = self.client;
             let creates = operation.creates();
-            let answer =
-                Answer { node, call: id, connection: CONNECTION, creates, reply, eligibility, read: now };
+            let answer = Answer {
+                node,
+                call: id,
+                connection: CONNECTION,
+                creates,
+                reply,
+                eligibility,
+                read: now,
+            };
             match lease {
                 None => self.request.handle_queue([answer], None, &mut self.client),
                 Some(index) if self.client.lease(index).map(Lease::owner) == operation.owner() => {
@@ -364,7 +383,8 @@ impl Run {
     /// Replies to the probe of a semaphore's slots.
     pub fn report_slots(&mut self, taken: &[bool]) {
         assert_eq!(std::mem::take(&mut self.client.probed).len(), taken.len());
-        self.request.handle_query(&vec![Reply::Data(Data::Taken(taken.into())); 3], &mut self.client);
+        self.request
+            .handle_query(&vec![Reply::Data(Data::Taken(taken.into())); 3], &mut self.client);
     }
 
     pub fn is_acquired(&mut self) -> bool {

@@ -88,8 +88,8 @@ fn signals(cohorts: &mut Cohorts) -> Vec<(Owner, Signal)> {
     std::iter::from_fn(|| cohorts.poll_signal()).collect()
 }
 
-/// The time at which the next cohort leader becomes overdue. `poll_timeout` is only a lower bound, so the timeout is
-/// handled once to make it exact.
+/// The time at which the next cohort leader becomes overdue. `poll_timeout` is only a lower bound,
+/// so the timeout is handled once to make it exact.
 fn overdue(cohorts: &mut Cohorts) -> Option<Instant> {
     cohorts.handle_timeout(cohorts.poll_timeout()?);
     assert!(signals(cohorts).is_empty());
@@ -101,7 +101,8 @@ fn leads(waiter: &Waiter) -> bool {
     waiter.poll_timeout().is_some()
 }
 
-/// A wake-up goes to the waiter that it names. If that waiter has left, a cleanup hands the key to the next waiter.
+/// A wake-up goes to the waiter that it names. If that waiter has left, a cleanup hands the key to
+/// the next waiter.
 #[test]
 fn a_wake_up_reaches_its_waiter_or_passes_the_key_on_if_the_waiter_has_left() {
     let mut cohorts = cohorts();
@@ -112,18 +113,21 @@ fn a_wake_up_reaches_its_waiter_or_passes_the_key_on_if_the_waiter_has_left() {
     assert_eq!(signals(&mut cohorts), [(owner(1), Signal::Woken), (owner(2), Signal::Woken)]);
 
     cohorts.forget(owner(1), at(5));
-    let cleanup = cohorts.handle_wake_up(NodeId::new(2), owner(1), key(), at(5)).expect("passed on");
+    let cleanup =
+        cohorts.handle_wake_up(NodeId::new(2), owner(1), key(), at(5)).expect("passed on");
     assert!(signals(&mut cohorts).is_empty());
     assert_eq!(cleanup.node, NodeId::new(2));
-    let Operation::HandOver { owner: released, client: by, hand_over, .. } = cleanup.operation() else {
+    let Operation::HandOver { owner: released, client: by, hand_over, .. } = cleanup.operation()
+    else {
         panic!("{:?}", cleanup.operation())
     };
     assert_eq!((released, by, hand_over.as_millis()), (owner(1), client(), 500));
     assert!(cleanup.ends() > at(5).after(QUEUE_TTL));
 }
 
-/// A wake-up is accepted only if it names an owner of this client and that owner's key. For a released owner, it is
-/// accepted only for a short time. Otherwise a user that may publish could make a client delete other clients' keys.
+/// A wake-up is accepted only if it names an owner of this client and that owner's key. For a
+/// released owner, it is accepted only for a short time. Otherwise a user that may publish could
+/// make a client delete other clients' keys.
 #[test]
 fn wake_ups_for_unknown_owners_or_other_keys_are_dropped() {
     let mut cohorts = cohorts();
@@ -155,7 +159,8 @@ fn a_holder_may_be_woken_by_two_nodes_at_once() {
     assert_eq!(cohorts.dropped(), 0);
 }
 
-/// Wake-ups are limited to one per owner and node in 100 ms. Each node also has a fixed limit per second.
+/// Wake-ups are limited to one per owner and node in 100 ms. Each node also has a fixed limit per
+/// second.
 #[test]
 fn floods_of_wake_ups_are_dropped() {
     let mut cohorts = cohorts();
@@ -166,7 +171,8 @@ fn floods_of_wake_ups_are_dropped() {
     let mut cleanups = 0;
     for millis in 0..1_000 {
         assert_eq!(cohorts.handle_wake_up(node, owner(1), key(), at(millis)), None);
-        cleanups += usize::from(cohorts.handle_wake_up(node, owner(2), key(), at(millis)).is_some());
+        cleanups +=
+            usize::from(cohorts.handle_wake_up(node, owner(2), key(), at(millis)).is_some());
     }
     assert_eq!((signals(&mut cohorts).len(), cleanups, cohorts.dropped()), (10, 10, 1_980));
 
@@ -189,7 +195,8 @@ fn floods_of_wake_ups_are_dropped() {
         cohorts.forget(numbered(number), at(4_000));
     });
     assert_eq!((cohorts.retired.owners.len(), cohorts.retired.ends.len()), (16_384, 16_384));
-    let mut passed_on = |number| cohorts.handle_wake_up(node, numbered(number), key(), at(4_100)).is_some();
+    let mut passed_on =
+        |number| cohorts.handle_wake_up(node, numbered(number), key(), at(4_100)).is_some();
     assert_eq!((20_000..30_000).filter(|number| passed_on(*number)).count(), 4_096);
 }
 
@@ -215,8 +222,8 @@ fn an_unregistered_owner_leaves_no_state() {
     assert!(cohorts.owners.is_empty());
 }
 
-/// The waiter nearest the front of the queue leads its cohort, even if it joins last. The previous leader is told, and
-/// the other members have no poll timer.
+/// The waiter nearest the front of the queue leads its cohort, even if it joins last. The previous
+/// leader is told, and the other members have no poll timer.
 #[test]
 fn only_a_clients_frontmost_waiter_polls_the_queue() {
     let mut cohorts = cohorts();
@@ -240,8 +247,8 @@ fn only_a_clients_frontmost_waiter_polls_the_queue() {
     assert!(leads(&first) && signals(&mut cohorts).is_empty());
 }
 
-/// If the waiter that polls for its cohort leaves, the next member takes over its poll schedule. If any other member
-/// leaves, nobody is signalled.
+/// If the waiter that polls for its cohort leaves, the next member takes over its poll schedule. If
+/// any other member leaves, nobody is signalled.
 #[test]
 fn the_next_waiter_inherits_the_poll_schedule() {
     let mut cohorts = cohorts();
@@ -261,8 +268,8 @@ fn the_next_waiter_inherits_the_poll_schedule() {
     assert!(signals(&mut cohorts).is_empty() && cohorts.cohorts.is_empty());
 }
 
-/// The waiter that polls for its cohort is replaced 400 ms after a missed poll, and its successor polls immediately. It
-/// takes over again once it polls.
+/// The waiter that polls for its cohort is replaced 400 ms after a missed poll, and its successor
+/// polls immediately. It takes over again once it polls.
 #[test]
 fn a_waiter_that_misses_its_poll_is_replaced_as_the_poller() {
     let mut cohorts = cohorts();
@@ -277,7 +284,8 @@ fn a_waiter_that_misses_its_poll_is_replaced_as_the_poller() {
     cohorts.handle_timeout(overdue.before(Duration::from_nanos(1)));
     assert!(signals(&mut cohorts).is_empty());
     cohorts.handle_timeout(overdue);
-    let led = |number, now| [(owner(number), Signal::Leads(Some(now))), (owner(number), Signal::Nudged)];
+    let led =
+        |number, now| [(owner(number), Signal::Leads(Some(now))), (owner(number), Signal::Nudged)];
     assert_eq!(signals(&mut cohorts), led(2, overdue));
     let again = overdue.after(LEADER_GRACE);
     assert_eq!(cohorts.poll_timeout(), Some(again));
@@ -320,7 +328,8 @@ fn a_woken_waiter_that_does_not_claim_is_replaced_as_the_poller() {
     }
 }
 
-/// If a waiter takes over the polling when a poll is already due, its 400 ms of grace start at the takeover.
+/// If a waiter takes over the polling when a poll is already due, its 400 ms of grace start at the
+/// takeover.
 #[test]
 fn a_new_pollers_grace_period_starts_when_it_takes_over() {
     let mut cohorts = cohorts();
@@ -348,8 +357,8 @@ fn a_waiter_whose_queue_position_changes_is_not_duplicated() {
     assert_eq!(cohorts.cohorts.values().next().map(|cohort| cohort.members.len()), Some(2));
 }
 
-/// If the node dropped the queue entry of the cohort's first waiter, the other members poll one after the other. If it
-/// dropped a later member's entry, nobody else polls.
+/// If the node dropped the queue entry of the cohort's first waiter, the other members poll one
+/// after the other. If it dropped a later member's entry, nobody else polls.
 #[test]
 fn other_waiters_poll_if_the_first_waiters_queue_entry_was_dropped() {
     let mut cohorts = cohorts();
@@ -362,7 +371,8 @@ fn other_waiters_poll_if_the_first_waiters_queue_entry_was_dropped() {
     assert_eq!(signals(&mut cohorts), [(owner(2), Signal::Nudged)]);
 }
 
-/// Queues waiters 1 to `count`, in order. The rate limiter allows no burst, so it signals one waiter at a time.
+/// Queues waiters 1 to `count`, in order. The rate limiter allows no burst, so it signals one
+/// waiter at a time.
 fn members(cohorts: &mut Cohorts, count: u8) -> Vec<Waiter> {
     cohorts.set_burst(0);
     let member = |number: u8| {
@@ -403,13 +413,15 @@ fn the_next_waiter_polls_at_once_after_a_claim_without_a_wake_up() {
             assert!(cohorts.handle_wake_up(leader.node(), owner(1), key(), now).is_none());
         }
         cohorts.leave(owner(1), now);
-        let Some((_, Signal::Leads(Some(poll)))) = signals(&mut cohorts).pop() else { panic!("no leader") };
+        let Some((_, Signal::Leads(Some(poll)))) = signals(&mut cohorts).pop() else {
+            panic!("no leader")
+        };
         assert_eq!(poll > now, woken);
     }
 }
 
-/// After some time on a lower-ranked node, the waiter that polls for its cohort retries a higher-ranked node if that is
-/// usable. The other members do not.
+/// After some time on a lower-ranked node, the waiter that polls for its cohort retries a
+/// higher-ranked node if that is usable. The other members do not.
 #[test]
 fn only_the_polling_waiter_retries_a_higher_ranked_node() {
     let mut cohorts = cohorts();
@@ -430,8 +442,8 @@ fn only_the_polling_waiter_retries_a_higher_ranked_node() {
     assert_eq!(signals(&mut cohorts), [(owner(1), Signal::Usable(best))]);
 }
 
-/// When a node recovers, only the waiters that poll for their cohorts are signalled. One that is queued on that node
-/// polls, and those on lower-ranked nodes move there.
+/// When a node recovers, only the waiters that poll for their cohorts are signalled. One that is
+/// queued on that node polls, and those on lower-ranked nodes move there.
 #[test]
 fn a_recovered_node_is_signalled_only_to_polling_waiters() {
     let mut cohorts = cohorts();
@@ -461,8 +473,8 @@ fn a_recovered_node_is_signalled_only_to_polling_waiters() {
     assert_eq!(told(&mut cohorts, second_best), [owner(3)]);
 }
 
-/// Once one waiter has an entry on a higher-ranked node, the client's waiters on lower-ranked nodes are told to follow.
-/// They are told in queue order, and only once.
+/// Once one waiter has an entry on a higher-ranked node, the client's waiters on lower-ranked nodes
+/// are told to follow. They are told in queue order, and only once.
 #[test]
 fn waiters_follow_the_first_one_that_moves_to_a_higher_ranked_node() {
     let best = ranks().as_slice()[0];
@@ -484,8 +496,8 @@ fn waiters_follow_the_first_one_that_moves_to_a_higher_ranked_node() {
     assert!(signals(&mut cohorts).is_empty(), "they were told");
 }
 
-/// Waiters leave a node whose clock has stopped, and return when the clock runs again. A clock that is read late or
-/// drifts does not count as stopped.
+/// Waiters leave a node whose clock has stopped, and return when the clock runs again. A clock that
+/// is read late or drifts does not count as stopped.
 #[test]
 fn waiters_leave_a_node_whose_clock_has_stopped() {
     let best = ranks().as_slice()[0];
@@ -513,17 +525,25 @@ fn waiters_leave_a_node_whose_clock_has_stopped() {
     assert_eq!(came_back, [(owner(2), Signal::Enter(best))]);
 }
 
-/// Many waiters follow the first one to another node in queue order, at a rate that depends on that node's round trip.
-/// A stalled waiter delays nobody. If the old node recovers, the waiters that have not moved yet stay there.
+/// Many waiters follow the first one to another node in queue order, at a rate that depends on that
+/// node's round trip. A stalled waiter delays nobody. If the old node recovers, the waiters that
+/// have not moved yet stay there.
 #[test]
 fn waiters_move_to_another_node_in_order_at_a_limited_rate() {
     let best = ranks().as_slice()[0];
     let second = ranks().as_slice()[1];
     let mut cohorts = cohorts();
     cohorts.set_burst(2);
-    cohorts.handle_delay(second, Delay { latest: Duration::from_millis(16), shortest: Duration::ZERO });
+    cohorts.handle_delay(
+        second,
+        Delay { latest: Duration::from_millis(16), shortest: Duration::ZERO },
+    );
     for number in 1..=8 {
-        cohorts.handle_poll(&mut queued(number, u64::from(number), at(0)), result(number.into()), at(0));
+        cohorts.handle_poll(
+            &mut queued(number, u64::from(number), at(0)),
+            result(number.into()),
+            at(0),
+        );
     }
     signals(&mut cohorts);
     let follows = |cohorts: &mut Cohorts| {
@@ -540,20 +560,25 @@ fn waiters_move_to_another_node_in_order_at_a_limited_rate() {
     cohorts.handle_timeout(at(1_002));
     assert_eq!(follows(&mut cohorts), [owner(7)], "who has left has no turn");
 
-    cohorts.handle_poll(&mut queued(9, 9, at(1_002)), PollResult { time: 9_000, ..result(9) }, at(1_002));
+    cohorts.handle_poll(
+        &mut queued(9, 9, at(1_002)),
+        PollResult { time: 9_000, ..result(9) },
+        at(1_002),
+    );
     assert_eq!(cohorts.cohorts[&(best, key())].follows, None);
     cohorts.handle_timeout(at(1_100));
     assert!(follows(&mut cohorts).is_empty());
 }
 
-/// A new waiter enters the queue after those that the rate limit already holds back. It is skipped if it gives up
-/// meanwhile.
+/// A new waiter enters the queue after those that the rate limit already holds back. It is skipped
+/// if it gives up meanwhile.
 #[test]
 fn a_new_waiter_is_enqueued_after_earlier_rate_limited_waiters() {
     let node = NodeId::new(0);
     let mut cohorts = cohorts();
     cohorts.set_burst(0);
-    cohorts.handle_delay(node, Delay { latest: Duration::from_millis(16), shortest: Duration::ZERO });
+    cohorts
+        .handle_delay(node, Delay { latest: Duration::from_millis(16), shortest: Duration::ZERO });
     (1..=4).for_each(|number| cohorts.listen(owner(number), key()));
     let entered = [1, 2, 3, 4].map(|number| cohorts.enter(owner(number), node, at(5)));
     assert_eq!(entered, [true, false, false, false]);
@@ -565,8 +590,9 @@ fn a_new_waiter_is_enqueued_after_earlier_rate_limited_waiters() {
     assert_eq!(cohorts.poll_timeout(), None);
 }
 
-/// If the polling waiter fails over to a lower-ranked node, its cohort follows. If it only changes its owner on the
-/// same node, the cohort stays. In both cases the next member takes over the polling.
+/// If the polling waiter fails over to a lower-ranked node, its cohort follows. If it only changes
+/// its owner on the same node, the cohort stays. In both cases the next member takes over the
+/// polling.
 #[test]
 fn waiters_follow_the_polling_waiter_to_another_node() {
     let best = ranks().as_slice()[0];
@@ -598,7 +624,8 @@ fn waiters_follow_the_polling_waiter_to_another_node() {
     assert!(signals(&mut cohorts).is_empty(), "it did not lead");
 }
 
-/// A waiter's pending signals are merged. Each kind is kept once, and of several `Leads` signals the last one wins.
+/// A waiter's pending signals are merged. Each kind is kept once, and of several `Leads` signals
+/// the last one wins.
 #[test]
 fn repeated_signals_to_a_waiter_coalesce() {
     let mut marks = Signals::default();
@@ -620,7 +647,8 @@ fn repeated_signals_to_a_waiter_coalesce() {
     assert_eq!((marks.leads, marks.enters), (Some(None), Some(NodeId::new(1))));
 }
 
-/// `Woken` makes a waiter claim the key, `Nudged` makes it poll, and `Leads` sets or clears its poll timer.
+/// `Woken` makes a waiter claim the key, `Nudged` makes it poll, and `Leads` sets or clears its
+/// poll timer.
 #[test]
 fn signals_make_a_waiter_claim_poll_or_change_its_timer() {
     let signalled = |signal: Signal| {
@@ -637,11 +665,14 @@ fn signals_make_a_waiter_claim_poll_or_change_its_timer() {
     assert_eq!(signalled(Signal::Leads(Some(at(700)))).poll_timeout(), Some(at(700)));
     assert_eq!(signalled(Signal::Leads(Some(at(50)))).poll_timeout(), Some(at(100)));
     assert_eq!(signalled(Signal::Leads(None)).poll_timeout(), None);
-    assert!(signalled(Signal::Usable(ranks().as_slice()[0])).poll_send().is_none(), "another's to look");
+    assert!(
+        signalled(Signal::Usable(ranks().as_slice()[0])).poll_send().is_none(),
+        "another's to look"
+    );
 }
 
-/// A cohort follows its polling waiter to the next node, even if that waiter was replaced while it waited for the
-/// unresponsive node.
+/// A cohort follows its polling waiter to the next node, even if that waiter was replaced while it
+/// waited for the unresponsive node.
 #[test]
 fn waiters_follow_their_poller_to_the_next_node_even_after_it_was_replaced() {
     let mut cohorts = cohorts();
@@ -673,7 +704,10 @@ fn the_first_waiter_follows_the_holder_and_any_other_the_entry_ahead_of_it() {
             unfinished: false,
             was_in_use: false,
         };
-        assert_eq!(PollResult::of(&position, false, NodeSet::EMPTY).predecessor, Some(owner(predecessor)));
+        assert_eq!(
+            PollResult::of(&position, false, NodeSet::EMPTY).predecessor,
+            Some(owner(predecessor))
+        );
     }
 }
 
@@ -688,7 +722,8 @@ fn chain(count: u8) -> Cohorts {
     cohorts
 }
 
-/// Without word from the node, the client would never notice that another client's waiter has re-entered ahead.
+/// Without word from the node, the client would never notice that another client's waiter has
+/// re-entered ahead.
 #[test]
 fn a_release_wakes_the_clients_next_waiter_at_most_twice_without_a_wake_up_from_the_node() {
     let mut cohorts = chain(4);
@@ -697,15 +732,23 @@ fn a_release_wakes_the_clients_next_waiter_at_most_twice_without_a_wake_up_from_
 
     for (next, is_woken) in [(1, true), (2, true), (3, false), (4, true)] {
         cohorts.handle_release(owner(next - 1), &key(), at(1));
-        assert_eq!(signals(&mut cohorts).contains(&(owner(next), Signal::Woken)), is_woken, "{next}");
+        assert_eq!(
+            signals(&mut cohorts).contains(&(owner(next), Signal::Woken)),
+            is_woken,
+            "{next}"
+        );
         if !is_woken {
-            assert_eq!(cohorts.handle_wake_up(ranks().as_slice()[0], owner(next), key(), at(1)), None);
+            assert_eq!(
+                cohorts.handle_wake_up(ranks().as_slice()[0], owner(next), key(), at(1)),
+                None
+            );
         }
         cohorts.leave(owner(next), at(1));
     }
 }
 
-/// Expected are the first wake-ups for a waiter that was woken by a release, for a leader, and for a reader.
+/// Expected are the first wake-ups for a waiter that was woken by a release, for a leader, and for
+/// a reader.
 #[test]
 fn expected_wake_ups_are_exempt_from_the_rate_limit() {
     let mut cohorts = chain(3);
@@ -722,7 +765,10 @@ fn expected_wake_ups_are_exempt_from_the_rate_limit() {
             assert_eq!(cohorts.handle_wake_up(node, owner, key(), at(now)), None);
         }
     }
-    assert_eq!(signals(&mut cohorts), [owner(1), owner(2), reader].map(|owner| (owner, Signal::Woken)));
+    assert_eq!(
+        signals(&mut cohorts),
+        [owner(1), owner(2), reader].map(|owner| (owner, Signal::Woken))
+    );
 }
 
 #[test]
@@ -735,7 +781,8 @@ fn a_late_wake_up_does_not_pass_on_the_key_of_a_transferred_lease() {
         timeouts: Timeouts::fixed(Duration::from_millis(200)),
     };
     for is_transferred in [false, true] {
-        let mut lease = Lease::acquire(params, key(), owner(1), Asking::Claim, Options::default(), at(0));
+        let mut lease =
+            Lease::acquire(params, key(), owner(1), Asking::Claim, Options::default(), at(0));
         if is_transferred {
             lease.transfer();
         } else {
@@ -743,7 +790,10 @@ fn a_late_wake_up_does_not_pass_on_the_key_of_a_transferred_lease() {
         }
         let mut cohorts = chain(1);
         cohorts.forget_lease(&lease, at(0));
-        assert_eq!(cohorts.handle_wake_up(NodeId::new(0), owner(1), key(), at(1)).is_none(), is_transferred);
+        assert_eq!(
+            cohorts.handle_wake_up(NodeId::new(0), owner(1), key(), at(1)).is_none(),
+            is_transferred
+        );
     }
 }
 
@@ -759,7 +809,11 @@ fn a_waiter_for_a_permit_is_offered_only_slots_of_its_semaphore() {
 fn waiters_follow_one_that_claims_the_key_on_a_higher_ranked_node() {
     let mut cohorts = cohorts();
     for number in 2..=3 {
-        cohorts.handle_poll(&mut at_the_second(number, number.into(), at(0)), result(number.into()), at(0));
+        cohorts.handle_poll(
+            &mut at_the_second(number, number.into(), at(0)),
+            result(number.into()),
+            at(0),
+        );
     }
 
     cohorts.handle_claim(&at_the_second(4, 4, at(0)), at(10));
@@ -767,10 +821,14 @@ fn waiters_follow_one_that_claims_the_key_on_a_higher_ranked_node() {
 
     let first = queued(1, 1, at(20));
     cohorts.handle_claim(&first, at(20));
-    assert_eq!(signals(&mut cohorts), [2, 3].map(|number| (owner(number), Signal::Enter(first.node()))));
+    assert_eq!(
+        signals(&mut cohorts),
+        [2, 3].map(|number| (owner(number), Signal::Enter(first.node())))
+    );
 }
 
-/// Clients of 0.1.3 donate before their turn has come, so the recipient can see its new position in a poll.
+/// Clients of 0.1.3 donate before their turn has come, so the recipient can see its new position in
+/// a poll.
 #[test]
 fn a_waiter_whose_position_improves_goes_on_polling() {
     let mut cohorts = cohorts();

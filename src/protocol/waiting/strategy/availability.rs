@@ -6,19 +6,26 @@ use crate::protocol::nodes::restart::Eligibility;
 /// When a quorum of nodes can vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Availability {
-    /// There is no restart delay to wait for: a quorum can vote now, or too few nodes are connected to tell. In the
-    /// second case, the next attempt reports the outage.
+    /// There is no restart delay to wait for: a quorum can vote now, or too few nodes are connected
+    /// to tell. In the second case, the next attempt reports the outage.
     Open,
-    /// A quorum can vote from this time on. All nodes are connected, so no other node can complete a quorum sooner.
+    /// A quorum can vote from this time on. All nodes are connected, so no other node can complete
+    /// a quorum sooner.
     Surely(Instant),
-    /// A quorum cannot vote yet, and when it can depends on nodes that are disconnected or unconfirmed.
+    /// A quorum cannot vote yet, and when it can depends on nodes that are disconnected or
+    /// unconfirmed.
     Perhaps,
 }
 
 impl Availability {
     /// Computes the availability from the vote eligibility of the connected nodes.
-    pub fn of(quorum: Quorum, connected: impl Iterator<Item = (NodeId, Eligibility)>, now: Instant) -> Self {
-        let from = connected.filter_map(|(node, eligibility)| Some((eligibility.counts_from()?, node)));
+    pub fn of(
+        quorum: Quorum,
+        connected: impl Iterator<Item = (NodeId, Eligibility)>,
+        now: Instant,
+    ) -> Self {
+        let from =
+            connected.filter_map(|(node, eligibility)| Some((eligibility.counts_from()?, node)));
         let from: Vec<_> = from.collect();
         let all = from.iter().map(|(_, node)| *node).collect::<NodeSet>() == quorum.all();
         match quorum.reached_at(NodeSet::EMPTY, from) {

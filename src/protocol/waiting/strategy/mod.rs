@@ -1,8 +1,8 @@
 //! The waiting strategy for one key: when to attempt, queue, back off or give up.
 //!
-//! It also decides how to wait out a restart delay, and which failure to report. Time and random numbers are arguments.
-//! Each attempt is a [`Lease`](crate::protocol::lock::lease) of its own, and each stay in the queue a
-//! [`Waiter`](crate::protocol::waiting::waiter).
+//! It also decides how to wait out a restart delay, and which failure to report. Time and random
+//! numbers are arguments. Each attempt is a [`Lease`](crate::protocol::lock::lease) of its own, and
+//! each stay in the queue a [`Waiter`](crate::protocol::waiting::waiter).
 
 mod availability;
 mod refusal;
@@ -22,12 +22,12 @@ pub use availability::Availability;
 /// The shortest pause, which lets other tasks on the thread run.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// The interval between checks while the restart delay prevents a quorum. A node that returns or is promoted may change
-/// the availability before the delay ends.
+/// The interval between checks while the restart delay prevents a quorum. A node that returns or is
+/// promoted may change the availability before the delay ends.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// After a queue node has refused a waiter permanently, the queue is tried again after this long: ACL permissions may
-/// change, and a full queue may drain.
+/// After a queue node has refused a waiter permanently, the queue is tried again after this long:
+/// ACL permissions may change, and a full queue may drain.
 const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a request may wait for the lock.
@@ -37,8 +37,9 @@ pub enum Wait {
     No,
     /// Wait at most this long.
     AtMost(Duration),
-    /// Wait at most `limit`, not counting restart delays: after one, `limit` starts again. `for_delays` caps the total
-    /// time added that way, so that nodes that keep restarting eventually cause an error.
+    /// Wait at most `limit`, not counting restart delays: after one, `limit` starts again.
+    /// `for_delays` caps the total time added that way, so that nodes that keep restarting
+    /// eventually cause an error.
     AfterDelay {
         limit: Duration,
         for_delays: Duration,
@@ -56,7 +57,8 @@ impl Wait {
         }
     }
 
-    /// When a wait that began at `started` ends, given that a restart delay is known to end at `delay_end`.
+    /// When a wait that began at `started` ends, given that a restart delay is known to end at
+    /// `delay_end`.
     pub fn deadline_after(self, started: Instant, delay_end: Instant) -> Instant {
         match self {
             Self::AfterDelay { for_delays, .. } if delay_end != Instant::FAR_FUTURE => {
@@ -76,9 +78,11 @@ pub struct Rules {
     pub backoff: Backoff,
     /// Whether the request may use the wait queue.
     pub queues: bool,
-    /// Whether the key was recently contended, so that the first attempt is skipped in favour of the queue.
+    /// Whether the key was recently contended, so that the first attempt is skipped in favour of
+    /// the queue.
     pub contended: bool,
-    /// Whether the wait is over before it starts. On a contended key, the request then asks the queue but does not stay.
+    /// Whether the wait is over before it starts. On a contended key, the request then asks the
+    /// queue but does not stay.
     pub is_single: bool,
 }
 
@@ -87,8 +91,9 @@ pub struct Rules {
 pub enum Step {
     /// Make one attempt with a new owner, and report a failure to [`WaitStrategy::handle_failure`].
     Attempt(Asking),
-    /// Wait in the queue. Report to [`WaitStrategy::handle_queued`], [`WaitStrategy::handle_claim_failed`],
-    /// [`WaitStrategy::handle_unable`] and, at the deadline, [`WaitStrategy::handle_timeout`].
+    /// Wait in the queue. Report to [`WaitStrategy::handle_queued`],
+    /// [`WaitStrategy::handle_claim_failed`], [`WaitStrategy::handle_unable`] and, at the deadline,
+    /// [`WaitStrategy::handle_timeout`].
     Queue { until: Instant },
     /// Sleep until this time, then call [`WaitStrategy::handle_timeout`].
     Sleep(Instant),
@@ -109,8 +114,8 @@ pub struct Failed {
 /// Why a request gave up.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct End {
-    /// The last failure. If the request only ever waited in the queue, this is `Failure::Contended` with an empty
-    /// round.
+    /// The last failure. If the request only ever waited in the queue, this is `Failure::Contended`
+    /// with an empty round.
     pub last: Box<Failed>,
     /// The time waited, if the request gave up because it reached its wait limit.
     pub waited: Option<Duration>,
@@ -125,8 +130,9 @@ enum State {
     Pausing {
         until: Instant,
     },
-    /// The last failure was caused by a restart delay, and the request is checking when a quorum can vote. `again`
-    /// is set if it has checked before. `queued` is set if the failure was a claim from the queue.
+    /// The last failure was caused by a restart delay, and the request is checking when a quorum
+    /// can vote. `again` is set if it has checked before. `queued` is set if the failure was a
+    /// claim from the queue.
     CheckingAvailability {
         again: bool,
         queued: bool,
@@ -144,8 +150,9 @@ enum State {
 ///
 /// # Contract
 ///
-/// After [`WaitStrategy::new`] and each `handle_*`, perform [`WaitStrategy::step`] and report the result. Events that do
-/// not belong to the current step are ignored. Drop the strategy once an attempt or claim succeeds.
+/// After [`WaitStrategy::new`] and each `handle_*`, perform [`WaitStrategy::step`] and report the
+/// result. Events that do not belong to the current step are ignored. Drop the strategy once an
+/// attempt or claim succeeds.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct WaitStrategy {
     quorum: Quorum,
@@ -165,7 +172,8 @@ pub struct WaitStrategy {
     holder: Option<(NodeId, Holder)>,
     /// Whether another waiter goes first. A wait assumes so until the queue node has replied.
     is_behind_a_waiter: bool,
-    /// Since when the queue node has shown a key that may belong to a waiter which has yet to claim the other nodes.
+    /// Since when the queue node has shown a key that may belong to a waiter which has yet to claim
+    /// the other nodes.
     possible_claim_since: Option<Instant>,
     /// See [`WaitStrategy::plan_to_ask_again`].
     asks_again_at: Option<Instant>,
@@ -174,7 +182,8 @@ pub struct WaitStrategy {
 }
 
 impl Failed {
-    /// Whether retrying is pointless, because too many nodes have exhausted fencing counters or forbid the commands.
+    /// Whether retrying is pointless, because too many nodes have exhausted fencing counters or
+    /// forbid the commands.
     pub fn is_final(&self) -> bool {
         self.tokens_exhausted() || self.failure == Failure::Unavailable && self.round.is_forbidden()
     }
@@ -301,7 +310,8 @@ impl WaitStrategy {
         self.last.is_none()
     }
 
-    /// Handles a failed attempt. `random` is a uniformly distributed number for the backoff's jitter.
+    /// Handles a failed attempt. `random` is a uniformly distributed number for the backoff's
+    /// jitter.
     pub fn handle_failure(&mut self, failed: Failed, random: u64, now: Instant) {
         if self.state != State::Attempting {
             return;
@@ -321,9 +331,9 @@ impl WaitStrategy {
         }
     }
 
-    /// Handles a failed claim from the queue. The waiter stays queued unless the wait is over or the failure is final.
-    /// If a restart delay caused the failure, no claim can succeed for now, so the waiter leaves the queue and
-    /// re-enters after the delay.
+    /// Handles a failed claim from the queue. The waiter stays queued unless the wait is over or
+    /// the failure is final. If a restart delay caused the failure, no claim can succeed for now,
+    /// so the waiter leaves the queue and re-enters after the delay.
     pub fn handle_claim_failed(&mut self, failed: Failed, now: Instant) {
         if self.state != State::Queueing {
             return;
@@ -342,9 +352,9 @@ impl WaitStrategy {
         }
     }
 
-    /// Falls back to retries with backoff, because no queue node is usable. `reply` is the last one's refusal. After a
-    /// temporary refusal, the queue is tried again as soon as an attempt finds the lock held. After a permanent one, it
-    /// is not tried for 10 s.
+    /// Falls back to retries with backoff, because no queue node is usable. `reply` is the last
+    /// one's refusal. After a temporary refusal, the queue is tried again as soon as an attempt
+    /// finds the lock held. After a permanent one, it is not tried for 10 s.
     pub fn handle_unable(&mut self, reply: &Reply, random: u64, now: Instant) {
         if self.state != State::Queueing {
             return;
@@ -354,7 +364,9 @@ impl WaitStrategy {
             reply,
             Reply::NotSent(_)
                 | Reply::Refused(_)
-                | Reply::Unknown(Unknown::Timeout(_) | Unknown::ConnectionLost(_) | Unknown::Closed)
+                | Reply::Unknown(
+                    Unknown::Timeout(_) | Unknown::ConnectionLost(_) | Unknown::Closed
+                )
         );
         if !is_temporary {
             self.queues_from = self.queues_from.map(|_| now.after(QUEUE_RETRY_INTERVAL));
@@ -368,9 +380,9 @@ impl WaitStrategy {
         }
     }
 
-    /// Decides how to wait out a restart delay. Until a quorum can vote, the request makes no attempts and only
-    /// rechecks the availability. It fails immediately if the first check shows that the restart delay ends after the
-    /// wait limit.
+    /// Decides how to wait out a restart delay. Until a quorum can vote, the request makes no
+    /// attempts and only rechecks the availability. It fails immediately if the first check shows
+    /// that the restart delay ends after the wait limit.
     pub fn handle_availability(&mut self, availability: Availability, random: u64, now: Instant) {
         let State::CheckingAvailability { again, queued } = self.state else { return };
         if let Availability::Surely(until) = availability {
@@ -401,16 +413,16 @@ impl WaitStrategy {
         self.state = State::TooYoung { until, queued };
     }
 
-    /// Ends a wait in the queue that is over with an attempt, which finds the real cause. Call this if the queue proves no
-    /// holder, for example because its node is disconnected.
+    /// Ends a wait in the queue that is over with an attempt, which finds the real cause. Call this
+    /// if the queue proves no holder, for example because its node is disconnected.
     pub fn end_with_attempt(&mut self, now: Instant) {
         if self.state == State::Queueing && now >= self.deadline {
             self.state = State::Attempting;
         }
     }
 
-    /// Replaces a retry that is due with another pause, because the client lacks a quorum. The retry would only occupy nodes that
-    /// other clients need.
+    /// Replaces a retry that is due with another pause, because the client lacks a quorum. The
+    /// retry would only occupy nodes that other clients need.
     pub fn skip_retry(&mut self, random: u64, now: Instant) {
         if let State::Pausing { .. } = self.state {
             self.pause(RetryReason::Unavailable, random, now);
@@ -444,8 +456,9 @@ impl WaitStrategy {
             let round = Round::new(quorum, started);
             Box::new(Failed { failure: Failure::Contended, round, at: started })
         });
-        let holder =
-            self.holder.filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
+        let holder = self
+            .holder
+            .filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
         End { last, waited, holder }
     }
 
@@ -457,8 +470,8 @@ impl WaitStrategy {
         }
     }
 
-    /// Waits without being queued: until the restart delay ends if that caused the last failure, and otherwise for a
-    /// backoff pause.
+    /// Waits without being queued: until the restart delay ends if that caused the last failure,
+    /// and otherwise for a backoff pause.
     fn step_back(&mut self, random: u64, now: Instant) {
         match self.last.as_ref().map(|last| last.failure) {
             Some(Failure::TooYoung { .. }) => {
@@ -468,12 +481,13 @@ impl WaitStrategy {
         }
     }
 
-    /// Backs off before the next attempt. The last pause is cut off at the deadline, and one more attempt follows it.
+    /// Backs off before the next attempt. The last pause is cut off at the deadline, and one more
+    /// attempt follows it.
     fn pause(&mut self, cause: RetryReason, random: u64, now: Instant) {
         let pause = self.backoff.next(cause, random).max(MIN_PAUSE);
         self.state = State::Pausing { until: now.after(pause).min(self.deadline) };
-        // Without the queue, use the claim script. Unlike a plain set, it returns the holder's remaining TTL, which
-        // bounds the backoff.
+        // Without the queue, use the claim script. Unlike a plain set, it returns the holder's
+        // remaining TTL, which bounds the backoff.
         self.asking = if self.queues(now) { Asking::Set } else { Asking::Claim };
     }
 
@@ -486,6 +500,7 @@ impl WaitStrategy {
     }
 
     fn wait_is_over(&mut self, now: Instant) {
-        self.state = State::Over { waited: (self.wait != Wait::No).then(|| now.since(self.started)) };
+        self.state =
+            State::Over { waited: (self.wait != Wait::No).then(|| now.since(self.started)) };
     }
 }

@@ -53,7 +53,10 @@ fn contended() -> Failed {
 }
 
 fn unavailable() -> Failed {
-    failed(Failure::Unavailable, &[Reply::NotSent(NotSent::Suspect), Reply::NotSent(NotSent::Suspect)])
+    failed(
+        Failure::Unavailable,
+        &[Reply::NotSent(NotSent::Suspect), Reply::NotSent(NotSent::Suspect)],
+    )
 }
 
 fn young() -> Failed {
@@ -87,7 +90,8 @@ fn queueing() -> WaitStrategy {
     strategy
 }
 
-/// The first attempt is a plain set. If it finds the key held, the request enters the queue without a pause.
+/// The first attempt is a plain set. If it finds the key held, the request enters the queue without
+/// a pause.
 #[test]
 fn a_contended_acquire_enters_the_queue() {
     let strategy = begun(rules());
@@ -95,7 +99,8 @@ fn a_contended_acquire_enters_the_queue() {
     queueing();
 }
 
-/// If a key is known to be contended, the request enters the queue directly, unless it may not queue.
+/// If a key is known to be contended, the request enters the queue directly, unless it may not
+/// queue.
 #[test]
 fn an_acquire_of_a_contended_key_enters_the_queue_directly() {
     let hinted = Rules { contended: true, ..rules() };
@@ -127,8 +132,8 @@ fn retries_without_a_queue_use_the_claim_script() {
     assert_eq!(strategy.step(), Step::Attempt(Asking::Claim));
 }
 
-/// A backoff pause never exceeds the holder's remaining TTL, is short after a split vote, and is never below the
-/// minimum.
+/// A backoff pause never exceeds the holder's remaining TTL, is short after a split vote, and is
+/// never below the minimum.
 #[test]
 fn backoff_depends_on_why_the_attempt_failed() {
     let ends_soon = || Reply::Held(holder(1, Some(ms(3))));
@@ -145,8 +150,8 @@ fn backoff_depends_on_why_the_attempt_failed() {
     }
 }
 
-/// The last backoff pause ends at the wait deadline. One more attempt follows at once, and its failure ends the
-/// request.
+/// The last backoff pause ends at the wait deadline. One more attempt follows at once, and its
+/// failure ends the request.
 #[test]
 fn the_last_backoff_is_cut_off_at_the_wait_limit() {
     let mut strategy = begun(Rules { wait: Wait::AtMost(ms(15)), ..alone() });
@@ -158,7 +163,10 @@ fn the_last_backoff_is_cut_off_at_the_wait_limit() {
     assert_eq!(strategy.step(), Step::Fail);
 
     let end = strategy.into_end();
-    assert_eq!((end.waited, end.last.failure, end.holder), (Some(ms(20)), Failure::Unavailable, None));
+    assert_eq!(
+        (end.waited, end.last.failure, end.holder),
+        (Some(ms(20)), Failure::Unavailable, None)
+    );
 }
 
 /// The wait ends at its deadline, and not before.
@@ -196,7 +204,8 @@ fn behind(before: u32, holder: Option<Holder>) -> Position {
     }
 }
 
-/// The queue node alone cannot tell a stray key from a holder, so a single attempt then asks all nodes.
+/// The queue node alone cannot tell a stray key from a holder, so a single attempt then asks all
+/// nodes.
 #[test]
 fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_waiter() {
     let stray = Holder { value: HolderValue::Foreign(b"x"[..].into()), remaining: None };
@@ -207,7 +216,8 @@ fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_waiter() 
         (behind(1, Some(stray)), SET),
         (Position { unfinished: true, ..behind(150, None) }, SET),
     ] {
-        let mut strategy = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
+        let mut strategy =
+            begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
         assert_eq!(strategy.step(), Step::Queue { until: at(1_000) });
         strategy.handle_queued(NodeId::new(0), position, at(1_000));
         strategy.handle_timeout(at(1_002));
@@ -224,7 +234,8 @@ fn a_single_attempt_asks_again_for_one_reservation_if_the_key_may_be_a_waiters()
         (true, 1_500, SET),
         (false, 1_100, SET),
     ] {
-        let mut strategy = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
+        let mut strategy =
+            begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
         strategy.handle_queued(
             NodeId::new(0),
             Position { was_in_use, ..behind(0, Some(holder(7, None))) },
@@ -239,7 +250,8 @@ fn a_single_attempt_asks_again_for_one_reservation_if_the_key_may_be_a_waiters()
 #[test]
 fn a_long_wait_asks_again_only_about_a_key_that_is_new() {
     for (last_owner, expected) in [(7, SET), (8, Step::Queue { until: at(3_001) })] {
-        let mut strategy = begun(Rules { wait: Wait::AtMost(ms(2_000)), contended: true, ..rules() });
+        let mut strategy =
+            begun(Rules { wait: Wait::AtMost(ms(2_000)), contended: true, ..rules() });
         for (owner, polled_at) in [(7, 1_900), (last_owner, 2_900)] {
             let position = Position { was_in_use: true, ..behind(0, Some(holder(owner, None))) };
             strategy.handle_queued(NodeId::new(0), position, at(polled_at));
@@ -263,8 +275,8 @@ fn an_acquire_without_a_wait_makes_one_attempt_and_reports_its_failure() {
     assert_eq!(strategy.into_end().waited, Some(ms(2)));
 }
 
-/// If the fencing counters are exhausted, the request fails at once, after a direct attempt or a claim from the
-/// queue.
+/// If the fencing counters are exhausted, the request fails at once, after a direct attempt or a
+/// claim from the queue.
 #[test]
 fn exhausted_fencing_tokens_are_not_retried() {
     assert!(spent().is_final() && spent().tokens_exhausted() && !unavailable().is_final());
@@ -293,8 +305,9 @@ fn a_waiter_stays_queued_after_a_failed_claim() {
     }
 }
 
-/// If the queue node was unreachable or refused temporarily, the queue is tried again when an attempt next finds the
-/// key held. After any other refusal it is tried again 10 s later. Until then, attempts use the claim script.
+/// If the queue node was unreachable or refused temporarily, the queue is tried again when an
+/// attempt next finds the key held. After any other refusal it is tried again 10 s later. Until
+/// then, attempts use the claim script.
 #[test]
 fn a_refused_queue_is_tried_again_later() {
     for (reply, again) in [
@@ -346,7 +359,10 @@ fn missing_permissions_on_a_majority_are_not_retried() {
     let no = || Reply::Forbidden("NOPERM".into());
     let forbidden = |replies: &[Reply]| failed(Failure::Unavailable, replies);
     assert!(forbidden(&[no(), no()]).is_final() && !forbidden(&[no(), no()]).tokens_exhausted());
-    assert!(!forbidden(&[no(), Reply::NotSent(NotSent::Suspect)]).is_final(), "the other two may grant");
+    assert!(
+        !forbidden(&[no(), Reply::NotSent(NotSent::Suspect)]).is_final(),
+        "the other two may grant"
+    );
     assert!(!forbidden(&[Reply::Refused("BUSY".into()), Reply::Refused("BUSY".into())]).is_final());
     let mut strategy = begun(rules());
     strategy.handle_failure(forbidden(&[no(), no()]), 0, at(1_002));
@@ -354,7 +370,8 @@ fn missing_permissions_on_a_majority_are_not_retried() {
     assert_eq!(strategy.into_end().waited, None);
 }
 
-/// If queueing fails before any attempt was made, the backoff is that for a held lock with an unknown TTL.
+/// If queueing fails before any attempt was made, the backoff is that for a held lock with an
+/// unknown TTL.
 #[test]
 fn a_queue_failure_before_the_first_attempt_backs_off_as_for_a_held_lock() {
     let mut strategy = begun(Rules { contended: true, ..rules() });
@@ -363,8 +380,8 @@ fn a_queue_failure_before_the_first_attempt_backs_off_as_for_a_held_lock() {
     assert!(pause > ms(19) && pause <= ms(20), "{pause:?}");
 }
 
-/// A request that gives up reports its last failure. After contention, it also reports the holder that the queue
-/// node named.
+/// A request that gives up reports its last failure. After contention, it also reports the holder
+/// that the queue node named.
 #[test]
 fn a_timeout_reports_the_holder_that_the_queue_node_named() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
@@ -383,7 +400,10 @@ fn a_timeout_reports_the_holder_that_the_queue_node_named() {
 
     let never_asked = told(None, Some(holder(7, None)));
     assert_eq!((never_asked.holder, never_asked.waited), (known, Some(ms(5_000))));
-    assert_eq!((never_asked.last.failure, never_asked.last.round.pending().len()), (Failure::Contended, 3));
+    assert_eq!(
+        (never_asked.last.failure, never_asked.last.round.pending().len()),
+        (Failure::Contended, 3)
+    );
     assert_eq!((never_asked.last.at, never_asked.last.round.started()), (at(1_000), at(1_000)));
 }
 
@@ -399,7 +419,8 @@ fn the_holder_is_not_reported_after_leaving_the_queue() {
     assert_eq!(strategy.into_end().holder, None);
 }
 
-/// A request whose attempt failed because of a restart delay. Its next step is to check when a quorum can vote.
+/// A request whose attempt failed because of a restart delay. Its next step is to check when a
+/// quorum can vote.
 fn looking() -> WaitStrategy {
     let mut strategy = begun(rules());
     strategy.handle_failure(young(), 0, at(1_002));
@@ -407,8 +428,8 @@ fn looking() -> WaitStrategy {
     strategy
 }
 
-/// A request fails immediately if the restart delay ends after its wait limit. If both end at the same moment, it
-/// waits.
+/// A request fails immediately if the restart delay ends after its wait limit. If both end at the
+/// same moment, it waits.
 #[test]
 fn a_restart_delay_that_outlasts_the_wait_fails_at_once() {
     let mut strategy = looking();
@@ -438,8 +459,8 @@ fn the_default_wait_counts_from_the_end_of_a_restart_delay() {
     assert_eq!(wait.deadline_after(at(0), Instant::FAR_FUTURE), at(5_000), "its end is not known");
 }
 
-/// During the restart delay, availability is rechecked at least every 250 ms. Only the first check can fail the
-/// request before its wait limit.
+/// During the restart delay, availability is rechecked at least every 250 ms. Only the first check
+/// can fail the request before its wait limit.
 #[test]
 fn availability_is_rechecked_during_the_restart_delay() {
     let mut strategy = looking();
@@ -470,8 +491,8 @@ fn a_wait_that_expires_during_the_restart_delay_makes_one_last_attempt() {
     assert_eq!(strategy.step(), SET);
 }
 
-/// If a claim from the queue fails because of a restart delay, the request sleeps until the delay ends and then
-/// re-enters the queue. If its wait limit comes first, it fails at once.
+/// If a claim from the queue fails because of a restart delay, the request sleeps until the delay
+/// ends and then re-enters the queue. If its wait limit comes first, it fails at once.
 #[test]
 fn a_claim_blocked_by_the_restart_delay_requeues_when_the_delay_ends() {
     let claimed = || {
@@ -500,7 +521,8 @@ fn a_claim_blocked_by_the_restart_delay_requeues_when_the_delay_ends() {
     assert_eq!(strategy.step(), Step::Fail, "the wait is over");
 }
 
-/// If the availability check finds no restart delay to wait for, the next attempt follows a normal backoff pause.
+/// If the availability check finds no restart delay to wait for, the next attempt follows a normal
+/// backoff pause.
 #[test]
 fn an_attempt_is_retried_after_a_pause_if_no_restart_delay_applies() {
     let mut strategy = looking();
@@ -542,6 +564,10 @@ fn availability_is_the_time_at_which_a_quorum_can_vote() {
     for (eligibilities, availability) in cases {
         let connected = eligibilities.iter().copied().enumerate();
         let connected = connected.map(|(index, eligibility)| (NodeId::new(index), eligibility));
-        assert_eq!(Availability::of(three(), connected, at(100)), availability, "{eligibilities:?}");
+        assert_eq!(
+            Availability::of(three(), connected, at(100)),
+            availability,
+            "{eligibilities:?}"
+        );
     }
 }

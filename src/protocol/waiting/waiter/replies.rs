@@ -5,23 +5,31 @@ use std::time::Duration;
 use super::state::{Pacing, Poll, State};
 use super::{Event, FOREIGN_HOLDER_POLL_INTERVAL, POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::message::{CallId, ConnectionId, Holder, HolderValue, NotSent, Position, Reply};
+use crate::protocol::lock::message::{
+    CallId, ConnectionId, Holder, HolderValue, NotSent, Position, Reply,
+};
 
-/// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th waiter uses n times
-/// this interval, up to 20 times.
+/// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th
+/// waiter uses n times this interval, up to 20 times.
 const UNWOKEN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The pause after a poll that hit the limit for skipping dead entries, so that the server can run other commands. Up
-/// to 1 ms of jitter is added.
+/// The pause after a poll that hit the limit for skipping dead entries, so that the server can run
+/// other commands. Up to 1 ms of jitter is added.
 pub(super) const UNFINISHED_POLL_PAUSE: Duration = Duration::from_millis(1);
 
-/// How long a waiter stays with a node that is unreachable or refuses temporarily. It covers a reconnection, which
-/// takes about 300 ms.
+/// How long a waiter stays with a node that is unreachable or refuses temporarily. It covers a
+/// reconnection, which takes about 300 ms.
 pub(super) const FAILOVER_GRACE: Duration = Duration::from_millis(400);
 
 impl Waiter {
     /// Processes the reply to a poll.
-    pub fn handle_reply(&mut self, call: CallId, connection: ConnectionId, reply: Reply, now: Instant) {
+    pub fn handle_reply(
+        &mut self,
+        call: CallId,
+        connection: ConnectionId,
+        reply: Reply,
+        now: Instant,
+    ) {
         if call < self.polls.first_of_owner {
             return;
         }
@@ -54,13 +62,18 @@ impl Waiter {
                 }
             }
             Reply::NotSent(NotSent::Backlog) => {
-                // The node's send backlog or poll window is full, but drains within a few round trips.
+                // The node's send backlog or poll window is full, but drains within a few round
+                // trips.
                 self.release_renamed(poll);
                 let until = now.after(self.poll_interval() / 8);
-                // An entry passes the rate limiter again. Thousands would otherwise return together.
+                // An entry passes the rate limiter again. Thousands would otherwise return
+                // together.
                 let is_entry = poll == Poll::Plain && !self.own.doubt.is_written();
-                self.state =
-                    if is_entry { State::BackingOff { until } } else { State::Queued { poll: until } };
+                self.state = if is_entry {
+                    State::BackingOff { until }
+                } else {
+                    State::Queued { poll: until }
+                };
             }
             Reply::QueueFull | Reply::SlotQueuesInUse | Reply::Forbidden(_) => {
                 self.release_renamed(poll);
@@ -79,8 +92,8 @@ impl Waiter {
         self.score = Some(position.score);
         self.node.had_entry = true;
         if self.semaphore().is_some() {
-            // A semaphore's waiter needs no backoff of its own. The queue waits before it offers a failed slot again,
-            // and may offer a different one.
+            // A semaphore's waiter needs no backoff of its own. The queue waits before it offers a
+            // failed slot again, and may offer a different one.
             self.failed_claims.count = 0;
         }
         let mut pause = if self.node.needs_polling {
@@ -90,23 +103,29 @@ impl Waiter {
         };
         pause = pause.min(self.poll_interval());
         let remaining = position.holder.as_ref().and_then(|holder| holder.remaining);
-        // A withheld slot is reported like a held one, and is withheld for at most the length of an offer.
-        let is_held =
-            !position.unfinished && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
+        // A withheld slot is reported like a held one, and is withheld for at most the length of an
+        // offer.
+        let is_held = !position.unfinished
+            && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
         if is_held && let Some(offers) = self.offers() {
             offers.withheld.clear();
         }
         if position.before <= 1 || self.has_withheld_slots() {
-            // Add a millisecond, because a server still shows the key in the millisecond in which it expires.
-            pause = remaining.map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))));
+            // Add a millisecond, because a server still shows the key in the millisecond in which
+            // it expires.
+            pause = remaining
+                .map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))));
         }
-        let foreign =
-            position.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_)));
+        let foreign = position
+            .holder
+            .as_ref()
+            .is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_)));
         if position.before == 0 && foreign {
             pause = pause.min(FOREIGN_HOLDER_POLL_INTERVAL);
         }
-        let may_be_stray =
-            |holder: &Holder| holder.remaining.is_none() || matches!(holder.value, HolderValue::Foreign(_));
+        let may_be_stray = |holder: &Holder| {
+            holder.remaining.is_none() || matches!(holder.value, HolderValue::Foreign(_))
+        };
         let is_stray = position.before == 0 && position.holder.as_ref().is_some_and(may_be_stray);
         self.stray_since = is_stray.then(|| self.stray_since.unwrap_or(now));
         if let Some(since) = self.stray_since {
@@ -127,21 +146,23 @@ impl Waiter {
         if position.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
-        // Always set the poll timer here. `Cohorts` clears it if another waiter of this client polls for the key.
+        // Always set the poll timer here. `Cohorts` clears it if another waiter of this client
+        // polls for the key.
         self.state = State::Queued { poll: now.after(pause) };
         self.event = Some(Event::Queued { position, dropped });
     }
 
-    /// Handles a poll that timed out, could not be sent or was refused temporarily. If the waiter already had an entry
-    /// on the node, it retries there once. Otherwise it fails over to the next node in the ranking, or stops queueing
-    /// if none is left.
+    /// Handles a poll that timed out, could not be sent or was refused temporarily. If the waiter
+    /// already had an entry on the node, it retries there once. Otherwise it fails over to the next
+    /// node in the ranking, or stops queueing if none is left.
     pub(super) fn missed(&mut self, poll: Poll, reply: Reply, now: Instant) {
         self.node.misses += 1;
         self.release_renamed(poll);
         if self.node.misses == 1 && self.node.had_entry {
             if poll != Poll::Plain {
-                // This poll was to move the queue entry to a new owner, and the node did not confirm that, so release
-                // both owners. That loses the reservation, but the waiter keeps its position when it re-enters.
+                // This poll was to move the queue entry to a new owner, and the node did not
+                // confirm that, so release both owners. That loses the reservation, but the waiter
+                // keeps its position when it re-enters.
                 self.leave();
                 self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
             } else {

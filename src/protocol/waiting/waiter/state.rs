@@ -7,8 +7,8 @@ use crate::protocol::nodes::rank::Ranks;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum State {
-    /// The waiter is waiting for the client's rate limiter to let it enter the queue. This state has no timeout, since
-    /// all delayed waiters would then enter at the same time.
+    /// The waiter is waiting for the client's rate limiter to let it enter the queue. This state
+    /// has no timeout, since all delayed waiters would then enter at the same time.
     Entering,
     /// A poll is in flight.
     Polling {
@@ -19,7 +19,8 @@ pub(super) enum State {
     Queued {
         poll: Instant,
     },
-    /// A claim is in progress. The claim's lease, not the waiter, now tracks the owner's writes to the queue node.
+    /// A claim is in progress. The claim's lease, not the waiter, now tracks the owner's writes to
+    /// the queue node.
     Claiming {
         /// Whether the claim started with plain sets, whose replies never show a TTL.
         with_sets: bool,
@@ -28,8 +29,8 @@ pub(super) enum State {
     Reserved {
         until: Instant,
     },
-    /// The waiter has freed the key, but may still have a queue entry. At this time it removes that entry, and starts
-    /// again from the best node.
+    /// The waiter has freed the key, but may still have a queue entry. At this time it removes that
+    /// entry, and starts again from the best node.
     GivingWay {
         until: Instant,
     },
@@ -103,7 +104,8 @@ impl Entry {
 pub(super) enum Target {
     /// The key that it queues under, with the owner that it queues with.
     QueuedKey,
-    /// Another key, with a separate owner: a semaphore's slot, or the key behind a read-write lock's gate.
+    /// Another key, with a separate owner: a semaphore's slot, or the key behind a read-write
+    /// lock's gate.
     OtherKey(Offers),
 }
 
@@ -111,8 +113,9 @@ pub(super) enum Target {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Offers {
     pub(super) latest: u8,
-    /// The slots that the queue may still withhold because this waiter failed to claim them. No wake-up announces the
-    /// end of that, so this waiter polls then, or passes the slots on if it leaves.
+    /// The slots that the queue may still withhold because this waiter failed to claim them. No
+    /// wake-up announces the end of that, so this waiter polls then, or passes the slots on if it
+    /// leaves.
     pub(super) withheld: Vec<u8>,
 }
 
@@ -165,16 +168,19 @@ pub(super) struct Polls {
     pub(super) latest: CallId,
     /// When the latest was sent.
     pub(super) sent: Instant,
-    /// The first of the current owner. Replies with lower IDs belong to previous owners, and are ignored.
+    /// The first of the current owner. Replies with lower IDs belong to previous owners, and are
+    /// ignored.
     pub(super) first_of_owner: CallId,
 }
 
 /// What the waiter has learnt from its failed claims.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct FailedClaims {
-    /// Their number, which is also the exponent of the backoff. It is lowered when the holder's key is about to expire.
+    /// Their number, which is also the exponent of the backoff. It is lowered when the holder's key
+    /// is about to expire.
     pub(super) count: u32,
-    /// How many failed in a row although no other client seemed to hold the lock, as in a split vote.
+    /// How many failed in a row although no other client seemed to hold the lock, as in a split
+    /// vote.
     pub(super) without_holder: u32,
     pub(super) blocker: Blocker,
 }

@@ -16,10 +16,18 @@ const C2: ConnectionId = ConnectionId(2);
 
 /// A claim that failed because one holder has the other nodes.
 fn held_by_one() -> ClaimFailure {
-    ClaimFailure { best: true, refused: true, holder: true, remaining: None, endless: false, foreign: false }
+    ClaimFailure {
+        best: true,
+        refused: true,
+        holder: true,
+        remaining: None,
+        endless: false,
+        foreign: false,
+    }
 }
 
-/// A waiter on three nodes whose first poll, with owner 1, is ready to be sent to the best-ranked node.
+/// A waiter on three nodes whose first poll, with owner 1, is ready to be sent to the best-ranked
+/// node.
 fn asking() -> Waiter {
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
     let settings = WaiterSettings {
@@ -59,8 +67,9 @@ fn claimed(waiter: &mut Waiter) -> Option<bool> {
     Some(vote.retries_refusals)
 }
 
-/// Rule 2: after a failed claim, a new owner takes over the queue entry and the reservation. The old owner is never set
-/// again. If the connection is unchanged, the old owner needs no release on the queue node.
+/// Rule 2: after a failed claim, a new owner takes over the queue entry and the reservation. The
+/// old owner is never set again. If the connection is unchanged, the old owner needs no release on
+/// the queue node.
 #[test]
 fn a_waiter_uses_a_new_owner_after_a_failed_claim() {
     let mut waiter = voted();
@@ -70,7 +79,9 @@ fn a_waiter_uses_a_new_owner_after_a_failed_claim() {
     assert!(waiter.wants_owner());
     waiter.supply(owner(2), false, true, at(3));
     let (call, operation) = drain(&mut waiter, C1, at(3)).remove(0);
-    let Operation::Queue { owner: sent, rename_from, .. } = operation else { panic!("{operation:?}") };
+    let Operation::Queue { owner: sent, rename_from, .. } = operation else {
+        panic!("{operation:?}")
+    };
     assert_eq!((sent, rename_from), (owner(2), Some(owner(1))));
 
     waiter.handle_reply(call, C1, Reply::Reserved, at(4));
@@ -88,7 +99,11 @@ fn claims_until_it_yields(waiter: &mut Waiter, failure: ClaimFailure) -> Option<
         waiter.supply(owner(claims + 1), false, true, at(3));
         let (call, operation) = drain(waiter, C1, at(3)).pop()?;
         if let Operation::Queue { yields: true, rename_from, score, .. } = operation {
-            assert_eq!((rename_from, score), (Some(owner(claims)), Some(1)), "only the holder is before it");
+            assert_eq!(
+                (rename_from, score),
+                (Some(owner(claims)), Some(1)),
+                "only the holder is before it"
+            );
             return Some((claims, call));
         }
         waiter.handle_reply(call, C1, Reply::Reserved, at(4));
@@ -97,8 +112,8 @@ fn claims_until_it_yields(waiter: &mut Waiter, failure: ClaimFailure) -> Option<
     })
 }
 
-/// A reservation keeps the holder from restoring its key on the queue node. So after its second failed claim, the
-/// waiter leaves the key free for three round trips.
+/// A reservation keeps the holder from restoring its key on the queue node. So after its second
+/// failed claim, the waiter leaves the key free for three round trips.
 #[test]
 fn a_waiter_yields_to_a_holder_that_stays() {
     let mut waiter = voted();
@@ -125,7 +140,8 @@ fn a_waiter_yields_to_a_holder_that_stays() {
     waiter.handle_reply(call, C1, Reply::Reserved, at(503));
     assert_eq!(claimed(&mut waiter), Some(false), "no release is under way, so refusals are final");
 
-    let pauses = [0, 200].map(|millis| waiter.yield_pause(Duration::from_millis(millis)).as_millis());
+    let pauses =
+        [0, 200].map(|millis| waiter.yield_pause(Duration::from_millis(millis)).as_millis());
     assert_eq!(pauses, [2, 500], "at least the backoff, and at most a reservation");
 }
 
@@ -133,17 +149,24 @@ fn a_waiter_yields_to_a_holder_that_stays() {
 fn a_waiter_keeps_its_reservation_if_no_holder_can_use_the_key() {
     let expiring = ClaimFailure { remaining: Some(Duration::from_millis(500)), ..held_by_one() };
     let endless = ClaimFailure { endless: true, ..held_by_one() };
-    for failure in [expiring, endless, ClaimFailure { holder: false, refused: false, ..held_by_one() }] {
+    for failure in
+        [expiring, endless, ClaimFailure { holder: false, refused: false, ..held_by_one() }]
+    {
         assert_eq!(claims_until_it_yields(&mut voted(), failure), None, "{failure:?}");
     }
 }
 
-/// Another library's release sends no wake-up, so no pause exceeds the poll interval for such a holder.
+/// Another library's release sends no wake-up, so no pause exceeds the poll interval for such a
+/// holder.
 #[test]
 fn a_waiter_retries_often_while_the_holder_is_foreign() {
     let mut waiter = voted();
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
-    round.record(NodeId::new(0), Reply::Held(held_for(9_000, HolderValue::read(b"other")).unwrap()), at(1));
+    round.record(
+        NodeId::new(0),
+        Reply::Held(held_for(9_000, HolderValue::read(b"other")).unwrap()),
+        at(1),
+    );
     assert!(waiter.claim_failure(&round).foreign);
 
     let failure = ClaimFailure { foreign: true, ..held_by_one() };
@@ -154,8 +177,8 @@ fn a_waiter_retries_often_while_the_holder_is_foreign() {
     assert_eq!(waiter.retry_pause(), FOREIGN_HOLDER_POLL_INTERVAL);
 }
 
-/// If the client handles a poll's timeout late, it may not have read the reply yet. It waits once more instead of
-/// failing over.
+/// If the client handles a poll's timeout late, it may not have read the reply yet. It waits once
+/// more instead of failing over.
 #[test]
 fn a_timeout_that_is_handled_late_causes_no_failover() {
     let mut waiter = asking();
@@ -170,8 +193,8 @@ fn a_timeout_that_is_handled_late_causes_no_failover() {
     assert!(waiter.wants_owner(), "the client was in time, and the node was silent");
 }
 
-/// A waiter that takes over the polling for its client sends a due poll at once, because the poll shows that the client
-/// is alive.
+/// A waiter that takes over the polling for its client sends a due poll at once, because the poll
+/// shows that the client is alive.
 #[test]
 fn a_waiter_that_takes_over_polling_sends_a_due_poll_at_once() {
     for polls in [false, true] {
@@ -227,7 +250,8 @@ fn the_first_waiter_retries_its_claim_while_its_reservation_lasts() {
     }
 }
 
-/// Rule 4: if the queue entry moves to a new owner on another connection, the old owner is released with a cleanup.
+/// Rule 4: if the queue entry moves to a new owner on another connection, the old owner is released
+/// with a cleanup.
 #[test]
 fn changing_the_owner_on_another_connection_releases_the_old_owner() {
     let mut waiter = voted();
@@ -242,8 +266,8 @@ fn changing_the_owner_on_another_connection_releases_the_old_owner() {
     assert!(send.operation.releases() && send.cleanup.is_some());
 }
 
-/// If the queue node is silent, the waiter releases any entry that it may have there, and moves to the next node in the
-/// ranking.
+/// If the queue node is silent, the waiter releases any entry that it may have there, and moves to
+/// the next node in the ranking.
 #[test]
 fn a_waiter_fails_over_from_a_silent_queue_node() {
     let mut waiter = asking();
@@ -290,9 +314,9 @@ fn a_waiter_that_gives_up_sends_one_release() {
     assert!(claiming.poll_send().is_none());
 }
 
-/// If the first waiter's claims keep failing although nobody seems to hold the lock, it eventually gives up its
-/// reservation but keeps its position. The choice is random, so the first waiters of two queues cannot block each other
-/// forever.
+/// If the first waiter's claims keep failing although nobody seems to hold the lock, it eventually
+/// gives up its reservation but keeps its position. The choice is random, so the first waiters of
+/// two queues cannot block each other forever.
 #[test]
 fn repeated_split_votes_make_a_waiter_give_up_its_reservation() {
     for refused in [true, false] {
@@ -351,7 +375,8 @@ fn queued_waiter(polls: bool, position: Position) -> Waiter {
     waiter
 }
 
-/// A waiter that has been queued on the second-ranked node since 500 ms, because the best-ranked node is silent.
+/// A waiter that has been queued on the second-ranked node since 500 ms, because the best-ranked
+/// node is silent.
 fn at_the_second() -> Waiter {
     let mut waiter = asking();
     drain(&mut waiter, C1, at(0));
@@ -367,11 +392,15 @@ fn at_the_second() -> Waiter {
 /// Whether the waiter sends exactly one poll now.
 fn asks(waiter: &mut Waiter) -> bool {
     let sent = drain(waiter, C1, at(900));
-    assert!(sent.len() <= 1 && sent.iter().all(|(_, operation)| operation.name() == "queue"), "{sent:?}");
+    assert!(
+        sent.len() <= 1 && sent.iter().all(|(_, operation)| operation.name() == "queue"),
+        "{sent:?}"
+    );
     !sent.is_empty()
 }
 
-/// A node that connects after the wait began may rank best. The waiter moves there after its next poll.
+/// A node that connects after the wait began may rank best. The waiter moves there after its next
+/// poll.
 #[test]
 fn nodes_that_connect_later_are_ranked() {
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
@@ -384,7 +413,10 @@ fn nodes_that_connect_later_are_ranked() {
     waiter.poll_event();
     waiter.node.ranks = rank(b"k", &known, quorum);
     waiter.node.rank = 0;
-    assert!(waiter.node() != best && !waiter.wants_back(at(60_000)), "as far as it knows, it is at the best");
+    assert!(
+        waiter.node() != best && !waiter.wants_back(at(60_000)),
+        "as far as it knows, it is at the best"
+    );
 
     waiter.rank_anew(ranks);
 
@@ -393,8 +425,9 @@ fn nodes_that_connect_later_are_ranked() {
     assert!(waiter.wants_owner() && waiter.node() == best);
 }
 
-/// A waiter that does not poll for its client learns of a new ranking only when its claim fails. If the new top-ranked
-/// node replied to that claim, the waiter must move there instead of keeping its reservation forever.
+/// A waiter that does not poll for its client learns of a new ranking only when its claim fails. If
+/// the new top-ranked node replied to that claim, the waiter must move there instead of keeping its
+/// reservation forever.
 #[test]
 fn a_waiter_uses_the_current_node_ranking_after_a_failed_claim() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
@@ -415,8 +448,8 @@ fn a_waiter_uses_the_current_node_ranking_after_a_failed_claim() {
     assert!(!waiter.claim_failure(&round).best);
 }
 
-/// If a node drops out of the top ranks because its marker changed, releases no longer check it for waiters. So its
-/// waiters move to the top-ranked node.
+/// If a node drops out of the top ranks because its marker changed, releases no longer check it for
+/// waiters. So its waiters move to the top-ranked node.
 #[test]
 fn a_waiter_leaves_a_node_that_drops_out_of_the_top_ranks() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
@@ -434,8 +467,9 @@ fn a_waiter_leaves_a_node_that_drops_out_of_the_top_ranks() {
     assert!(waiter.wants_back(at(60_000)));
 }
 
-/// A waiter polls once a second. Without wake-ups, the n-th waiter polls every n × 50 ms. The first two waiters also
-/// poll 1 ms after the key expires. If another library holds the key, the first waiter polls every 100 ms.
+/// A waiter polls once a second. Without wake-ups, the n-th waiter polls every n × 50 ms. The first
+/// two waiters also poll 1 ms after the key expires. If another library holds the key, the first
+/// waiter polls every 100 ms.
 #[test]
 fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
     let ours = || HolderValue::Owner(owner(8));
@@ -459,12 +493,15 @@ fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
     ] {
         let waiter = queued_waiter(polls, position(before, holder.clone()));
         let pause = waiter.poll_timeout().expect("a look").since(at(1)).as_millis() as u64;
-        assert!((least..=most).contains(&pause), "polls {polls}, {before} before, {holder:?}: {pause} ms");
+        assert!(
+            (least..=most).contains(&pause),
+            "polls {polls}, {before} before, {holder:?}: {pause} ms"
+        );
     }
 }
 
-/// A key without a TTL on the queue node may exist only there, so that the lock is really free. The first waiter
-/// therefore claims once a second without a reservation, and keeps its position.
+/// A key without a TTL on the queue node may exist only there, so that the lock is really free. The
+/// first waiter therefore claims once a second without a reservation, and keeps its position.
 #[test]
 fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
     let endless = |before| Position {
@@ -504,8 +541,8 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
     }
 }
 
-/// The first claim after a wake-up starts with plain sets, whose replies never show a TTL. Only a later claim can tell
-/// that a key has none.
+/// The first claim after a wake-up starts with plain sets, whose replies never show a TTL. Only a
+/// later claim can tell that a key has none.
 #[test]
 fn a_refused_set_does_not_show_a_key_without_a_ttl() {
     let mut round = Round::new(Quorum::of(3).unwrap(), at(1));
@@ -527,8 +564,8 @@ fn a_refused_set_does_not_show_a_key_without_a_ttl() {
     assert_eq!(waiter.retry_pause(), STRAY_CLAIM_INTERVAL);
 }
 
-/// While other nodes have a key without a TTL, the first waiter keeps its reservation between claims. Otherwise the
-/// next waiter would start claiming too.
+/// While other nodes have a key without a TTL, the first waiter keeps its reservation between
+/// claims. Otherwise the next waiter would start claiming too.
 #[test]
 fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     let mut waiter = voted();
@@ -540,7 +577,10 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
         waiter.supply(owner(round as u8 + 2), false, true, now);
         let (call, operation) = drain(&mut waiter, C1, now).remove(0);
         let Operation::Queue { hand_over, .. } = operation else { panic!("{operation:?}") };
-        assert!(hand_over.duration() >= Duration::from_secs(2), "the vote outlives the pause: {hand_over:?}");
+        assert!(
+            hand_over.duration() >= Duration::from_secs(2),
+            "the vote outlives the pause: {hand_over:?}"
+        );
         waiter.handle_reply(call, C1, Reply::Reserved, now);
         assert_eq!(waiter.poll_timeout(), Some(at(1_100 + 1_000 * round)));
         waiter.handle_timeout(at(1_100 + 1_000 * round));
@@ -554,8 +594,8 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     assert!(waiter.poll_timeout() <= Some(at(5_250)), "a holder with an end is asked for as usual");
 }
 
-/// The reply to a poll can arrive between the wake-up and the claim. The claim's record of unanswered writes must
-/// include that reply.
+/// The reply to a poll can arrive between the wake-up and the claim. The claim's record of
+/// unanswered writes must include that reply.
 #[test]
 fn a_poll_answered_between_wake_up_and_claim_counts_as_answered() {
     for answered in [false, true] {
@@ -570,8 +610,8 @@ fn a_poll_answered_between_wake_up_and_claim_counts_as_answered() {
     }
 }
 
-/// Of a client's waiters for a key, only the one that polls for all has a poll timer. A new waiter assumes that role
-/// until it is told otherwise.
+/// Of a client's waiters for a key, only the one that polls for all has a poll timer. A new waiter
+/// assumes that role until it is told otherwise.
 #[test]
 fn only_the_waiter_that_polls_for_its_client_has_a_timer() {
     let mut waiter = queued_waiter(false, position(3, None));
@@ -597,11 +637,13 @@ fn a_poll_that_did_not_skip_all_dead_entries_is_repeated_soon() {
 fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
     let numbers = [0, 1, 2, u64::from(u32::MAX) - 1, u64::from(u32::MAX), u64::MAX - 1, u64::MAX];
     let lives = [Duration::ZERO, Duration::from_nanos(1), Duration::MAX];
-    let holders =
-        lives.map(|left| Some(Holder { value: HolderValue::Owner(owner(8)), remaining: Some(left) }));
+    let holders = lives
+        .map(|left| Some(Holder { value: HolderValue::Owner(owner(8)), remaining: Some(left) }));
     let holders = [None, Some(Holder::UNNAMED)].into_iter().chain(holders);
     for holder in holders {
-        for (before, score) in numbers.iter().flat_map(|before| numbers.map(|score| (*before, score))) {
+        for (before, score) in
+            numbers.iter().flat_map(|before| numbers.map(|score| (*before, score)))
+        {
             for polls in [false, true] {
                 for entered in [false, true] {
                     let mut waiter = asking();
@@ -622,7 +664,10 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
                         };
                         let (call, _) = drain(&mut waiter, C1, now).remove(0);
                         waiter.handle_reply(call, C1, Reply::Queued(position.clone()), now);
-                        assert!(matches!(waiter.poll_event(), Some(Event::Queued { .. })), "{position:?}");
+                        assert!(
+                            matches!(waiter.poll_event(), Some(Event::Queued { .. })),
+                            "{position:?}"
+                        );
                         let due = waiter.poll_timeout().expect("a look");
                         let pause = due.since(now);
                         assert!(
@@ -638,7 +683,8 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
     }
 }
 
-/// A newly created queue entry is reported as having been dropped only if the waiter already had an entry before.
+/// A newly created queue entry is reported as having been dropped only if the waiter already had an
+/// entry before.
 #[test]
 fn a_recreated_queue_entry_is_reported_as_dropped() {
     let mut waiter = asking();
@@ -662,8 +708,8 @@ fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
     assert!(!second.wants_back(at(2_499)) && second.wants_back(at(2_500)));
 }
 
-/// When a node is usable again, waiters on lower-ranked nodes move there. Of the waiters already queued on it, only the
-/// one that polls for its client reacts, with a poll.
+/// When a node is usable again, waiters on lower-ranked nodes move there. Of the waiters already
+/// queued on it, only the one that polls for its client reacts, with a poll.
 #[test]
 fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
     let ranks = asking().node.ranks;
@@ -672,7 +718,10 @@ fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
     let mut waiter = at_the_second();
     waiter.handle_usable(*best, at(900));
     assert!(waiter.wants_owner() && waiter.node() == *best);
-    assert!(drain(&mut waiter, C1, at(900)).iter().all(|(_, operation)| operation.releases()), "it leaves");
+    assert!(
+        drain(&mut waiter, C1, at(900)).iter().all(|(_, operation)| operation.releases()),
+        "it leaves"
+    );
 
     for leads in [true, false] {
         let mut waiter = at_the_second();
@@ -697,8 +746,8 @@ fn an_early_timer_sends_no_poll() {
     assert!(asks(&mut waiter));
 }
 
-/// After one unanswered poll, the waiter retries the node after a grace period. After a second one, it moves to the
-/// next node.
+/// After one unanswered poll, the waiter retries the node after a grace period. After a second one,
+/// it moves to the next node.
 #[test]
 fn a_waiter_fails_over_only_after_two_unanswered_polls() {
     let mut waiter = queued_waiter(true, position(0, None));
@@ -715,7 +764,8 @@ fn a_waiter_fails_over_only_after_two_unanswered_polls() {
     assert_eq!(waiter.node(), waiter.node.ranks.as_slice()[1]);
 }
 
-/// A temporary refusal by the queue node is treated like a timeout. A permanent refusal is reported to the caller.
+/// A temporary refusal by the queue node is treated like a timeout. A permanent refusal is reported
+/// to the caller.
 #[test]
 fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
     let refusals = [
@@ -735,7 +785,10 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
         drain(&mut waiter, C1, at(452));
         waiter.supply(owner(2), false, true, at(453));
         let sent = waiter.poll_send().expect("it enters").operation;
-        assert!(matches!(sent, Operation::Queue { score: Some(7), .. }), "with its position: {sent:?}");
+        assert!(
+            matches!(sent, Operation::Queue { score: Some(7), .. }),
+            "with its position: {sent:?}"
+        );
     }
     for refusal in [Reply::Forbidden("NOPERM".into()), Reply::QueueFull] {
         let mut waiter = queued_waiter(true, position(0, None));
@@ -746,7 +799,8 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
     }
 }
 
-/// A waiter sends nothing until the rate limiter lets it enter a queue, on its current node or on another.
+/// A waiter sends nothing until the rate limiter lets it enter a queue, on its current node or on
+/// another.
 #[test]
 fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
     let entering = || {
@@ -765,7 +819,9 @@ fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
         waiter.handle_signals(&signals, at(1_000));
     };
     let mut waiter = entering();
-    let [best, second] = *waiter.node.ranks.as_slice() else { panic!("two of three may keep a queue") };
+    let [best, second] = *waiter.node.ranks.as_slice() else {
+        panic!("two of three may keep a queue")
+    };
     enter(&mut waiter, best);
     assert!(asks(&mut waiter));
 
@@ -804,7 +860,8 @@ fn a_waiter_that_gives_up_marks_its_release_as_leaving_the_queue() {
     assert!(waiter.poll_send().is_some_and(|release| release.leaves));
 }
 
-/// A waiter leaves a node with a stopped clock immediately, unless that node is the last in the ranking.
+/// A waiter leaves a node with a stopped clock immediately, unless that node is the last in the
+/// ranking.
 #[test]
 fn a_waiter_leaves_a_node_with_a_stopped_clock_unless_it_is_the_last() {
     let useless = |waiter: &mut Waiter, node| {
@@ -813,7 +870,9 @@ fn a_waiter_leaves_a_node_with_a_stopped_clock_unless_it_is_the_last() {
         waiter.handle_signals(&signals, at(600));
     };
     let mut waiter = queued_waiter(false, position(0, None));
-    let [best, second] = *waiter.node.ranks.as_slice() else { panic!("two of three may keep a queue") };
+    let [best, second] = *waiter.node.ranks.as_slice() else {
+        panic!("two of three may keep a queue")
+    };
     useless(&mut waiter, second);
     assert!(!waiter.wants_owner(), "another one");
     useless(&mut waiter, best);
@@ -833,7 +892,8 @@ fn a_poll_has_the_latest_reply_timeout() {
     assert_eq!(waiter.poll_timeout(), Some(at(651)));
 }
 
-/// If a node's send backlog is full, the waiter polls that node again after an eighth of the poll interval.
+/// If a node's send backlog is full, the waiter polls that node again after an eighth of the poll
+/// interval.
 #[test]
 fn a_poll_is_retried_soon_after_a_full_backlog() {
     let mut waiter = queued_waiter(true, position(0, None));
@@ -871,8 +931,8 @@ fn replies_for_a_waiters_previous_owners_are_ignored() {
     assert_eq!(waiter.doubt(), before);
 }
 
-/// The summary of a failed claim says whether a higher-ranked node replied, whether any node refused, and whether one
-/// holder may have a majority. It also has the shortest remaining TTL.
+/// The summary of a failed claim says whether a higher-ranked node replied, whether any node
+/// refused, and whether one holder may have a majority. It also has the shortest remaining TTL.
 #[test]
 fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
@@ -903,7 +963,8 @@ fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
     assert!(first.claim_failure(&round).best, "no node is better than the best");
 }
 
-/// A waiter that gives up its reservation re-enters after its retry pause, plus up to 40 ms of jitter.
+/// A waiter that gives up its reservation re-enters after its retry pause, plus up to 40 ms of
+/// jitter.
 #[test]
 fn a_waiter_backs_off_after_giving_up_its_reservation() {
     let mut waiter = voted();
@@ -916,8 +977,8 @@ fn a_waiter_backs_off_after_giving_up_its_reservation() {
     );
 }
 
-/// The retry pause after `failures` failed claims. `left` is the holder's remaining TTL in the last of them, in
-/// milliseconds.
+/// The retry pause after `failures` failed claims. `left` is the holder's remaining TTL in the last
+/// of them, in milliseconds.
 fn paused(failures: u8, left: Option<u64>) -> Duration {
     let mut waiter = asking();
     waiter.settings.hand_over = Ttl::unchecked(Duration::from_secs(60));
@@ -936,7 +997,8 @@ fn paused(failures: u8, left: Option<u64>) -> Duration {
     waiter.poll_timeout().expect("a pause").since(at(0))
 }
 
-/// The pause between failed claims doubles, but is shortened so that it does not exceed the holder's remaining TTL.
+/// The pause between failed claims doubles, but is shortened so that it does not exceed the
+/// holder's remaining TTL.
 #[test]
 fn claim_backoff_does_not_exceed_the_holders_remaining_ttl() {
     let first = paused(1, None);
@@ -962,8 +1024,8 @@ fn jitter_varies_within_its_limit() {
     assert!((30..=70).contains(&odd), "a choice of two is one: {odd}");
 }
 
-/// Rule 3: if the command that moves a queue entry to a new owner gets no reply, both owners are released with
-/// cleanups.
+/// Rule 3: if the command that moves a queue entry to a new owner gets no reply, both owners are
+/// released with cleanups.
 #[test]
 fn an_unanswered_change_of_owner_releases_both_owners() {
     let mut waiter = voted();
@@ -1003,7 +1065,8 @@ fn a_wake_up_that_precedes_the_reply_to_a_yield_starts_a_claim() {
     assert!(release.releases() && release.owner() == Some(owner(claims)), "{release:?}");
 }
 
-/// An offer removes the waiter's entry, so only its score keeps it ahead of those that arrive during the claim.
+/// An offer removes the waiter's entry, so only its score keeps it ahead of those that arrive
+/// during the claim.
 #[test]
 fn a_waiter_that_is_offered_a_slot_on_arrival_keeps_its_position_after_a_failed_claim() {
     let mut waiter = asking();

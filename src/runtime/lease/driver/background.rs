@@ -25,9 +25,14 @@ impl Driver {
     }
 }
 
-/// Feeds the replies to a copy of the lease, and sends nothing. The driver itself would keep the client alive, whose drop
-/// could then not wait for the last releases.
-async fn count_outcome(mut lease: Box<Lease>, mailbox: Arc<Mailbox>, hold: metrics::Hold, clock: Clock) {
+/// Feeds the replies to a copy of the lease, and sends nothing. The driver itself would keep the
+/// client alive, whose drop could then not wait for the last releases.
+async fn count_outcome(
+    mut lease: Box<Lease>,
+    mailbox: Arc<Mailbox>,
+    hold: metrics::Hold,
+    clock: Clock,
+) {
     loop {
         if let Some(event) = lease.poll_event() {
             return hold.happened(event, || clock.now());

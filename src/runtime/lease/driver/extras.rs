@@ -17,8 +17,8 @@ pub(super) struct Extras {
 }
 
 impl Driver {
-    /// Sets a minimum hold of `duration` from now, capped at the lock's current validity. If the driver is dropped
-    /// earlier, a task on `runtime` releases the lock when the minimum hold ends.
+    /// Sets a minimum hold of `duration` from now, capped at the lock's current validity. If the
+    /// driver is dropped earlier, a task on `runtime` releases the lock when the minimum hold ends.
     pub(crate) fn hold_at_least(&mut self, duration: Duration, runtime: &Handle) {
         self.lease.hold_until(self.epoch.clock.now().after(duration));
         self.extras.get_or_insert_default().runtime = Some(runtime.clone());
@@ -33,8 +33,9 @@ impl Driver {
         self.extras.as_ref().and_then(|_| self.lease.release_postponed(self.epoch.clock.now()))
     }
 
-    /// During a minimum hold, passes the lease to a task that releases it when the hold ends. The task does not keep
-    /// the client alive: if the client is gone by then, the keys are left to expire.
+    /// During a minimum hold, passes the lease to a task that releases it when the hold ends. The
+    /// task does not keep the client alive: if the client is gone by then, the keys are left to
+    /// expire.
     pub(super) fn postpone_release(&mut self) {
         let Some(until) = self.release_postponed() else { return };
         let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };

@@ -1,4 +1,5 @@
-//! Logging the loss of a guard's lock: once, with its cause, whether the renewal task, an extension or the release finds it.
+//! Logging the loss of a guard's lock: once, with its cause, whether the renewal task, an extension
+//! or the release finds it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,8 +9,8 @@ use super::Driver;
 use crate::protocol::lock::lease::Lease;
 use crate::runtime::epoch::watched::Lost;
 
-/// The shortest interval between a client's warnings of expired guards. Code that outlives its lock tends to do so on every
-/// call.
+/// The shortest interval between a client's warnings of expired guards. Code that outlives its lock
+/// tends to do so on every call.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A loss that has yet to be logged.
@@ -32,7 +33,8 @@ impl Driver {
         if self.is_renewed.is_none() || self.is_loss_logged || std::thread::panicking() {
             return None;
         }
-        let why = self.watched.lost_by(self.epoch.clock.now()).filter(|why| *why != Lost::Released)?;
+        let why =
+            self.watched.lost_by(self.epoch.clock.now()).filter(|why| *why != Lost::Released)?;
         self.is_loss_logged = true;
         Some(Loss { why, cause: self.extension_failure() })
     }
@@ -46,7 +48,8 @@ impl Driver {
         }
     }
 
-    /// Warns of the first expired guard in an interval, and counts the others in a summary at its end.
+    /// Warns of the first expired guard in an interval, and counts the others in a summary at its
+    /// end.
     fn log_expired_guard(&self) {
         if self.epoch.expired_guards.fetch_add(1, Ordering::Relaxed) > 0 {
             return;
@@ -69,12 +72,15 @@ impl Driver {
         );
     }
 
-    /// Warns that the lock cannot be released, because connections have ended with the caller's runtime.
+    /// Warns that the lock cannot be released, because connections have ended with the caller's
+    /// runtime.
     pub(super) fn report_unreleased(&self) {
         let is_valid =
             self.lease.validity().is_some_and(|validity| validity.holds_at(self.epoch.clock.now()));
         if is_valid && !self.epoch.closing.is_cancelled() {
-            self.epoch.leftovers.warn("the client's runtime has ended before some locks were released");
+            self.epoch
+                .leftovers
+                .warn("the client's runtime has ended before some locks were released");
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Carries one lease's calls and replies between the protocol and the nodes. The lease decides what is sent. The driver
-//! adds only what needs the client: the wait for a minimum hold, the holder record, and the wording of a loss.
+//! Carries one lease's calls and replies between the protocol and the nodes. The lease decides what
+//! is sent. The driver adds only what needs the client: the wait for a minimum hold, the holder
+//! record, and the wording of a loss.
 //!
-//! A driver moves from the request to a slot, which its guard shares with the renewal task. Dropping it releases
-//! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
-//! they accepted, and each release carries its own cleanup.
+//! A driver moves from the request to a slot, which its guard shares with the renewal task.
+//! Dropping it releases everything that may have been written. Cancellation needs nothing more,
+//! because the node tasks finish the calls that they accepted, and each release carries its own
+//! cleanup.
 
 mod background;
 mod extras;
@@ -43,14 +45,16 @@ pub(crate) struct Driver {
     hold: metrics::Hold,
     /// When the lock was granted or resumed. Until then, when it was asked for.
     granted_at: Instant,
-    /// Keeps an owner that has queued registered for wake-ups until its releases have been handed to the nodes.
+    /// Keeps an owner that has queued registered for wake-ups until its releases have been handed
+    /// to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
     /// Whether the lease's guard renews it automatically; `None` until it has a guard.
     pub(crate) is_renewed: Option<bool>,
     /// Whether a call that runs work returns without waiting for the release.
     pub(crate) releases_in_background: bool,
-    /// Whether the latest renewal started so late that missing replies are no sign of a node's failure.
+    /// Whether the latest renewal started so late that missing replies are no sign of a node's
+    /// failure.
     is_renewal_late: bool,
     /// Whether any renewal has started on schedule since the last confirmed one.
     has_tried_in_time: bool,
@@ -61,7 +65,8 @@ pub(crate) struct Driver {
     is_loss_logged: bool,
     /// Why the last extension failed.
     obstacle: Option<Obstacle>,
-    /// A node on which another value kept an extension from its quorum, and which has lacked the key since.
+    /// A node on which another value kept an extension from its quorum, and which has lacked the
+    /// key since.
     displaced_on: Option<NodeId>,
 }
 
@@ -90,7 +95,12 @@ impl Driver {
     }
 
     /// Wraps a new lease, and sends its first round.
-    pub(crate) fn start(lease: Lease, epoch: Arc<Epoch>, counted: Counted, kind: metrics::Kind) -> Self {
+    pub(crate) fn start(
+        lease: Lease,
+        epoch: Arc<Epoch>,
+        counted: Counted,
+        kind: metrics::Kind,
+    ) -> Self {
         let mut driver = Self::new(Box::new(lease), metrics::Hold::new(kind), epoch);
         driver.counted = Some(counted);
         driver.pump();
@@ -107,8 +117,8 @@ impl Driver {
         self.mailbox.get_or_insert_with(Mailbox::new).clone()
     }
 
-    /// Frees the mailbox if no call is in flight. The mailbox is what stops a write from being resent after a release
-    /// (rule 2), but without calls in flight there is nothing to resend.
+    /// Frees the mailbox if no call is in flight. The mailbox is what stops a write from being
+    /// resent after a release (rule 2), but without calls in flight there is nothing to resend.
     pub(crate) fn free_mailbox(&mut self) {
         self.mailbox.take_if(|_| self.open_calls == 0);
     }
@@ -164,7 +174,8 @@ impl Driver {
             return Some(failover);
         }
         let waited = self.epoch.clock.now().since(round.started());
-        let is_overdue = round.verdict() == Verdict::Pending && waited > self.epoch.timeouts().reply;
+        let is_overdue =
+            round.verdict() == Verdict::Pending && waited > self.epoch.timeouts().reply;
         let obstacle = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue));
         let has_expired = self.watched.lost_by(self.epoch.clock.now()) == Some(Lost::Expired);
 
@@ -175,7 +186,8 @@ impl Driver {
         } else if self.has_tried_in_time {
             "a renewal started in time, but this client saw no quorum confirm it".to_owned()
         } else {
-            "no renewal was sent in time, because this process was paused, blocked or overloaded".to_owned()
+            "no renewal was sent in time, because this process was paused, blocked or overloaded"
+                .to_owned()
         };
         Some(match self.displaced_on {
             Some(node) => format!("{cause}, and another client has the key on {node}"),
@@ -221,12 +233,17 @@ impl Driver {
         let was_held = self.lease.validity().is_some();
         if was_held && let Some(ranks) = self.epoch.ranks(self.lease.key()) {
             self.lease.note_queues(self.epoch.queues(&ranks));
-            self.epoch.waiter_hints.possible_waiters.lock().releasing(self.lease.key(), ranks.set());
+            self.epoch
+                .waiter_hints
+                .possible_waiters
+                .lock()
+                .releasing(self.lease.key(), ranks.set());
         }
         self.mutate(|lease, clock| end(lease, clock.now()));
         let (Epoch { waiter_hints, wakeups, clock, .. }, lease) = (&*self.epoch, &self.lease);
         if was_held && lease.makes_way_for_the_next() && waiter_hints.is_contended(lease.key()) {
-            wakeups.change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
+            wakeups
+                .change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
         }
         // Only now, so that a subscriber that panics cannot prevent the release.
         if let Some(loss) = loss {
@@ -255,14 +272,18 @@ impl Driver {
                 let round = self.lease.round();
                 self.obstacle = Obstacle::of(round);
                 // Rivals come and go, so this round may have met none.
-                self.displaced_on.take_if(|node| (round.with_key() | round.revoked()).contains(*node));
+                self.displaced_on
+                    .take_if(|node| (round.with_key() | round.revoked()).contains(*node));
                 self.displaced_on = (round.held() - round.revoked()).next().or(self.displaced_on);
             }
             // An extension that was still unanswered when the validity ended.
-            Event::NotExtended(NotExtended::Expired) if self.lease.round().verdict() != Verdict::Reached => {
+            Event::NotExtended(NotExtended::Expired)
+                if self.lease.round().verdict() != Verdict::Reached =>
+            {
                 self.obstacle = self.obstacle.or(self.unanswered_obstacle());
             }
-            // Retire the owner even if no undo was sent: its waiter continues with a new one (rule 2).
+            // Retire the owner even if no undo was sent: its waiter continues with a new one (rule
+            // 2).
             Event::Failed(_) if self.lease.end().is_some() => self.listening = None,
             _ => {}
         }
@@ -272,7 +293,8 @@ impl Driver {
         Some(event)
     }
 
-    /// Processes replies. Ready with the lease's event, or with `None` after replies that caused none.
+    /// Processes replies. Ready with the lease's event, or with `None` after replies that caused
+    /// none.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event>> {
         if let Some(event) = self.poll_event() {
             return Poll::Ready(Some(event));
@@ -283,7 +305,9 @@ impl Driver {
     /// Processes replies; pending if there were none.
     pub(crate) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
-        mailbox.poll_replies(cx, self.lease.deferrable_grants()).map(|mut answers| self.handle(&mut answers))
+        mailbox
+            .poll_replies(cx, self.lease.deferrable_grants())
+            .map(|mut answers| self.handle(&mut answers))
     }
 
     /// Call this once [`Lease::poll_timeout`] has passed.
@@ -296,10 +320,11 @@ impl Driver {
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future loses nothing: the calls continue, and a later `event` processes their replies.
+    /// Dropping the future loses nothing: the calls continue, and a later `event` processes their
+    /// replies.
     pub(crate) async fn event(&mut self) -> Event {
-        // If no node is reachable, the event is ready immediately. Yield, so that a retry loop cannot starve the tasks
-        // that reconnect.
+        // If no node is reachable, the event is ready immediately. Yield, so that a retry loop
+        // cannot starve the tasks that reconnect.
         consume_budget().await;
         let clock = self.epoch.clock.clone();
         loop {
@@ -317,12 +342,15 @@ impl Driver {
 
     /// Processes the replies that have arrived, without waiting.
     pub(crate) fn take_answers(&mut self) {
-        let Some(mailbox) = self.mailbox.as_ref().filter(|mailbox| mailbox.has_answers()) else { return };
+        let Some(mailbox) = self.mailbox.as_ref().filter(|mailbox| mailbox.has_answers()) else {
+            return;
+        };
         self.handle(&mut mailbox.take());
     }
 
     fn handle(&mut self, answers: &mut Answers) {
-        // Use the time of processing, not of arrival: the validity must hold when the caller gets the lock (rule 1).
+        // Use the time of processing, not of arrival: the validity must hold when the caller gets
+        // the lock (rule 1).
         let now = self.epoch.clock.now();
         for answer in answers.drain(..) {
             self.open_calls = self.open_calls.saturating_sub(1);
@@ -337,8 +365,8 @@ impl Driver {
         self.pump();
     }
 
-    /// Publishes the lease's state, and then hands its pending calls to the nodes. In this order, the holder learns
-    /// that the lock has ended before any release is sent (rule 8).
+    /// Publishes the lease's state, and then hands its pending calls to the nodes. In this order,
+    /// the holder learns that the lock has ended before any release is sent (rule 8).
     fn pump(&mut self) {
         self.watched.publish(&self.lease);
         self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.epoch.clock.now());
@@ -347,8 +375,8 @@ impl Driver {
         {
             mailbox.end();
         }
-        // Read the clock once for all calls. The send time of the later calls is then slightly early, by far less than
-        // a cleanup's margin.
+        // Read the clock once for all calls. The send time of the later calls is then slightly
+        // early, by far less than a cleanup's margin.
         let mut now = None;
         while let Some(send) = self.lease.poll_send() {
             let mailbox = self.mailbox();
@@ -356,8 +384,10 @@ impl Driver {
             let mut operation = send.operation;
             if let Operation::Queue { key, owner, polls, .. } = &mut operation {
                 *polls = node.needs_polling();
-                // The holder needs no wake-up. But after its release, a late one must pass the key on.
-                let listen = || Box::new(self.epoch.wakeups.listen(*owner, key.clone(), Mailbox::new()));
+                // The holder needs no wake-up. But after its release, a late one must pass the key
+                // on.
+                let listen =
+                    || Box::new(self.epoch.wakeups.listen(*owner, key.clone(), Mailbox::new()));
                 self.listening.get_or_insert_with(listen);
             }
             let cleanup = send.cleanup.map(Box::new);
@@ -394,7 +424,8 @@ impl Drop for Driver {
             let now = self.epoch.clock.now();
             self.epoch.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
         }
-        // Only now may `close` stop waiting for the lease, as its releases have been handed to the nodes.
+        // Only now may `close` stop waiting for the lease, as its releases have been handed to the
+        // nodes.
         if self.is_registered {
             self.epoch.open_work.held.lock().remove(&self.lease.owner());
         }

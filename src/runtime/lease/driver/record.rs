@@ -86,7 +86,8 @@ impl Driver {
         };
 
         let key = self.record_key();
-        let read = Broadcast::send(&self.epoch, self.epoch.quorum.all(), &key, Auxiliary::ReadRecord);
+        let read =
+            Broadcast::send(&self.epoch, self.epoch.quorum.all(), &key, Auxiliary::ReadRecord);
         let replies = read.until(|replies| find(replies).is_some()).await;
         if let Some(value) = find(&replies) {
             self.set_record(Record { key, value, kind: RecordKind::Metadata });

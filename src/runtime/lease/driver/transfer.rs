@@ -12,9 +12,10 @@ use crate::runtime::epoch::Epoch;
 use crate::runtime::query::broadcast::Broadcast;
 
 impl Driver {
-    /// Heals the lease, and tries to make it [portable](crate::protocol::lock::lease::Lease::is_portable): removes its queue
-    /// entries, and waits for the replies to its writes. A holder that has waited on several nodes may still be in one node's
-    /// queue, and that node could write its key again as a reservation.
+    /// Heals the lease, and tries to make it
+    /// [portable](crate::protocol::lock::lease::Lease::is_portable): removes its queue entries, and
+    /// waits for the replies to its writes. A holder that has waited on several nodes may still be
+    /// in one node's queue, and that node could write its key again as a reservation.
     ///
     /// # Cancellation safety
     ///
@@ -28,7 +29,8 @@ impl Driver {
         self.withdraw_name().await;
         let nodes = self.lease.queue_entries();
         if !nodes.is_empty() {
-            let request = Auxiliary::LeaveQueue { owner: self.lease.owner(), client: epoch.wakeups.client() };
+            let request =
+                Auxiliary::LeaveQueue { owner: self.lease.owner(), client: epoch.wakeups.client() };
             let leaving = Broadcast::send(&epoch, nodes, self.lease.key(), request);
             tokio::select! {
                 biased;
@@ -59,7 +61,9 @@ impl Driver {
             now = now.max(epoch.clock.now());
             let connections = connections(&epoch);
             let timeout = epoch.timeouts().reply;
-            let Some(due) = self.mutate(|lease, _| healing.advance(lease, connections, timeout, now)) else {
+            let Some(due) =
+                self.mutate(|lease, _| healing.advance(lease, connections, timeout, now))
+            else {
                 return healing;
             };
             tokio::select! {
@@ -82,8 +86,8 @@ impl Driver {
     }
 }
 
-/// A node's task publishes these facts in the opposite order. So a node that connects meanwhile is not missed, and is not taken
-/// for one with scripts.
+/// A node's task publishes these facts in the opposite order. So a node that connects meanwhile is
+/// not missed, and is not taken for one with scripts.
 fn connections(epoch: &Epoch) -> Connections {
     let mut connections = Connections::default();
     for id in epoch.quorum.all() {
@@ -94,7 +98,12 @@ fn connections(epoch: &Epoch) -> Connections {
         if node.is_usable() {
             connections.usable.insert(id);
         }
-        if epoch.node_table.server_info(id).scripts.is_some_and(|scripts| scripts != Scripts::Allowed) {
+        if epoch
+            .node_table
+            .server_info(id)
+            .scripts
+            .is_some_and(|scripts| scripts != Scripts::Allowed)
+        {
             connections.without_scripts.insert(id);
         }
     }

@@ -1,11 +1,14 @@
-//! Automatic renewal. One [`task`] per client extends all auto-renewed leases. After data loss it also checks the others; until
-//! then it does not know them. This module has what the task shares with the guards: its orders, and their slots.
+//! Automatic renewal. One [`task`] per client extends all auto-renewed leases. After data loss it
+//! also checks the others; until then it does not know them. This module has what the task shares
+//! with the guards: its orders, and their slots.
 //!
-//! [`Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task starts the
-//! extensions that are due at about the same time together, so that each node's pipeline can batch them.
+//! [`Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task
+//! starts the extensions that are due at about the same time together, so that each node's pipeline
+//! can batch them.
 //!
-//! The task sends a lease's extensions only while it holds that lease's [`Slot`]. So a guard can take the driver out and
-//! release the lock at any time, without waiting for the task: no extension starts after that.
+//! The task sends a lease's extensions only while it holds that lease's [`Slot`]. So a guard can
+//! take the driver out and release the lock at any time, without waiting for the task: no extension
+//! starts after that.
 
 pub(crate) mod task;
 
@@ -23,7 +26,8 @@ use crate::protocol::lock::renewal::Renewal;
 use crate::protocol::lock::{Instant, Ttl};
 use crate::sync::{Mutex, MutexGuard};
 
-/// The renewed leases that the task has yet to adopt. Most are released before that, and so never wake it.
+/// The renewed leases that the task has yet to adopt. Most are released before that, and so never
+/// wake it.
 #[derive(Default)]
 struct Fresh {
     leases: BTreeMap<LeaseId, (Arc<Slot>, Renewal)>,
@@ -88,7 +92,8 @@ impl Renewer {
         (Arc::new(renewer), Orders { receiver, fresh })
     }
 
-    /// Has the task renew this lease. The task is woken only if it would otherwise adopt the lease too late.
+    /// Has the task renew this lease. The task is woken only if it would otherwise adopt the lease
+    /// too late.
     pub(super) fn renew(&self, slot: &Arc<Slot>, schedule: Renewal, due: Instant) {
         let mut fresh = self.fresh.lock();
         fresh.leases.insert(slot.id, (slot.clone(), schedule));
@@ -99,7 +104,8 @@ impl Renewer {
         }
     }
 
-    /// Stops listing the slot of a guard that ends. Afterwards only the task or an order can share the slot with its guard.
+    /// Stops listing the slot of a guard that ends. Afterwards only the task or an order can share
+    /// the slot with its guard.
     pub(super) fn forget(&self, slot: &Slot) {
         if slot.is_renewed {
             self.fresh.lock().leases.remove(&slot.id);
@@ -124,7 +130,8 @@ impl Renewer {
         Instant::from_nanos(self.data_loss_seen.load(Ordering::SeqCst))
     }
 
-    /// Reports every auto-renewed lease as lost, and any that is added later. Returns whether there were any.
+    /// Reports every auto-renewed lease as lost, and any that is added later. Returns whether there
+    /// were any.
     pub(crate) async fn close(&self) -> bool {
         let (any, closed) = oneshot::channel();
         self.order(Order::Close { any });
@@ -151,7 +158,8 @@ tokio::task_local! {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct LeaseId(u64);
 
-/// A held lease. The slot is empty while the guard uses the driver itself, and once it has taken it for good.
+/// A held lease. The slot is empty while the guard uses the driver itself, and once it has taken it
+/// for good.
 pub(super) struct Slot {
     pub(super) id: LeaseId,
     pub(super) is_renewed: bool,
@@ -163,7 +171,12 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn new(renewer: &Arc<Renewer>, driver: Driver, is_renewed: bool) -> Arc<Self> {
         let id = LeaseId(renewer.next.fetch_add(1, Ordering::Relaxed));
-        Arc::new(Self { id, is_renewed, renewer: renewer.clone(), driver: Mutex::new(Some(driver)) })
+        Arc::new(Self {
+            id,
+            is_renewed,
+            renewer: renewer.clone(),
+            driver: Mutex::new(Some(driver)),
+        })
     }
 
     /// Locks the slot for its guard. `None` if the renewal task may hold the mutex on this thread.

@@ -19,20 +19,27 @@ use crate::runtime::epoch::watched::Lost;
 use crate::runtime::lease::driver::Driver;
 use crate::sync::Mutex;
 
-/// The most undecided extensions: about half of a node's limit for releases, so that those always find room. At a
-/// round trip of 10 ms this allows 200,000 a second.
+/// The most undecided extensions: about half of a node's limit for releases, so that those always
+/// find room. At a round trip of 10 ms this allows 200,000 a second.
 const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 
-/// The most extensions that start together. With several batches for each wake-up, the client and the nodes work on warm
-/// caches and need fewer system calls. More than four save no further CPU time, and would delay other calls.
+/// The most extensions that start together. With several batches for each wake-up, the client and
+/// the nodes work on warm caches and need fewer system calls. More than four save no further CPU
+/// time, and would delay other calls.
 const MAX_EXTENSIONS_PER_PASS: usize = 4 * MAX_BATCH;
 
-/// The most orders, and the most leases with replies, between two passes. Callers on other threads can send orders faster
-/// than this task takes them, and must not keep it from renewing, or the node tasks from running.
+/// The most orders, and the most leases with replies, between two passes. Callers on other threads
+/// can send orders faster than this task takes them, and must not keep it from renewing, or the
+/// node tasks from running.
 const MAX_INPUTS_PER_PASS: usize = 1_024;
 
 /// Renews leases until the client shuts down.
-pub(crate) async fn run(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: CancellationToken) {
+pub(crate) async fn run(
+    nodes: Arc<[Node]>,
+    orders: Orders,
+    clock: Clock,
+    shutdown: CancellationToken,
+) {
     IN_RENEWAL_TASK.scope((), work(nodes, orders, clock, shutdown)).await;
 }
 
@@ -51,7 +58,8 @@ async fn work(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: Cancel
         closed: false,
     };
     loop {
-        // Process orders and replies first, so that neither a released lease nor a just-confirmed one is extended.
+        // Process orders and replies first, so that neither a released lease nor a just-confirmed
+        // one is extended.
         let mut taken = 0;
         for order in std::iter::from_fn(|| orders.try_recv().ok()).take(MAX_INPUTS_PER_PASS) {
             work.take_order(order);
@@ -119,7 +127,8 @@ impl Wake for ReplyWaker {
     }
 }
 
-/// Stops renewing a lease that is still valid although its holder was told that it had expired. Returns whether it did so.
+/// Stops renewing a lease that is still valid although its holder was told that it had expired.
+/// Returns whether it did so.
 fn give_up(driver: &mut Driver, now: Instant) -> bool {
     let gives_up = driver.watched().view().is_outlived_by(driver.lease(), now);
     if gives_up {
@@ -132,7 +141,9 @@ impl Work {
     fn adopt_fresh_leases(&mut self) {
         let fresh = std::mem::take(&mut *self.fresh.lock());
         for (id, (slot, mut schedule)) in fresh.leases {
-            if let Some(driver) = slot.driver.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
+            if let Some(driver) =
+                slot.driver.lock().as_ref().filter(|driver| driver.is_on_single_group())
+            {
                 schedule.hasten(driver.lease(), self.leases.len() + 1, driver.jitter());
             }
             self.leases.insert(id, Renewing::new(slot, schedule));
@@ -184,12 +195,14 @@ impl Work {
         renewed
     }
 
-    /// Schedules a check. A lease that is not renewed stays with the task from now on, so that late replies are handled.
+    /// Schedules a check. A lease that is not renewed stays with the task from now on, so that late
+    /// replies are handled.
     fn check(&mut self, slot: Arc<Slot>, seen: Instant) {
         let id = slot.id;
         if !slot.is_renewed {
             // If the guard is using the driver, it repeats the order afterwards.
-            let Some(ttl) = slot.driver.lock().as_ref().map(|driver| driver.lease().longest_ttl()) else {
+            let Some(ttl) = slot.driver.lock().as_ref().map(|driver| driver.lease().longest_ttl())
+            else {
                 return;
             };
             let schedule = Renewal::checks_only(ttl);
@@ -206,8 +219,8 @@ impl Work {
         self.result_senders.remove(&id);
     }
 
-    /// Stops renewing a lease because the client is closing, and tells its holder. As after any loss, the keys stay until
-    /// the guard goes (rule 8).
+    /// Stops renewing a lease because the client is closing, and tells its holder. As after any
+    /// loss, the keys stay until the guard goes (rule 8).
     fn end(&mut self, id: LeaseId) {
         self.unschedule(id);
         let Some(entry) = self.leases.remove(&id) else { return };
@@ -240,7 +253,9 @@ impl Work {
         let may_start = |(at, id): &&(Instant, LeaseId)| {
             self.leases.get(id).is_some_and(|entry| entry.schedule.may_join(*at, now))
         };
-        let room = MAX_EXTENSIONS_IN_FLIGHT.saturating_sub(self.in_flight.len()).min(MAX_EXTENSIONS_PER_PASS);
+        let room = MAX_EXTENSIONS_IN_FLIGHT
+            .saturating_sub(self.in_flight.len())
+            .min(MAX_EXTENSIONS_PER_PASS);
         let batch: Vec<LeaseId> =
             self.due.iter().take_while(may_start).take(room).map(|(_, id)| *id).collect();
         let cork = Cork::new(&self.nodes);
@@ -249,7 +264,8 @@ impl Work {
                 && let Some(driver) = entry.slot.driver.lock().as_mut()
                 && !driver.watched().view().is_outlived_by(driver.lease(), now)
             {
-                entry.span = tracing::debug_span!(parent: None, "extend", key = %driver.lease().key());
+                entry.span =
+                    tracing::debug_span!(parent: None, "extend", key = %driver.lease().key());
                 driver.note_renewal(entry.schedule.is_late(driver.lease(), now));
                 driver.mutate(|lease, _| entry.schedule.extend(lease, now));
             }
@@ -262,7 +278,8 @@ impl Work {
     /// Handles a lease's replies and its event, and reschedules it.
     fn process(&mut self, id: LeaseId) {
         let leases = self.leases.len();
-        let Some(Renewing { slot, schedule, span, .. }) = self.leases.get_mut(&id).map(Box::as_mut) else {
+        let Some(Renewing { slot, schedule, span, .. }) = self.leases.get_mut(&id).map(Box::as_mut)
+        else {
             return;
         };
         let waits_for = slot.driver.lock().as_mut().map_or(Due::Nothing, |driver| {
@@ -302,7 +319,8 @@ impl Work {
 
     /// Replaces what a lease is scheduled for.
     fn reschedule(&mut self, id: LeaseId, waits_for: Due) {
-        let Some(entry) = self.leases.get_mut(&id).filter(|entry| entry.waits_for != waits_for) else {
+        let Some(entry) = self.leases.get_mut(&id).filter(|entry| entry.waits_for != waits_for)
+        else {
             return;
         };
         match std::mem::replace(&mut entry.waits_for, waits_for) {

@@ -1,8 +1,10 @@
-//! All that the checker lets pass although an ideal lock would do better, each with the limit that it stands for.
+//! All that the checker lets pass although an ideal lock would do better, each with the limit that
+//! it stands for.
 //!
-//! An [`Excuse`] waives one failed check, and the score counts it. An *allowance* is the time or the number of turns that a check
-//! grants to every call. A name in quotes is a section of `docs/limits.md` or `docs/reference/rare-limits.md`, with the design
-//! pages that it links. Add nothing here that the documentation does not state.
+//! An [`Excuse`] waives one failed check, and the score counts it. An *allowance* is the time or
+//! the number of turns that a check grants to every call. A name in quotes is a section of
+//! `docs/limits.md` or `docs/reference/rare-limits.md`, with the design pages that it links. Add
+//! nothing here that the documentation does not state.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,19 +17,23 @@ use crate::score::{Check, Conditions};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Excuse {
-    /// Until the holder has healed the nodes that lack its key, even one restart can end a lock (`docs/design/guard.md`).
+    /// Until the holder has healed the nodes that lack its key, even one restart can end a lock
+    /// (`docs/design/guard.md`).
     DataLossOnBareQuorum,
-    /// Without a majority, no lock is granted, and a held one survives only briefly (`docs/safety.md`).
+    /// Without a majority, no lock is granted, and a held one survives only briefly
+    /// (`docs/safety.md`).
     MajorityAway,
     /// The waiters of a client without a quorum let the others pass ("A client without a quorum").
     StoodAside,
     /// A holder cannot replace a failed node while the others have foreign keys ("Locks").
     HealingBlocked,
-    /// With round trips of over half a second, a lock on a bare quorum needs a TTL of 20 s to outlive a node ("Supported conditions").
+    /// With round trips of over half a second, a lock on a bare quorum needs a TTL of 20 s to
+    /// outlive a node ("Supported conditions").
     TtlTooShort,
     /// A try can collide with a `lock_all` or a `try_write` that then fails too ("Locks").
     Collision,
-    /// A burst of over 64 requests on slow nodes can be delayed or refused ("Supported conditions").
+    /// A burst of over 64 requests on slow nodes can be delayed or refused ("Supported
+    /// conditions").
     SuddenBurst,
     /// A restart delay that outlasts the wait is reported at once (`AcquireError::NodesTooYoung`).
     HopelessWait,
@@ -35,9 +41,11 @@ pub enum Excuse {
     RecordsUnreachable,
     /// A client that is killed or closed renews and releases nothing more ("Threads and exit").
     ClientGone,
-    /// A node that is away keeps its key, and makes `close` return `false` ("Threads and exit"). `inspect` cannot see it.
+    /// A node that is away keeps its key, and makes `close` return `false` ("Threads and exit").
+    /// `inspect` cannot see it.
     NodeAway,
-    /// A node that returns can reserve the key for a waiter that left while it was away (`docs/design/waiting.md`).
+    /// A node that returns can reserve the key for a waiter that left while it was away
+    /// (`docs/design/waiting.md`).
     StaleQueueEntry,
     /// After an unconfirmed resume, the keys belong to the parts (`ResumeError::Unconfirmed`).
     UnresumedParts,
@@ -49,21 +57,23 @@ pub const IDLE_ROUND_TRIPS: u32 = 12;
 /// The round trips for a last attempt, its retries after a split vote and its undo.
 const LAST_ATTEMPT_ROUND_TRIPS: u32 = 24;
 
-/// A release that crosses a waiter's claim does not wake it, so it waits out its pause. That may happen to a call twice.
+/// A release that crosses a waiter's claim does not wake it, so it waits out its pause. That may
+/// happen to a call twice.
 pub const PAUSE_AFTER_CLAIM: Duration = ms(250);
 pub const PAUSES_AFTER_CLAIMS: u32 = 2;
 
 /// What a waiter knows may be this old.
 pub const POLL_INTERVAL: Duration = ms(1_050);
 
-/// The round trips after which a released lock is free, and a call that has ended is gone from all nodes.
+/// The round trips after which a released lock is free, and a call that has ended is gone from all
+/// nodes.
 pub const RELEASE_ROUND_TRIPS: u32 = 3;
 
 /// The round trips in which a call reaches its queue. Calls that start within them have no order.
 pub const ENTRY_ROUND_TRIPS: u32 = 6;
 
-/// How often each client may overtake one waiter. A client learns of a queue from its own release, after at most three
-/// grants in a row.
+/// How often each client may overtake one waiter. A client learns of a queue from its own release,
+/// after at most three grants in a row.
 pub const OVERTAKES_PER_CLIENT: usize = 3;
 
 /// The longest pause of a queue after a fault.
@@ -79,7 +89,8 @@ const FIRST_HEAL: Range<Duration> = ms(100)..ms(200);
 const MAX_ROUND_TRIP: Duration = ms(500);
 const LONG_TTL: Duration = ms(20_000);
 
-/// The time until a lock's first renewal, which restores its key on the nodes that were away at the grant.
+/// The time until a lock's first renewal, which restores its key on the nodes that were away at the
+/// grant.
 const FIRST_RENEWAL: Duration = ms(3_400);
 
 /// How long a round waits for a quorum, and a connection for a reply.
@@ -102,7 +113,9 @@ impl Case<'_> {
             LostParts if self.is_kept_off_a_node(&(call.ended..call.life().end)) => {
                 Some(DataLossOnBareQuorum)
             }
-            FalseRefusalOfTry | FalseRefusalOfWait | SkippedJob if self.has_collided() => Some(Collision),
+            FalseRefusalOfTry | FalseRefusalOfWait | SkippedJob if self.has_collided() => {
+                Some(Collision)
+            }
             Overtake | OvertakeByTry if self.is_cut_off() => Some(StoodAside),
             SlowFreeLock if has_outage(call.span()) => Some(MajorityAway),
             SlowFreeLock | FalseOverload if history.is_in_sudden_burst(call) => Some(SuddenBurst),
@@ -143,14 +156,15 @@ impl Case<'_> {
         let leaves_too_few = |fault: &Fault| {
             let at = fault.during.start.max(call.ended);
             let is_held = |key: &&StoredKey| {
-                key.client
-                    .is_none_or(|client| client == call.client && key.claimed <= at && at < key.released)
-                    && (key.during.start..=key.during.end).contains(&at)
+                key.client.is_none_or(|client| {
+                    client == call.client && key.claimed <= at && at < key.released
+                }) && (key.during.start..=key.during.end).contains(&at)
                     && call.target.names().iter().any(|name| name == key.name())
             };
             let held: Vec<_> = history.keys.iter().filter(is_held).collect();
             held.iter().any(|key| {
-                let left = held.iter().filter(|it| it.key == key.key && !fault.nodes.contains(&it.node));
+                let left =
+                    held.iter().filter(|it| it.key == key.key && !fault.nodes.contains(&it.node));
                 left.count() <= history.nodes / 2
             })
         };
@@ -167,11 +181,13 @@ impl Case<'_> {
         extension + 3 * history.round_trip_in(&(call.started..extension))
     }
 
-    /// Whether a node was away at the grant or while the holder was `healing`, or had a rival's key then.
+    /// Whether a node was away at the grant or while the holder was `healing`, or had a rival's key
+    /// then.
     fn is_kept_off_a_node(&self, healing: &Range<Time>) -> bool {
         let Self { history, call, .. } = self;
         let was_away = |fault: &Fault| {
-            fault.failure != Failure::DataLoss && overlap(&fault.during, &(call.started..healing.end))
+            fault.failure != Failure::DataLoss
+                && overlap(&fault.during, &(call.started..healing.end))
         };
         let is_in_the_way = |key: &StoredKey| {
             let is_of_rival = key.client.is_some_and(|client| client != call.client)
@@ -184,21 +200,23 @@ impl Case<'_> {
         history.faults_for(call.client).any(was_away) || history.keys.iter().any(is_in_the_way)
     }
 
-    /// Whether a try that failed had a key that the call needed, while the call ran. One of the two must take its lock in steps.
-    /// If they need the same keys, the first picks a winner.
+    /// Whether a try that failed had a key that the call needed, while the call ran. One of the two
+    /// must take its lock in steps. If they need the same keys, the first picks a winner.
     fn has_collided(&self) -> bool {
         let Self { history, call, rivals, .. } = self;
         let around = self.last_moments(POLL_INTERVAL);
-        rivals.iter().filter(|rival| rival.is_refused_try() && overlap(&rival.span(), &around)).any(|rival| {
-            let has_winner = rival.target == call.target && call.target.names().len() > 1;
-            let has_steps = rival.target.is_taken_in_steps() || call.target.is_taken_in_steps();
-            let was_in_the_way = |key: &StoredKey| {
-                key.client.is_none_or(|client| client == rival.client)
-                    && overlap(&key.during, &call.span())
-                    && call.target.names().iter().any(|name| name == key.name())
-            };
-            has_steps && !has_winner && history.keys.iter().any(was_in_the_way)
-        })
+        rivals.iter().filter(|rival| rival.is_refused_try() && overlap(&rival.span(), &around)).any(
+            |rival| {
+                let has_winner = rival.target == call.target && call.target.names().len() > 1;
+                let has_steps = rival.target.is_taken_in_steps() || call.target.is_taken_in_steps();
+                let was_in_the_way = |key: &StoredKey| {
+                    key.client.is_none_or(|client| client == rival.client)
+                        && overlap(&key.during, &call.span())
+                        && call.target.names().iter().any(|name| name == key.name())
+                };
+                has_steps && !has_winner && history.keys.iter().any(was_in_the_way)
+            },
+        )
     }
 }
 
@@ -215,7 +233,9 @@ impl Lock<'_> {
         // A hung node starts the TTL of a resume only when it returns.
         let extends_parts = |fault: &Fault| {
             let has_met_it = |call: &&Call| {
-                call.client == client && call.has_left_parts() && overlap(&call.life(), &fault.during)
+                call.client == client
+                    && call.has_left_parts()
+                    && overlap(&call.life(), &fault.during)
             };
             fault.failure == Failure::Hang
                 && fault.nodes.contains(&left.node)
@@ -241,11 +261,15 @@ impl Lock<'_> {
 
 pub(super) fn of_close(history: &History, close: &Close) -> Option<Excuse> {
     if close.is_clean? {
-        let has_parts = history.calls.iter().any(|call| call.client == close.client && call.has_left_parts());
+        let has_parts =
+            history.calls.iter().any(|call| call.client == close.client && call.has_left_parts());
         has_parts.then_some(UnresumedParts)
     } else {
         let span = close.at..close.ended;
-        history.faults_for(close.client).any(|fault| overlap(&fault.during, &span)).then_some(NodeAway)
+        history
+            .faults_for(close.client)
+            .any(|fault| overlap(&fault.during, &span))
+            .then_some(NodeAway)
     }
 }
 
@@ -257,12 +281,15 @@ pub(super) fn of_inspection(history: &History, inspection: &Inspection) -> Optio
     history.is_disturbed(during).then_some(NodeAway)
 }
 
-/// A later caller can take the place of one that gives up ("Waiting"), with its reservation or its claim in flight.
+/// A later caller can take the place of one that gives up ("Waiting"), with its reservation or its
+/// claim in flight.
 pub(super) fn may_pass_to(history: &History, call: &Call, key: &StoredKey, grace: Time) -> bool {
-    // Beside a hung node, a claim stays in flight for a reply timeout. It waits longer while a majority is silent.
+    // Beside a hung node, a claim stays in flight for a reply timeout. It waits longer while a
+    // majority is silent.
     let lacks_quorum = || history.has_outage(call.client, &(key.claimed..call.started));
     let started_within = |timeout| call.started <= key.claimed + grace + timeout;
-    call.waits() && (started_within(REPLY_TIMEOUT) || started_within(QUORUM_TIMEOUT) && lacks_quorum())
+    call.waits()
+        && (started_within(REPLY_TIMEOUT) || started_within(QUORUM_TIMEOUT) && lacks_quorum())
 }
 
 /// The allowances.
@@ -271,9 +298,11 @@ impl Case<'_> {
     pub(super) fn last_moments(&self, age: Time) -> Range<Time> {
         let Self { history, call, .. } = self;
         let round_trip = history.round_trip_in(&call.span());
-        let since = call.ended.saturating_sub(age + IDLE_ROUND_TRIPS * round_trip).max(call.started);
+        let since =
+            call.ended.saturating_sub(age + IDLE_ROUND_TRIPS * round_trip).max(call.started);
         // The winner of a split vote may have started after the call had ended.
-        since.saturating_sub(RELEASE_ROUND_TRIPS * round_trip)..call.ended + RELEASE_ROUND_TRIPS * round_trip
+        since.saturating_sub(RELEASE_ROUND_TRIPS * round_trip)
+            ..call.ended + RELEASE_ROUND_TRIPS * round_trip
     }
 
     /// A request can take longer than its wait ("Locks").
@@ -283,7 +312,9 @@ impl Case<'_> {
             Conditions::Outage => 2 * QUORUM_TIMEOUT + SECOND,
             Conditions::CutOff if self.is_cut_off() => 2 * QUORUM_TIMEOUT + SECOND,
             // Only a silent node may have the record of a job.
-            Conditions::Minority | Conditions::Stalls if call.form == Form::Job => 2 * QUORUM_TIMEOUT,
+            Conditions::Minority | Conditions::Stalls if call.form == Form::Job => {
+                2 * QUORUM_TIMEOUT
+            }
             Conditions::Minority | Conditions::Stalls | Conditions::CutOff => SECOND,
             _ => REPLY_TIMEOUT,
         };
@@ -292,18 +323,26 @@ impl Case<'_> {
 
     /// After a fault, the next waiter gets the lock late ("Waiting").
     pub(super) fn allowed_idle_time(&self, from: Time) -> Time {
-        let usual = IDLE_ROUND_TRIPS * self.history.round_trip_in(&(from..from + PAUSE_AFTER_FAULT));
-        usual + if self.history.is_disturbed(&(from..from + usual)) { PAUSE_AFTER_FAULT } else { Time::ZERO }
+        let usual =
+            IDLE_ROUND_TRIPS * self.history.round_trip_in(&(from..from + PAUSE_AFTER_FAULT));
+        usual
+            + if self.history.is_disturbed(&(from..from + usual)) {
+                PAUSE_AFTER_FAULT
+            } else {
+                Time::ZERO
+            }
     }
 
     /// A turn that goes to a waiter which is just leaving is wasted (`docs/design/waiting.md`).
     pub(super) fn wasted_turns(&self) -> impl Iterator<Item = Range<Time>> {
         let gave_up = self.rivals.iter().filter(|rival| rival.waits() && rival.hold().is_none());
-        let gave_up = gave_up.filter(|it| !it.target.is_taken_in_steps() || it.target == self.call.target);
+        let gave_up =
+            gave_up.filter(|it| !it.target.is_taken_in_steps() || it.target == self.call.target);
         gave_up.map(|rival| rival.ended..rival.ended)
     }
 
-    /// Each request that was ahead may hold a part of what it needs for as long as it waits (`docs/primitives.md`).
+    /// Each request that was ahead may hold a part of what it needs for as long as it waits
+    /// (`docs/primitives.md`).
     pub(super) fn partial_holds(&self) -> usize {
         if self.call.target.names().len() > 1 { usize::MAX } else { self.ahead().count() + 3 }
     }
@@ -313,14 +352,17 @@ impl Case<'_> {
         self.ahead().filter(|rival| rival.hold().is_none()).count()
     }
 
-    /// Readers may join those whose turn has come, and `lock_all` waits for one key at a time (`docs/design/primitives.md`).
+    /// Readers may join those whose turn has come, and `lock_all` waits for one key at a time
+    /// (`docs/design/primitives.md`).
     pub(super) fn has_no_order_with(&self, rival: &Call) -> bool {
-        rival.target.is_read() || self.call.target.names().len() > 1 && rival.target != self.call.target
+        rival.target.is_read()
+            || self.call.target.names().len() > 1 && rival.target != self.call.target
     }
 
-    /// A client can overtake until it has noticed the waiter, which is late if the queue's node is far ("Waiting"). Otherwise it
-    /// has the reply to its own release no later than its next try's quorum. With several permits, the waiter may have had its
-    /// turn, and be claiming a slot that another waiting request has taken.
+    /// A client can overtake until it has noticed the waiter, which is late if the queue's node is
+    /// far ("Waiting"). Otherwise it has the reply to its own release no later than its next try's
+    /// quorum. With several permits, the waiter may have had its turn, and be claiming a slot that
+    /// another waiting request has taken.
     pub(super) fn may_not_know_of_waiter(&self, rival: &Call, queued: Time) -> bool {
         let own = self.rivals.iter().filter(|other| other.client == rival.client);
         let mut releases = own.filter_map(|other| other.occupation()).map(|held| held.end);
@@ -344,20 +386,28 @@ impl History {
         })
     }
 
-    /// Whether the call's client was quiet before a slow spell, and needs more than [`MIN_ATTEMPTS`] in flight during it.
+    /// Whether the call's client was quiet before a slow spell, and needs more than
+    /// [`MIN_ATTEMPTS`] in flight during it.
     fn is_in_sudden_burst(&self, call: &Call) -> bool {
         let Some((spell, _)) = &self.slow_spell else { return false };
         let own = || self.calls.iter().filter(|other| other.client == call.client);
         // A client takes a second to learn its usual load.
-        let before_spell = spell.start.saturating_sub(2 * SECOND)..spell.start.saturating_sub(SECOND);
-        let usual: usize = own().filter(|it| before_spell.contains(&it.started)).map(Call::attempts).sum();
+        let before_spell =
+            spell.start.saturating_sub(2 * SECOND)..spell.start.saturating_sub(SECOND);
+        let usual: usize =
+            own().filter(|it| before_spell.contains(&it.started)).map(Call::attempts).sum();
         // A call that waits may be in a queue after its first round trip.
         let round_trip = self.round_trip_in(&call.span());
-        let in_flight = |it: &Call| it.started..if it.waits() { it.started + round_trip } else { it.ended };
-        let needed_at =
-            |at: Time| -> usize { own().filter(|it| in_flight(it).contains(&at)).map(Call::attempts).sum() };
-        let mut starts = own().map(|it| it.started).filter(|at| (call.started..=call.ended).contains(at));
-        overlap(spell, &call.span()) && usual <= MIN_ATTEMPTS && starts.any(|at| needed_at(at) > MIN_ATTEMPTS)
+        let in_flight =
+            |it: &Call| it.started..if it.waits() { it.started + round_trip } else { it.ended };
+        let needed_at = |at: Time| -> usize {
+            own().filter(|it| in_flight(it).contains(&at)).map(Call::attempts).sum()
+        };
+        let mut starts =
+            own().map(|it| it.started).filter(|at| (call.started..=call.ended).contains(at));
+        overlap(spell, &call.span())
+            && usual <= MIN_ATTEMPTS
+            && starts.any(|at| needed_at(at) > MIN_ATTEMPTS)
     }
 }
 

@@ -1,4 +1,5 @@
-//! The checks that look at the nodes: what an ended call has left there, and what `close` and `inspect` say about it.
+//! The checks that look at the nodes: what an ended call has left there, and what `close` and
+//! `inspect` say about it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -38,11 +39,13 @@ pub(super) fn leftover(history: &History, key: &StoredKey, calls: &[&Call]) -> O
     }
     // No later call of the client can use an owner that has been released (rule 2).
     let unused = last_use(history, key, calls, grace).min(key.released.max(key.during.start));
-    (key.during.end > unused + grace).then(|| StoredKey { during: unused..key.during.end, ..key.clone() })
+    (key.during.end > unused + grace)
+        .then(|| StoredKey { during: unused..key.during.end, ..key.clone() })
 }
 
 impl Lock<'_> {
-    /// The times in which leftovers, with the nodes that it could not use, kept a client from a majority: a list for each key.
+    /// The times in which leftovers, with the nodes that it could not use, kept a client from a
+    /// majority: a list for each key.
     pub(super) fn blockades(&self, history: &History, client: usize) -> Vec<Vec<Range<Time>>> {
         let keys: BTreeSet<_> = self.leftovers.iter().map(|left| &left.key).collect();
         let of_key = |key: &String| {
@@ -51,7 +54,8 @@ impl Lock<'_> {
             for fault in history.faults_for(client) {
                 obstacles.extend(fault.nodes.iter().map(|node| (*node, fault.without_vote())));
             }
-            let mut changes: Vec<_> = obstacles.iter().flat_map(|(_, span)| [span.start, span.end]).collect();
+            let mut changes: Vec<_> =
+                obstacles.iter().flat_map(|(_, span)| [span.start, span.end]).collect();
             changes.sort();
             let is_blocked = |span: &Range<Time>| {
                 let present = obstacles.iter().filter(|(_, during)| during.contains(&span.start));
@@ -67,7 +71,8 @@ impl Lock<'_> {
         for left in &self.leftovers {
             let Some(client) = left.client else { continue };
             let round_trip = history.round_trip_in(&left.during);
-            let mut sending = left.during.start..left.during.start + RELEASE_ROUND_TRIPS * round_trip;
+            let mut sending =
+                left.during.start..left.during.start + RELEASE_ROUND_TRIPS * round_trip;
             if left.released == sending.start {
                 // That is when the release arrived on another node.
                 sending.start = sending.start.saturating_sub(round_trip / 2);
@@ -92,9 +97,16 @@ pub(super) fn check_closes(history: &History, verdicts: &mut Verdicts) {
             let unconfirmed = close.ended.saturating_sub(history.round_trip_in(&span));
             let is_true = own().any(|key| key.during.end >= unconfirmed)
                 || history.calls.iter().any(|call| {
-                    call.client == close.client && call.hold().is_some() && call.life().end >= unconfirmed
+                    call.client == close.client
+                        && call.hold().is_some()
+                        && call.life().end >= unconfirmed
                 });
-            verdicts.add(Check::FalseUncleanClose, &span, require(is_true, || format!("{close:?}")), excuse);
+            verdicts.add(
+                Check::FalseUncleanClose,
+                &span,
+                require(is_true, || format!("{close:?}")),
+                excuse,
+            );
         }
     }
 }
@@ -102,7 +114,8 @@ pub(super) fn check_closes(history: &History, verdicts: &mut Verdicts) {
 pub(super) fn check_inspections(history: &History, verdicts: &mut Verdicts) {
     for inspection in &history.inspections {
         let span = &inspection.during;
-        let stored = history.keys.iter().filter(|it| overlap(&it.during, span) && it.key == inspection.key);
+        let stored =
+            history.keys.iter().filter(|it| overlap(&it.during, span) && it.key == inspection.key);
         let nodes = stored.map(|it| it.node).collect::<BTreeSet<_>>().len();
         let holds_throughout = |call: &Call| {
             call.work().is_some_and(|work| work.start < span.start && span.end < work.end)
@@ -114,6 +127,11 @@ pub(super) fn check_inspections(history: &History, verdicts: &mut Verdicts) {
             Seen::Unknown => nodes > 0,
         };
         let excuse = || excuses::of_inspection(history, inspection);
-        verdicts.add(Check::FalseInspection, span, require(is_true, || format!("{inspection:?}")), excuse);
+        verdicts.add(
+            Check::FalseInspection,
+            span,
+            require(is_true, || format!("{inspection:?}")),
+            excuse,
+        );
     }
 }

@@ -69,7 +69,8 @@ fn check_queue_nodes(history: &History, verdicts: &mut Verdicts) {
     for fault in &history.faults {
         let span = moved_by..fault.during.end;
         for poll in history.polls.iter().filter(|poll| span.contains(&poll.at)) {
-            let finding = require(!fault.nodes.contains(&poll.node), || format!("{poll:?} in {fault:?}"));
+            let finding =
+                require(!fault.nodes.contains(&poll.node), || format!("{poll:?} in {fault:?}"));
             verdicts.add(Check::QueueOnSickNode, &span, finding, || None);
         }
     }
@@ -89,15 +90,21 @@ impl Verdicts<'_> {
     ) {
         let excuse = if finding.is_err() { excuse() } else { None };
         let failure = if excuse.is_none() { finding.err() } else { None };
-        self.all.push(Verdict { check, conditions: self.history.conditions_in(span), failure, excuse });
+        self.all.push(Verdict {
+            check,
+            conditions: self.history.conditions_in(span),
+            failure,
+            excuse,
+        });
     }
 }
 
 impl<'a> Case<'a> {
     fn new(history: &'a History, call: &'a Call, locks: &BTreeMap<&str, Lock<'a>>) -> Self {
         let locks = || call.target.names().iter().map(|name| &locks[name.as_str()]);
-        let shares =
-            |other: &Call| std::ptr::eq(other, call) || other.target.is_read() && call.target.is_read();
+        let shares = |other: &Call| {
+            std::ptr::eq(other, call) || other.target.is_read() && call.target.is_read()
+        };
         let mut rivals: Vec<_> =
             locks().flat_map(|lock| &lock.calls).copied().filter(|other| !shares(other)).collect();
         rivals.sort_by_key(|rival| std::ptr::from_ref(*rival));
@@ -141,7 +148,10 @@ impl<'a> Case<'a> {
             add(Check::FallingToken, self.token_rises());
             if hold.resumed.is_some() {
                 add(Check::LostParts, require(hold.resumed != Some(Resumed::Lost), String::new));
-                add(Check::FalseResume, require(hold.resumed_again != Some(Resumed::Held), String::new));
+                add(
+                    Check::FalseResume,
+                    require(hold.resumed_again != Some(Resumed::Held), String::new),
+                );
                 // A majority that has confirmed a release can also tell that the lock is gone.
                 add(
                     Check::UndecidedResume,
@@ -153,16 +163,21 @@ impl<'a> Case<'a> {
 
     /// Nobody acquires inside a deadline that a living guard has shown.
     fn exclusion(&self) -> Finding {
-        let is_working = |rival: &&&Call| rival.work().is_some_and(|work| work.contains(&self.call.ended));
+        let is_working =
+            |rival: &&&Call| rival.work().is_some_and(|work| work.contains(&self.call.ended));
         let working: Vec<_> = self.rivals.iter().filter(is_working).collect();
-        require(working.len() < self.call.target.capacity(), || format!("granted beside {}", working[0]))
+        require(working.len() < self.call.target.capacity(), || {
+            format!("granted beside {}", working[0])
+        })
     }
 
     fn token_rises(&self) -> Finding {
         let token = |call: &Call| call.hold()?.token;
         let Some(own) = token(self.call) else { return Ok(()) };
-        let higher =
-            self.rivals.iter().find(|rival| rival.ended < self.call.ended && token(rival) >= Some(own));
+        let higher = self
+            .rivals
+            .iter()
+            .find(|rival| rival.ended < self.call.ended && token(rival) >= Some(own));
         higher.map_or(Ok(()), |rival| Err(format!("after {rival}")))
     }
 
@@ -189,7 +204,8 @@ impl<'a> Case<'a> {
                 return Ok(());
             }
             let goes_on = |span: &Range<Time>| span.start <= now + allowed && span.end > now;
-            let in_steps = rivals.iter().filter(|rival| rival.target.is_taken_in_steps()).map(|it| it.span());
+            let in_steps =
+                rivals.iter().filter(|rival| rival.target.is_taken_in_steps()).map(|it| it.span());
             if let Some(end) = busy.iter().filter(|span| goes_on(span)).map(|span| span.end).max() {
                 now = end;
             } else if let Some(end) = in_steps.filter(goes_on).map(|span| span.end).max()
@@ -218,28 +234,35 @@ impl<'a> Case<'a> {
         for rival in rivals.iter().filter(is_later) {
             *overtakes.entry(rival.client).or_default() += 1;
         }
-        let excess: usize = overtakes.values().map(|count| count.saturating_sub(OVERTAKES_PER_CLIENT)).sum();
+        let excess: usize =
+            overtakes.values().map(|count| count.saturating_sub(OVERTAKES_PER_CLIENT)).sum();
         let passed_on = self.turns_passed_on();
         require(excess < passed_on + call.target.capacity(), || {
-            format!("overtaken by these clients so often: {overtakes:?}, with {passed_on} turns passed on")
+            format!(
+                "overtaken by these clients so often: {overtakes:?}, with {passed_on} turns passed on"
+            )
         })
     }
 
-    /// Single attempts yield to a waiter from the moment in which a node has queued it. [`Case::order`] begins several of the
-    /// farthest client's round trips later, in which a near client can take the lock many times.
+    /// Single attempts yield to a waiter from the moment in which a node has queued it.
+    /// [`Case::order`] begins several of the farthest client's round trips later, in which a near
+    /// client can take the lock many times.
     fn tries_yield(&self) -> Finding {
         let Self { history, call, rivals, .. } = self;
         // Only then is a poll of its client surely its own.
-        let is_alone = !rivals
-            .iter()
-            .any(|it| it.client == call.client && it.started < call.ended && call.started < it.ended);
+        let is_alone = !rivals.iter().any(|it| {
+            it.client == call.client && it.started < call.ended && call.started < it.ended
+        });
         if !is_alone || call.target.is_taken_in_steps() || call.target.is_read() {
             return Ok(());
         }
-        let later_polls = &history.polls[history.polls.partition_point(|poll| poll.at < call.started)..];
-        let is_own =
-            |poll: &&Poll| poll.client == call.client && poll.key.starts_with(&call.target.names()[0]);
-        let Some(entry) = later_polls.iter().take_while(|poll| poll.at <= call.ended).find(is_own) else {
+        let later_polls =
+            &history.polls[history.polls.partition_point(|poll| poll.at < call.started)..];
+        let is_own = |poll: &&Poll| {
+            poll.client == call.client && poll.key.starts_with(&call.target.names()[0])
+        };
+        let Some(entry) = later_polls.iter().take_while(|poll| poll.at <= call.ended).find(is_own)
+        else {
             return Ok(());
         };
         // A try may take a permit as long as it leaves another for the waiter.
@@ -251,12 +274,17 @@ impl<'a> Case<'a> {
         for rival in rivals.iter().filter(|rival| !rival.waits() && rival.hold().is_some()) {
             if entry.at < rival.started && rival.ended < call.ended && leaves_none(rival) {
                 let is_allowed = self.may_not_know_of_waiter(rival, entry.at);
-                require(is_allowed, || format!("queued at {:?}, and overtaken by {rival}", entry.at))?;
+                require(is_allowed, || {
+                    format!("queued at {:?}, and overtaken by {rival}", entry.at)
+                })?;
                 *overtakes.entry(rival.client).or_default() += 1;
             }
         }
         require(overtakes.values().all(|count| *count <= OVERTAKES_PER_CLIENT), || {
-            format!("queued at {:?}, and overtaken by these clients so often: {overtakes:?}", entry.at)
+            format!(
+                "queued at {:?}, and overtaken by these clients so often: {overtakes:?}",
+                entry.at
+            )
         })
     }
 

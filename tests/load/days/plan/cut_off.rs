@@ -1,4 +1,5 @@
-//! Days on which one client reaches only a minority of the nodes, while the others keep all their links.
+//! Days on which one client reaches only a minority of the nodes, while the others keep all their
+//! links.
 
 use rand::RngExt;
 

@@ -25,7 +25,11 @@ impl Draw {
             let caller = plan.callers.choose(&mut self.0).unwrap();
             if let Target::Keys(keys) = &caller.requests[0].target {
                 let starts = caller.starts + self.millis(0..=2_000);
-                plan.inspectors.push(Inspector { client: caller.client, key: keys[0].clone(), starts });
+                plan.inspectors.push(Inspector {
+                    client: caller.client,
+                    key: keys[0].clone(),
+                    starts,
+                });
             }
         }
         if self.chance(0.01) {
@@ -55,9 +59,16 @@ impl Draw {
     pub(super) fn moment(&mut self, plan: &Plan, earliest: Time) -> (usize, Time) {
         let caller = plan.callers.choose(&mut self.0).unwrap();
         let round_trip = 2 * *plan.distances[caller.client].iter().max().unwrap();
-        let latest =
-            self.pick(&[round_trip / 3, round_trip / 2, round_trip + caller.requests[0].hold, SECOND]);
-        (caller.client, earliest.max(caller.starts + ms(1) + self.millis(0..=latest.as_millis() as u64)))
+        let latest = self.pick(&[
+            round_trip / 3,
+            round_trip / 2,
+            round_trip + caller.requests[0].hold,
+            SECOND,
+        ]);
+        (
+            caller.client,
+            earliest.max(caller.starts + ms(1) + self.millis(0..=latest.as_millis() as u64)),
+        )
     }
 
     /// One after the other, so that two minorities make no majority.
@@ -77,13 +88,19 @@ impl Draw {
             let first = self.0.random_range(0..count);
             let nodes = (first..first + size).map(|node| node % count).collect();
             let longest = if 2 * size > count { 5_000 } else { 12_000 };
-            let fault = Fault { failure, nodes, client, during: begins..begins + self.millis(100..=longest) };
+            let fault = Fault {
+                failure,
+                nodes,
+                client,
+                during: begins..begins + self.millis(100..=longest),
+            };
             earliest = fault.without_vote().end + 5 * SECOND;
             plan.faults.push(fault);
         }
     }
 
-    /// A hundred requests a second for free keys, before and in a slow spell. Some callers cancel before the reply.
+    /// A hundred requests a second for free keys, before and in a slow spell. Some callers cancel
+    /// before the reply.
     fn add_steady_load(&mut self, plan: &mut Plan) {
         let extra = self.millis(260..=320);
         plan.slow_spell = Some(SlowSpell { during: ms(2_200)..ms(12_000), extra, jitters: false });
@@ -103,7 +120,12 @@ impl Draw {
                     ignores_loss: false,
                     ending: Ending::Drop,
                 };
-                Caller { client: 0, starts: ms(10 * number), requests: vec![request], pause: Duration::ZERO }
+                Caller {
+                    client: 0,
+                    starts: ms(10 * number),
+                    requests: vec![request],
+                    pause: Duration::ZERO,
+                }
             })
             .collect();
     }

@@ -34,7 +34,8 @@ pub struct Plan {
     pub bug: Option<Bug>,
 }
 
-/// A fault that is planted between the callers and the library, in every tenth call, to show that the checker finds it.
+/// A fault that is planted between the callers and the library, in every tenth call, to show that
+/// the checker finds it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
     /// The release is sent a second late.
@@ -79,7 +80,8 @@ pub enum Ending {
     Release,
     /// It works inside `run`, with `release_in_background`.
     Background,
-    /// It takes the lock apart, resumes and releases it, and then tries to resume the same parts again.
+    /// It takes the lock apart, resumes and releases it, and then tries to resume the same parts
+    /// again.
     Transfer,
 }
 
@@ -116,7 +118,8 @@ struct Workload {
     clients: usize,
     /// Each request draws from these.
     patiences: Vec<Patience>,
-    /// If set, the wait of writers and of requests for several keys, which would keep others out meanwhile.
+    /// If set, the wait of writers and of requests for several keys, which would keep others out
+    /// meanwhile.
     wait_in_steps: Option<Duration>,
     longest_hold: u64,
     requests: usize,
@@ -169,7 +172,8 @@ impl Plan {
                 is_clean: None,
             });
         }
-        let callers = (0..draw.pick(&[1, 2, 3])).flat_map(|number| draw.workload(number, clients)).collect();
+        let callers =
+            (0..draw.pick(&[1, 2, 3])).flat_map(|number| draw.workload(number, clients)).collect();
         Self { seed, distances, slow_spell, faults, closes, callers, ..Self::default() }
     }
 }
@@ -215,8 +219,9 @@ impl Draw {
             let down = begins..begins + self.millis(10..=5_000);
             begins = down.end + self.millis(16_000..=20_000);
             let first = self.0.random_range(0..nodes);
-            let minority =
-                (first..first + self.0.random_range(1..=nodes / 2)).map(|node| node % nodes).collect();
+            let minority = (first..first + self.0.random_range(1..=nodes / 2))
+                .map(|node| node % nodes)
+                .collect();
             let failure = if self.chance(0.5) { Failure::DataLoss } else { Failure::Crash };
             Fault { failure, nodes: minority, client: None, during: down }
         };
@@ -227,8 +232,15 @@ impl Draw {
         use {Arrivals::*, Form::*, Primitive::*};
         let permits = self.pick(&[1, 2, 5]);
         let form = self.pick(&[Fenced, Election, Job]);
-        let primitives =
-            [OneKey(Lock), OneKey(Lock), OneKey(form), SeveralKeys, Semaphore(permits), ReadWrite, FreeKeys];
+        let primitives = [
+            OneKey(Lock),
+            OneKey(Lock),
+            OneKey(form),
+            SeveralKeys,
+            Semaphore(permits),
+            ReadWrite,
+            FreeKeys,
+        ];
         let limit = ms(self.pick(&[1, 30, 300, 300, 1_000, 3_000]));
         let (single, waits, cancels) =
             (Patience::SingleAttempt, Patience::Waits(limit), Patience::Cancels(limit));
@@ -272,7 +284,9 @@ impl Draw {
             caller.requests[0].hold = self.millis(2_000..=60_000);
             // Keeps only some callers out, so that the others meet those that wait.
             match workload.primitive {
-                SeveralKeys => caller.requests[0].target = Target::Keys(vec![format!("{}b", workload.name)]),
+                SeveralKeys => {
+                    caller.requests[0].target = Target::Keys(vec![format!("{}b", workload.name)])
+                }
                 ReadWrite if self.chance(0.5) => {
                     caller.requests[0].target = Target::Read(workload.name.clone())
                 }
@@ -302,7 +316,9 @@ impl Draw {
             Batches => {
                 let size = self.pick(&[5, 15, 50]);
                 let batch = |call: usize| now + ms(5_000) * (call / size % 5) as u32;
-                callers.extend((0..count.min(5 * size)).map(|call| self.caller(workload, batch(call), 1)));
+                callers.extend(
+                    (0..count.min(5 * size)).map(|call| self.caller(workload, batch(call), 1)),
+                );
             }
             RoundRobin => callers.extend((0..count).map(|call| Caller {
                 client: call % workload.clients,

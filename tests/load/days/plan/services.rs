@@ -1,4 +1,5 @@
-//! A small fleet that uses a few locks in one typical way. Independent draws seldom combine into one of these.
+//! A small fleet that uses a few locks in one typical way. Independent draws seldom combine into
+//! one of these.
 
 use super::{Arrivals, Caller, Draw, Form, Plan, Primitive, Workload};
 use crate::history::{Patience, Time, ms};
@@ -40,16 +41,26 @@ const WEB_REQUESTS: Use = Use {
     longest_hold: 20,
     has_long_holder: true,
 };
-const FAN_OUT: Use = Use { arrivals: Arrivals::Batches, calls: 15, patiences: &[BRIEF], ..WEB_REQUESTS };
+const FAN_OUT: Use =
+    Use { arrivals: Arrivals::Batches, calls: 15, patiences: &[BRIEF], ..WEB_REQUESTS };
 
 impl Draw {
     pub(super) fn services(&mut self, seed: u64) -> Plan {
         let nodes = self.pick(&[3, 3, 3, 5]);
         let clients = self.pick(&[2, 3, 3, 4, 12]);
         let distances = self.distances(clients + 1, nodes);
-        let kind = self.pick(&[&TIMERS, &TIMERS, &REFRESHES, &STANDBYS, &WEB_REQUESTS, &FAN_OUT, &FAN_OUT]);
+        let kind = self.pick(&[
+            &TIMERS,
+            &TIMERS,
+            &REFRESHES,
+            &STANDBYS,
+            &WEB_REQUESTS,
+            &FAN_OUT,
+            &FAN_OUT,
+        ]);
         let first = self.millis(2_000..=4_000);
-        let callers = (0..4).flat_map(|number| self.service(kind, number, clients, first)).collect();
+        let callers =
+            (0..4).flat_map(|number| self.service(kind, number, clients, first)).collect();
         Plan { seed, distances, callers, ..Plan::default() }
     }
 
@@ -65,7 +76,8 @@ impl Draw {
             longest_hold: kind.longest_hold,
             requests: 0,
         };
-        let mut callers = if kind.has_long_holder { self.long_holders(&mut workload) } else { Vec::new() };
+        let mut callers =
+            if kind.has_long_holder { self.long_holders(&mut workload) } else { Vec::new() };
         let gap = self.pick(&[100, 250]);
         callers.extend(self.arrivals(&mut workload, kind.arrivals, first, kind.calls, gap));
         if self.chance(0.3) {

@@ -16,7 +16,8 @@ impl Draw {
         use {Form::*, Primitive::*};
         let nodes = self.pick(&[3, 5]);
         let clients = self.pick(&[2, 3, 4]);
-        let distances = (0..clients).map(|_| (0..nodes).map(|_| self.millis(1..=3)).collect()).collect();
+        let distances =
+            (0..clients).map(|_| (0..nodes).map(|_| self.millis(1..=3)).collect()).collect();
         let mut callers = Vec::new();
         let primitives = [OneKey(Lock), OneKey(Fenced), SeveralKeys, Semaphore(2), ReadWrite];
         for (number, primitive) in primitives.into_iter().enumerate() {
@@ -36,7 +37,8 @@ impl Draw {
         Plan { seed, distances, callers, faults: vec![fault], queues_moved_by, ..Plan::default() }
     }
 
-    /// Replaces the faults of any day. Its clients may be too quiet to notice the stalls, or may disagree about them.
+    /// Replaces the faults of any day. Its clients may be too quiet to notice the stalls, or may
+    /// disagree about them.
     pub(super) fn sicken(&mut self, plan: &mut Plan) {
         let nodes = plan.distances[0].len();
         if nodes > 1 {
@@ -49,6 +51,11 @@ impl Draw {
     fn stalls(&mut self, nodes: usize, during: Range<Time>) -> Fault {
         let stalls = self.pick(&[Stalls::Throttling, Stalls::PacketLoss]);
         let minority = self.0.random_range(1..=nodes / 2);
-        Fault { failure: Failure::Stalls(stalls), nodes: (0..minority).collect(), client: None, during }
+        Fault {
+            failure: Failure::Stalls(stalls),
+            nodes: (0..minority).collect(),
+            client: None,
+            during,
+        }
     }
 }

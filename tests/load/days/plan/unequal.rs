@@ -1,4 +1,5 @@
-//! A client beside the nodes tries in a loop, while clients that are far away, or have another TTL, wait for the same lock.
+//! A client beside the nodes tries in a loop, while clients that are far away, or have another TTL,
+//! wait for the same lock.
 
 use std::time::Duration;
 
@@ -14,13 +15,20 @@ impl Draw {
         let waiters = self.pick(&[1, 2, 2]);
         let far = ms(self.pick(&[20, 50, 100]));
         let has_near_node = self.chance(0.5);
-        let routes = (0..nodes).map(|node| if has_near_node && node == 0 { Duration::ZERO } else { far });
+        let routes =
+            (0..nodes).map(|node| if has_near_node && node == 0 { Duration::ZERO } else { far });
         let mut distances = vec![routes.collect(); 1 + waiters];
         distances[NEAR_CLIENT] = vec![ms(self.pick(&[0, 1])); nodes];
 
         let mut workload = Workload {
             name: "k0".to_owned(),
-            primitive: self.pick(&[OneKey(Lock), OneKey(Lock), OneKey(Fenced), Semaphore(1), Semaphore(2)]),
+            primitive: self.pick(&[
+                OneKey(Lock),
+                OneKey(Lock),
+                OneKey(Fenced),
+                Semaphore(1),
+                Semaphore(2),
+            ]),
             clients: 1 + waiters,
             patiences: vec![Patience::SingleAttempt],
             wait_in_steps: None,

@@ -1,8 +1,8 @@
 //! Makes the calls of a plan, and records what each caller sees.
 
 use redquorum::{
-    AcquireError, Error, Guard, LockGuard, LockRequest, LockState, Once, OnceGuard, OnceRequest, OnceStart,
-    Redlock, ResumeError,
+    AcquireError, Error, Guard, LockGuard, LockRequest, LockState, Once, OnceGuard, OnceRequest,
+    OnceStart, Redlock, ResumeError,
 };
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -11,14 +11,23 @@ use crate::history::*;
 use crate::plan::{Bug, Caller, Ending, Inspector, Request};
 
 impl Day {
-    pub(super) async fn inspect(self, redlock: Redlock, Inspector { client, key, starts }: Inspector) {
+    pub(super) async fn inspect(
+        self,
+        redlock: Redlock,
+        Inspector { client, key, starts }: Inspector,
+    ) {
         sleep_until(self.began + starts).await;
         let seen = match redlock.inspect(&key).await.unwrap().state() {
             LockState::Held => Seen::Held,
             LockState::Free => Seen::Free,
             _ => Seen::Unknown,
         };
-        self.history().inspections.push(Inspection { client, key, during: starts..self.now(), seen });
+        self.history().inspections.push(Inspection {
+            client,
+            key,
+            during: starts..self.now(),
+            seen,
+        });
     }
 
     pub(super) async fn call_in_turn(self, client: Redlock, caller: Caller) {
@@ -56,10 +65,12 @@ impl Day {
             }
             (Target::Keys(keys), Form::Lock) => call.lock(client.lock(&keys[0])).await,
             (Target::Keys(keys), Form::Fenced) => call.lock(client.lock(&keys[0]).fenced()).await,
-            (Target::Keys(keys), Form::Election) => call.lock(client.election(&keys[0]).campaign("me")).await,
+            (Target::Keys(keys), Form::Election) => {
+                call.lock(client.election(&keys[0]).campaign("me")).await
+            }
             (Target::Keys(keys), Form::Job) => {
-                let job =
-                    with_patience(client.lock(&keys[0]), request).once_per(index.to_string(), 100 * TTL);
+                let job = with_patience(client.lock(&keys[0]), request)
+                    .once_per(index.to_string(), 100 * TTL);
                 call.job(job.allow_volatile_records()).await;
             }
             (Target::Permit { name, permits }, _) => {
@@ -96,7 +107,9 @@ impl OpenCall<'_> {
             return;
         }
         let lock = with_patience(lock, self.request).release_in_background();
-        if let Some(done) = self.run(lock.run(async move |guard: &G| Ok(self.work(guard).await))).await {
+        if let Some(done) =
+            self.run(lock.run(async move |guard: &G| Ok(self.work(guard).await))).await
+        {
             assert_eq!(
                 self.day.now(),
                 done,
@@ -110,8 +123,9 @@ impl OpenCall<'_> {
     async fn job(&self, job: OnceRequest) {
         let already_done = Outcome::Failed("a new period is done".to_owned());
         if self.request.ending == Ending::Background {
-            let job =
-                job.release_in_background().run(async move |guard: &OnceGuard| Ok(self.work(guard).await));
+            let job = job
+                .release_in_background()
+                .run(async move |guard: &OnceGuard| Ok(self.work(guard).await));
             return match self.run(job).await {
                 Some(Once::InProgress) => self.answer(Outcome::Held),
                 Some(Once::AlreadyDone) => self.answer(already_done),
@@ -128,10 +142,12 @@ impl OpenCall<'_> {
         self.end(self.acquire_and_hold(begin).await).await;
     }
 
-    /// Awaits a call that runs [`Self::work`], and records its error. A caller cancels only while it waits.
+    /// Awaits a call that runs [`Self::work`], and records its error. A caller cancels only while
+    /// it waits.
     async fn run<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Option<T> {
         let mut call = Box::pin(call);
-        let limit = if let Patience::Cancels(limit) = self.request.patience { limit } else { NEVER };
+        let limit =
+            if let Patience::Cancels(limit) = self.request.patience { limit } else { NEVER };
         let ended = match timeout(limit, &mut call).await {
             Ok(ended) => ended,
             Err(_) if self.day.history().calls[self.index].hold().is_some() => call.await,
@@ -145,12 +161,20 @@ impl OpenCall<'_> {
         match ended {
             Ok(output) => return Some(output),
             Err(Error::Acquire(error)) => self.answer(outcome_of(error)),
-            Err(error) if has_worked => self.record(|hold, now| hold.lost = Some((now, error.to_string()))),
-            // The lock ended before the work could start, as while a job records its start. That is judged like any loss.
+            Err(error) if has_worked => {
+                self.record(|hold, now| hold.lost = Some((now, error.to_string())))
+            }
+            // The lock ended before the work could start, as while a job records its start. That is
+            // judged like any loss.
             Err(error @ Error::Lost { .. }) => {
                 let now = self.day.now();
                 let lost = Some((now, error.to_string()));
-                self.answer(Outcome::Granted(Hold { shown: now, dropped: now, lost, ..Hold::default() }));
+                self.answer(Outcome::Granted(Hold {
+                    shown: now,
+                    dropped: now,
+                    lost,
+                    ..Hold::default()
+                }));
             }
             Err(error) => self.answer(Outcome::Failed(format!("{error:#}"))),
         }
@@ -181,7 +205,9 @@ impl OpenCall<'_> {
         acquire: impl Future<Output = Result<G, Outcome>>,
     ) -> Option<G> {
         let mut acquired = match self.request.patience {
-            Patience::Cancels(limit) => timeout(limit, acquire).await.unwrap_or(Err(Outcome::Cancelled)),
+            Patience::Cancels(limit) => {
+                timeout(limit, acquire).await.unwrap_or(Err(Outcome::Cancelled))
+            }
             _ => acquire.await,
         };
         if acquired.is_ok() && self.has_bug(Bug::YieldsToNobody) {
@@ -215,7 +241,9 @@ impl OpenCall<'_> {
         if self.has_bug(Bug::LateRelease) {
             sleep(SECOND).await;
         }
-        let Some(guard) = guard.filter(|_| self.request.ending != Ending::Drop) else { return false };
+        let Some(guard) = guard.filter(|_| self.request.ending != Ending::Drop) else {
+            return false;
+        };
         let Err(error) = guard.release().await else { return true };
         self.record(|hold, now| _ = hold.lost.get_or_insert((now, format!("{error:#}"))));
         false
@@ -223,7 +251,9 @@ impl OpenCall<'_> {
 
     async fn transfer(&self, client: &Redlock, lock: LockRequest) {
         let Some(guard) = self.lock_and_hold(lock).await else { return };
-        let Ok(parts) = guard.into_parts().await else { return self.record(|hold, now| hold.dropped = now) };
+        let Ok(parts) = guard.into_parts().await else {
+            return self.record(|hold, now| hold.dropped = now);
+        };
         let resumed = client.resume(parts.clone()).await;
         self.record(|hold, _| hold.resumed = Some(answer_to(&resumed)));
         if matches!(answer_to(&resumed), Resumed::Unknown | Resumed::Refused) {

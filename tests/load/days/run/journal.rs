@@ -53,10 +53,13 @@ impl Journal {
         }
         let is_queues = matches!(operation, Operation::Queue { .. } | Operation::HandOver { .. });
         let place = (node, operation.key().clone());
-        let expires = holder.as_ref().and_then(|holder| holder.remaining).map_or(NEVER, |left| now + left);
+        let expires =
+            holder.as_ref().and_then(|holder| holder.remaining).map_or(NEVER, |left| now + left);
         if let Some((value, index)) = self.present.get(&place) {
             let stored = &mut self.keys[*index];
-            if now <= stored.during.end && holder.as_ref().is_some_and(|holder| holder.value == *value) {
+            if now <= stored.during.end
+                && holder.as_ref().is_some_and(|holder| holder.value == *value)
+            {
                 stored.during.end = expires;
                 if !is_queues && *value == HolderValue::Owner(owner) {
                     stored.claimed = stored.claimed.min(now);

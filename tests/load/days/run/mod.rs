@@ -22,7 +22,8 @@ use super::plan::{Bug, Plan, Request, SlowSpell};
 /// No plan needs so long, so a call that is open then has hung.
 const LONGEST_DAY: Duration = Duration::from_secs(1_800);
 
-/// No plan needs so many. A client that asks without a pause keeps the paused clock from ever reaching [`LONGEST_DAY`].
+/// No plan needs so many. A client that asks without a pause keeps the paused clock from ever
+/// reaching [`LONGEST_DAY`].
 const MAX_COMMANDS: u64 = 1_000_000;
 
 const JITTER_INTERVAL: Duration = ms(50);
@@ -45,7 +46,8 @@ struct Day {
 type Route = (MemoryNode, Duration);
 
 pub fn run(plan: Plan) -> History {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(play(plan))
 }
 
@@ -54,11 +56,13 @@ async fn play(plan: Plan) -> History {
     cluster.nodes().iter().for_each(|node| node.set_age(100 * TTL));
     let (mut clients, mut routes) = (Vec::new(), Vec::new());
     for (client, distances) in plan.distances.iter().enumerate() {
-        let own: Vec<Route> = cluster.nodes().iter().map(MemoryNode::route).zip(distances.clone()).collect();
+        let own: Vec<Route> =
+            cluster.nodes().iter().map(MemoryNode::route).zip(distances.clone()).collect();
         clients.push(connect(&own, plan.ttls.get(&client).copied().unwrap_or(TTL)).await);
         routes.extend(own);
     }
-    let is_equidistant = |client: &usize| plan.distances[*client].windows(2).all(|pair| pair[0] == pair[1]);
+    let is_equidistant =
+        |client: &usize| plan.distances[*client].windows(2).all(|pair| pair[0] == pair[1]);
     let history = History {
         nodes: cluster.nodes().len(),
         round_trip: 2 * routes.iter().map(|(_, distance)| *distance).max().unwrap(),
@@ -110,7 +114,9 @@ async fn play(plan: Plan) -> History {
     let mut callers = JoinSet::new();
     for caller in plan.callers {
         for request in &caller.requests {
-            if last_requests.len() < 10 && last_requests.iter().all(|last| last.target != request.target) {
+            if last_requests.len() < 10
+                && last_requests.iter().all(|last| last.target != request.target)
+            {
                 last_requests.push(Request {
                     patience: Patience::SingleAttempt,
                     hold: ms(1),
@@ -129,7 +135,11 @@ async fn play(plan: Plan) -> History {
     }
     let all_ended = async {
         while let Some(ended) = callers.join_next().await {
-            assert!(ended.err().is_none_or(|error| error.is_cancelled()), "day {} has panicked", plan.seed);
+            assert!(
+                ended.err().is_none_or(|error| error.is_cancelled()),
+                "day {} has panicked",
+                plan.seed
+            );
         }
     };
     if timeout(LONGEST_DAY, all_ended).await.is_ok() {
@@ -153,11 +163,16 @@ async fn play(plan: Plan) -> History {
     }
 }
 
-/// A client with otherwise default settings. Like a real one after its handshake, it has measured each node once.
+/// A client with otherwise default settings. Like a real one after its handshake, it has measured
+/// each node once.
 async fn connect(routes: &[Route], ttl: Duration) -> Redlock {
     routes.iter().for_each(|(route, distance)| route.set_distance(*distance));
-    let client =
-        Redlock::builder().nodes(routes.iter().map(|(route, _)| route)).ttl(ttl).build().await.unwrap();
+    let client = Redlock::builder()
+        .nodes(routes.iter().map(|(route, _)| route))
+        .ttl(ttl)
+        .build()
+        .await
+        .unwrap();
     client.inspect("first").await.unwrap();
     client
 }
@@ -194,7 +209,8 @@ impl Day {
             for (route, distance) in &routes {
                 let most = spell.extra.as_millis() as u64;
                 route.set_distance(
-                    *distance + ms(if spell.jitters { random.random_range(0..=most) } else { most }),
+                    *distance
+                        + ms(if spell.jitters { random.random_range(0..=most) } else { most }),
                 );
             }
             sleep((spell.during.end - self.now()).min(if spell.jitters {
@@ -226,15 +242,27 @@ impl Day {
                 nodes[node].wipe();
                 self.journal.lock().unwrap().wipe(node, self.now());
             }
-            if fault.client.is_some() { nodes[node].set_link(Link::Open) } else { nodes[node].heal() }
+            if fault.client.is_some() {
+                nodes[node].set_link(Link::Open)
+            } else {
+                nodes[node].heal()
+            }
         }
     }
 
     /// Cuts the client off before its tasks end, so that no release gets out.
-    async fn kill(self, kill: Kill, routes: Vec<MemoryNode>, tasks: Vec<(Option<usize>, AbortHandle)>) {
+    async fn kill(
+        self,
+        kill: Kill,
+        routes: Vec<MemoryNode>,
+        tasks: Vec<(Option<usize>, AbortHandle)>,
+    ) {
         sleep_until(self.began + kill.at).await;
         routes.iter().for_each(|route| route.set_link(Link::Reset));
-        tasks.iter().filter(|(client, _)| *client == Some(kill.client)).for_each(|(_, task)| task.abort());
+        tasks
+            .iter()
+            .filter(|(client, _)| *client == Some(kill.client))
+            .for_each(|(_, task)| task.abort());
         for call in self.history().calls.iter_mut().filter(|call| call.client == kill.client) {
             call.ended = call.ended.min(kill.at);
             match &mut call.outcome {

@@ -17,7 +17,8 @@ impl Day {
         let stall_node = async |node: usize| match stalls {
             Stalls::Throttling => self.throttle(&routes[0][node], until).await,
             Stalls::PacketLoss => {
-                let lose = |client: usize| self.lose_packets(client, node, &routes[client][node], until);
+                let lose =
+                    |client: usize| self.lose_packets(client, node, &routes[client][node], until);
                 join_all((0..routes.len()).map(lose)).await;
             }
         };

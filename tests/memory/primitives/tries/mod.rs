@@ -21,8 +21,12 @@ async fn client_at(
     ttl: Duration,
 ) -> (Redlock, Vec<MemoryNode>) {
     let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
-    routes.iter().zip(round_trips).for_each(|(route, round_trip)| route.set_distance(round_trip / 2));
-    let redlock = Redlock::builder().nodes(&routes).ttl(ttl).without_restart_delay().build().await.unwrap();
+    routes
+        .iter()
+        .zip(round_trips)
+        .for_each(|(route, round_trip)| route.set_distance(round_trip / 2));
+    let redlock =
+        Redlock::builder().nodes(&routes).ttl(ttl).without_restart_delay().build().await.unwrap();
     redlock.inspect("first").await.unwrap();
     (redlock, routes)
 }
@@ -32,8 +36,8 @@ fn except(node: usize, round_trip: Duration, others: Duration) -> [Duration; 3] 
     std::array::from_fn(|index| if index == node { round_trip } else { others })
 }
 
-/// Queues waiters behind a near client, which then releases the lock and asks for it in a loop, each time for `wait`.
-/// Returns how often the near client got the lock before all waiters had it.
+/// Queues waiters behind a near client, which then releases the lock and asks for it in a loop,
+/// each time for `wait`. Returns how often the near client got the lock before all waiters had it.
 async fn overtakes<G: Guard>(
     make: Make<G>,
     waiters: usize,
@@ -85,7 +89,10 @@ async fn a_loop_of_tries_overtakes_no_distant_waiter() {
 async fn a_loop_of_tries_overtakes_no_waiter_with_another_ttl() {
     for node in 0..3 {
         let round_trips = except(node, Duration::ZERO, ms(40));
-        assert_eq!(overtakes(|client| client.lock("k"), 1, round_trips, 3 * TTL, Duration::ZERO).await, 0);
+        assert_eq!(
+            overtakes(|client| client.lock("k"), 1, round_trips, 3 * TTL, Duration::ZERO).await,
+            0
+        );
     }
 }
 
@@ -94,7 +101,14 @@ async fn a_loop_of_tries_overtakes_no_waiter_for_a_permit() {
     for node in 0..3 {
         let round_trips = except(node, Duration::ZERO, ms(40));
         assert_eq!(
-            overtakes(|client| client.semaphore("k", 2).acquire(), 1, round_trips, TTL, Duration::ZERO).await,
+            overtakes(
+                |client| client.semaphore("k", 2).acquire(),
+                1,
+                round_trips,
+                TTL,
+                Duration::ZERO
+            )
+            .await,
             0
         );
     }
@@ -110,7 +124,8 @@ async fn clients_that_take_turns_are_not_refused_by_a_late_release() {
         for turn in 0..30 {
             for client in [&slower, &near] {
                 let tried = client.try_acquire("k").await;
-                let guard = tried.unwrap_or_else(|error| panic!("turn {turn}, node {node}: {error}"));
+                let guard =
+                    tried.unwrap_or_else(|error| panic!("turn {turn}, node {node}: {error}"));
                 sleep(ms(30)).await;
                 guard.release().await.unwrap();
             }
@@ -152,7 +167,10 @@ async fn a_holder_that_came_from_the_queue_refuses_promptly_on_a_bare_quorum() {
 
         let (refused, took) = timed(clients[0].lock("k").wait(wait)).await;
 
-        assert!(refused.unwrap_err().is_contention() && took <= 5 * RTT, "node {node}, {wait:?}: {took:?}");
+        assert!(
+            refused.unwrap_err().is_contention() && took <= 5 * RTT,
+            "node {node}, {wait:?}: {took:?}"
+        );
     }
 }
 
@@ -173,7 +191,8 @@ async fn a_refusal_takes_one_round_trip_although_the_queue_node_is_down() {
     }
 }
 
-/// Releases before 0.1.6 ask for all keys at once, so one that has lost the first key has the second until its undo arrives.
+/// Releases before 0.1.6 ask for all keys at once, so one that has lost the first key has the
+/// second until its undo arrives.
 #[tokio::test(start_paused = true)]
 async fn the_winner_of_the_first_key_outlasts_a_losers_hold_on_the_second() {
     let (_cluster, [redlock, loser]) = start().await;
@@ -187,14 +206,18 @@ async fn the_winner_of_the_first_key_outlasts_a_losers_hold_on_the_second() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_for_several_keys_asks_only_once_more_for_a_later_key_that_is_held() {
-    // For the second key: the first key, two attempts, and the release of the first key. A pause would show on near nodes.
+    // For the second key: the first key, two attempts, and the release of the first key. A pause
+    // would show on near nodes.
     for (held, round_trips) in [("a", 1), ("b", 4)] {
         let (_cluster, clients) = nodes(2, ms(1), Duration::ZERO).await;
         let _held = clients[1].try_acquire(held).await.unwrap();
 
         let (refused, took) = timed(clients[0].lock_all(["a", "b"]).without_waiting()).await;
 
-        assert!(refused.unwrap_err().is_contention() && took == round_trips * ms(1), "{held}: {took:?}");
+        assert!(
+            refused.unwrap_err().is_contention() && took == round_trips * ms(1),
+            "{held}: {took:?}"
+        );
     }
 }
 
@@ -222,8 +245,9 @@ async fn a_loop_of_tries_for_a_spare_permit_leaves_a_waiter_its_slot() {
     assert_ne!(waiter.await.unwrap().unwrap().slot(), spare_slot);
 }
 
-/// A newcomer knows of no queue, and takes the lock for `hold` just after it was handed to a distant waiter. Returns how often
-/// the newcomer's loop of tries then got the lock again before the waiter.
+/// A newcomer knows of no queue, and takes the lock for `hold` just after it was handed to a
+/// distant waiter. Returns how often the newcomer's loop of tries then got the lock again before
+/// the waiter.
 async fn repeated_overtakes<W: Guard, T: Guard>(
     wait: Make<W>,
     take: Make<T>,
@@ -256,13 +280,15 @@ async fn repeated_overtakes<W: Guard, T: Guard>(
     overtakes
 }
 
-/// The holds end at each step of the waiter's claim: before it, during its retries, and after it has failed.
+/// The holds end at each step of the waiter's claim: before it, during its retries, and after it
+/// has failed.
 async fn assert_one_overtake<W: Guard, T: Guard>(wait: Make<W>, take: Make<T>) {
     let mut failures = Vec::new();
     for round_trip in [ms(100), ms(200)] {
         for hold in (1..16).map(|step| step * round_trip * 9 / 20) {
             let count = repeated_overtakes(wait, take, round_trip, hold).await;
-            failures.extend((count > 0).then(|| format!("{count} at {round_trip:?} after {hold:?}")));
+            failures
+                .extend((count > 0).then(|| format!("{count} at {round_trip:?} after {hold:?}")));
         }
     }
     assert!(failures.is_empty(), "{failures:?}");
@@ -281,12 +307,14 @@ async fn a_newcomer_overtakes_a_waiter_for_a_permit_only_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_overtakes_a_waiting_reader_only_once() {
-    assert_one_overtake(|client| client.rw_lock("k").read(), |client| client.rw_lock("k").write()).await;
+    assert_one_overtake(|client| client.rw_lock("k").read(), |client| client.rw_lock("k").write())
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_overtakes_a_waiting_writer_only_once() {
-    assert_one_overtake(|client| client.rw_lock("k").write(), |client| client.rw_lock("k").write()).await;
+    assert_one_overtake(|client| client.rw_lock("k").write(), |client| client.rw_lock("k").write())
+        .await;
 }
 
 /// Each newcomer takes the offered slot, and its release renews the offer.
@@ -314,7 +342,8 @@ async fn newcomers_do_not_keep_a_hung_waiters_offer_alive() {
     assert!((3..=20).contains(&newcomers), "{newcomers}");
 }
 
-/// The lock is handed to the distant waiter 100 ms before the other wait ends. Some of these waits poll in between.
+/// The lock is handed to the distant waiter 100 ms before the other wait ends. Some of these waits
+/// poll in between.
 #[tokio::test(start_paused = true)]
 async fn a_long_wait_does_not_end_by_overtaking_a_claim() {
     for wait in (600..2_400).step_by(50).map(ms) {
@@ -329,7 +358,10 @@ async fn a_long_wait_does_not_end_by_overtaking_a_claim() {
         sleep(wait - ms(100)).await;
         held.release().await.unwrap();
 
-        assert!(second.await.unwrap().is_err_and(|error| error.is_contention()), "a wait of {wait:?}");
+        assert!(
+            second.await.unwrap().is_err_and(|error| error.is_contention()),
+            "a wait of {wait:?}"
+        );
         assert!(first.await.unwrap().is_ok());
     }
 }

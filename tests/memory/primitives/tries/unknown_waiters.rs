@@ -1,4 +1,5 @@
-//! A try that has won its quorum still yields to a waiter of which its client knew nothing. A free key does not pay for that.
+//! A try that has won its quorum still yields to a waiter of which its client knew nothing. A free
+//! key does not pay for that.
 
 use super::*;
 
@@ -27,7 +28,11 @@ async fn see_waiter<G: Guard>(make: Make<G>, client: &Redlock, other: &Redlock) 
 }
 
 /// Whether the try takes the lock while a distant waiter is being woken.
-async fn try_overtakes<G: Guard>(make: Make<G>, before: Before, round_trips: [Duration; 3]) -> bool {
+async fn try_overtakes<G: Guard>(
+    make: Make<G>,
+    before: Before,
+    round_trips: [Duration; 3],
+) -> bool {
     let cluster = MemoryCluster::with_seed(3, 1);
     let (near, _) = client_at(&cluster, round_trips, TTL).await;
     let (other, _) = client_at(&cluster, NEAR, TTL).await;
@@ -53,7 +58,10 @@ async fn try_overtakes<G: Guard>(make: Make<G>, before: Before, round_trips: [Du
 
 async fn assert_yields<G: Guard>(make: Make<G>, before: Before) {
     for last in 0..3 {
-        assert!(!try_overtakes(make, before, except(last, LAST, OTHERS)).await, "node {last} replies last");
+        assert!(
+            !try_overtakes(make, before, except(last, LAST, OTHERS)).await,
+            "node {last} replies last"
+        );
     }
 }
 
@@ -116,7 +124,9 @@ async fn cost_of_a_loop<G: Guard>(make: Make<G>, round_trips: [Duration; 3]) -> 
 
 #[tokio::test(start_paused = true)]
 async fn a_loop_of_tries_for_a_free_key_awaits_only_a_quorum() {
-    for (node, slower) in (0..3).flat_map(|node| [OTHERS, ms(10), ms(40)].map(|slower| (node, slower))) {
+    for (node, slower) in
+        (0..3).flat_map(|node| [OTHERS, ms(10), ms(40)].map(|slower| (node, slower)))
+    {
         let round_trips = except(node, slower, OTHERS);
         let expected = (20 * OTHERS, 20 * 2 * 3);
         let lock = cost_of_a_loop(|client| client.lock("k"), round_trips).await;
@@ -141,7 +151,8 @@ async fn a_queue_node_that_has_just_hung_delays_a_loop_of_tries_only_once() {
     }
 }
 
-/// The times of a try beside a key on each node in turn, such as that of a client that was killed during its attempt.
+/// The times of a try beside a key on each node in turn, such as that of a client that was killed
+/// during its attempt.
 async fn times_beside_a_leftover(has_seen_waiter: bool) -> Vec<Duration> {
     let mut times = Vec::new();
     for node in 0..3 {

@@ -1,4 +1,5 @@
-//! Coverage counters. A run of many seeds must see each of these events, or its success proves nothing.
+//! Coverage counters. A run of many seeds must see each of these events, or its success proves
+//! nothing.
 
 macro_rules! counters {
     ($($(#[doc = $what:literal])+ $name:ident,)+) => {
@@ -42,7 +43,8 @@ counters! {
     BatchGranted,
     /// A batch set nothing, and one of its sets was repeated alone.
     BatchRefusedAndRepeated,
-    /// A batch set nothing, and the lease of one of its sets had ended, so that set was not repeated.
+    /// A batch set nothing, and the lease of one of its sets had ended, so that set was not
+    /// repeated.
     BatchRefusedAfterRelease,
     /// A server's error left open whether it had executed a batched set.
     BatchInDoubt,
@@ -206,7 +208,8 @@ counters! {
     WokenFalsely,
     /// A wake-up came for an owner without a listener, and was passed on by a release.
     StaleWakeUpAnswered,
-    /// An owner that was already released entered the queue again, by a poll that was executed late.
+    /// An owner that was already released entered the queue again, by a poll that was executed
+    /// late.
     DeadOwnerInQueue,
     /// The first waiter kept its reservation after a failed claim.
     VoteKept,
@@ -214,7 +217,8 @@ counters! {
     Yielded,
     /// A waiter stayed out of the queue, because its client lacked a quorum.
     StoodAside,
-    /// A new owner took over the entry and the reservation, and no trace of the earlier one was left.
+    /// A new owner took over the entry and the reservation, and no trace of the earlier one was
+    /// left.
     TakenOver,
     /// A new owner took over on another connection, so that the earlier one was released as well.
     TakenOverElsewhere,
@@ -298,7 +302,8 @@ counters! {
     SlotOffered,
     /// A request without a queue probed a semaphore's slots.
     SlotsProbed,
-    /// The loser of a split vote checked whether the winner is alive, or a waiter whether there is a holder.
+    /// The loser of a split vote checked whether the winner is alive, or a waiter whether there is
+    /// a holder.
     RivalsChecked,
     /// A waiter for a permit waited in a slot's own queue.
     WaitedInSlotQueue,
@@ -386,6 +391,8 @@ impl Counters {
 
     /// One line for each event, with its count.
     pub fn table(&self) -> String {
-        ALL.iter().map(|(seen, what)| format!("{:>12}  {}\n", self.get(*seen), what.trim())).collect()
+        ALL.iter()
+            .map(|(seen, what)| format!("{:>12}  {}\n", self.get(*seen), what.trim()))
+            .collect()
     }
 }

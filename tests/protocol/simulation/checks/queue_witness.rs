@@ -1,6 +1,8 @@
-//! What really happened in the queues: the waiters and their positions, the reservations and the polls.
+//! What really happened in the queues: the waiters and their positions, the reservations and the
+//! polls.
 //!
-//! It is written while commands are executed and owners are sent. The nodes' own data is compared with it.
+//! It is written while commands are executed and owners are sent. The nodes' own data is compared
+//! with it.
 
 use redquorum::node::store::WakeUp;
 use redquorum::protocol::lock::message::{ConnectionId, HolderValue, Operation, Owner, Reply};
@@ -76,7 +78,8 @@ impl World {
         match operation {
             Operation::Queue { rename_from, yields, .. } => {
                 let earlier = rename_from.and_then(|earlier| self.owner_number(earlier));
-                let is_accepted = matches!(reply, Reply::Queued(_) | Reply::Offered { .. } | Reply::Reserved);
+                let is_accepted =
+                    matches!(reply, Reply::Queued(_) | Reply::Offered { .. } | Reply::Reserved);
                 if let Some(earlier) = earlier.filter(|_| is_accepted) {
                     self.owners[earlier].nodes[node].in_queue = false;
                 }
@@ -95,25 +98,29 @@ impl World {
                         let waits = self.owners[subject].nodes[node].in_queue;
                         if earlier.is_none()
                             && (waits
-                                || self
-                                    .waiter_of(subject)
-                                    .is_some_and(|waiter| waiter.arrival.is_none() && !waiter.had_turn))
+                                || self.waiter_of(subject).is_some_and(|waiter| {
+                                    waiter.arrival.is_none() && !waiter.had_turn
+                                }))
                         {
                             self.see_turn(node, subject, false);
                         }
                         if let (Some(_), Some(waiter)) = (score, self.owners[subject].waiter) {
                             self.waiters[waiter].arrival.get_or_insert(self.now);
                         }
-                        // An owner that missed an offer may have re-entered. Repeating that offer leaves the new entry.
+                        // An owner that missed an offer may have re-entered. Repeating that offer
+                        // leaves the new entry.
                         let place = &mut self.servers[node];
-                        let entries = place.store.in_queue(operation.key(), place.clock.at(self.now));
+                        let entries =
+                            place.store.in_queue(operation.key(), place.clock.at(self.now));
                         self.owners[subject].nodes[node].in_queue =
                             waits && entries.contains(&self.owners[subject].owner);
                     }
                     Reply::Reserved => {
-                        // A claim without a wake-up is a reason for the client's next waiter to poll early.
+                        // A claim without a wake-up is a reason for the client's next waiter to
+                        // poll early.
                         self.idle_polls.remove(&(self.owners[subject].client, key, node));
-                        let by_poll = change.before == change.after && self.owners[subject].wake_lost;
+                        let by_poll =
+                            change.before == change.after && self.owners[subject].wake_lost;
                         if by_poll {
                             self.counters.add(Seen::LostWakeUpMadeUpFor);
                         }
@@ -121,7 +128,8 @@ impl World {
                             self.see_vote(key, node, subject, false);
                         }
                         self.owners[subject].nodes[node].in_queue = false;
-                        // A waiter that claimed the free key before its turn had kept its entry until now.
+                        // A waiter that claimed the free key before its turn had kept its entry
+                        // until now.
                         let waiter = self.owners[subject].waiter;
                         let line = self.queue_record(key, node);
                         line.waiting.retain(|other| Some(*other) != waiter);
@@ -131,9 +139,12 @@ impl World {
                 }
             }
             Operation::HandOver { .. } | Operation::Release { .. } => {
-                // An entry names its client, so the receiver of a transfer cannot remove the giver's.
+                // An entry names its client, so the receiver of a transfer cannot remove the
+                // giver's.
                 if let Operation::HandOver { client, .. } = operation
-                    && self.waiter_of(subject).is_none_or(|waiter| self.clients[waiter.client].id == *client)
+                    && self
+                        .waiter_of(subject)
+                        .is_none_or(|waiter| self.clients[waiter.client].id == *client)
                 {
                     self.witness_dequeue(node, subject);
                 }
@@ -163,11 +174,14 @@ impl World {
     pub fn witness_dequeue(&mut self, node: usize, owner: usize) {
         let had_entry = std::mem::take(&mut self.owners[owner].nodes[node].in_queue);
         if let (true, Some(waiter)) = (had_entry, self.owners[owner].waiter) {
-            self.queue_record(self.owners[owner].key, node).waiting.retain(|other| *other != waiter);
+            self.queue_record(self.owners[owner].key, node)
+                .waiting
+                .retain(|other| *other != waiter);
         }
     }
 
-    /// The newest waiter has taken the position of one that gave up. From now on it counts as having arrived with that one.
+    /// The newest waiter has taken the position of one that gave up. From now on it counts as
+    /// having arrived with that one.
     pub fn witness_donation(&mut self, node: usize, donor: Owner, recipient: Owner, score: u64) {
         let waiter = |owner| self.owners[self.owner_number(owner)?].waiter;
         let (Some(donor), Some(recipient)) = (waiter(donor), waiter(recipient)) else { return };
@@ -175,7 +189,8 @@ impl World {
         self.counters.add(Seen::TurnDonated);
         let Queued { key, arrival, had_turn, .. } = self.waiters[donor];
         if self.plan.calm {
-            let finding = invariants::require(had_turn, || format!("w{donor} donates before its turn"));
+            let finding =
+                invariants::require(had_turn, || format!("w{donor} donates before its turn"));
             self.demand(Invariant::FirstComeFirstServed, finding);
         }
         self.waiters[recipient].arrival = arrival;
@@ -256,15 +271,19 @@ impl World {
         self.queue_record(key, node).idle_vote = None;
         self.queue_record(key, node).lapsed = Some(voted);
         for waiter in self.queue_record(key, node).waiting.clone() {
-            self.waiters[waiter].may_be_skipped |= self.waiters[waiter].client == self.owners[voted].client;
+            self.waiters[waiter].may_be_skipped |=
+                self.waiters[waiter].client == self.owners[voted].client;
         }
         note!(self, "the vote of {} for o{voted} has run out", NodeId::new(node));
         self.counters.add(Seen::VoteRanOut);
-        // A waiter that claimed before its turn may have won on the other nodes. While it holds the lock, the
-        // reservation delays nobody.
+        // A waiter that claimed before its turn may have won on the other nodes. While it holds the
+        // lock, the reservation delays nobody.
         let is_holder = self.holders.iter().any(|driver| self.drivers[*driver].owner == voted);
         if self.plan.calm && !is_holder && !self.owners[voted].has_queued_as_holder {
-            self.demand(Invariant::VotesAreUsed, queue_invariants::votes_are_used(Some(voted), node));
+            self.demand(
+                Invariant::VotesAreUsed,
+                queue_invariants::votes_are_used(Some(voted), node),
+            );
         }
     }
 
@@ -277,12 +296,15 @@ impl World {
         }
         let Some(waiter) = self.owners[subject].waiter else { return };
         // A waiter that yields has had the reservation, so nobody on this node came before it.
-        let arrival = *self.waiters[waiter].arrival.get_or_insert(if yields { 0 } else { self.now });
-        let QueueWitness { waiting, voted, .. } = &mut self.queue_records[key * self.plan.nodes + node];
+        let arrival =
+            *self.waiters[waiter].arrival.get_or_insert(if yields { 0 } else { self.now });
+        let QueueWitness { waiting, voted, .. } =
+            &mut self.queue_records[key * self.plan.nodes + node];
         voted.retain(|other| !yields || *other != waiter);
         if !waiting.contains(&waiter) {
-            // After a failed claim, a reader, a waiter for a permit or one that yields re-enters at its old position.
-            // Waiters that arrived in the same instant came over one connection, in the order in which they began to wait.
+            // After a failed claim, a reader, a waiter for a permit or one that yields re-enters at
+            // its old position. Waiters that arrived in the same instant came over one connection,
+            // in the order in which they began to wait.
             let is_later = |other: &usize| {
                 (yields || self.waiters[waiter].takes_turns)
                     && (self.waiters[*other].arrival, *other) > (Some(arrival), waiter)
@@ -291,17 +313,20 @@ impl World {
         }
         let elsewhere = (0..self.plan.nodes).any(|other| {
             let live = |waiter: &usize| !self.waiters[*waiter].over;
-            other != node && self.queue_records[key * self.plan.nodes + other].waiting.iter().any(live)
+            other != node
+                && self.queue_records[key * self.plan.nodes + other].waiting.iter().any(live)
         });
         if elsewhere {
             self.counters.add(Seen::TwoQueues);
         }
     }
 
-    /// A node reserves the key for an owner: by a hand-over, or because its poll found the key free.
+    /// A node reserves the key for an owner: by a hand-over, or because its poll found the key
+    /// free.
     fn see_vote(&mut self, key: usize, node: usize, owner: usize, handed: bool) {
         if handed {
-            let finding = queue_invariants::handed_only_to_the_queue(&self.owners[owner], node, owner);
+            let finding =
+                queue_invariants::handed_only_to_the_queue(&self.owners[owner], node, owner);
             self.demand(Invariant::HandedOnlyToTheQueue, finding);
             self.demand(
                 Invariant::SettledStaysClear,
@@ -315,12 +340,16 @@ impl World {
         }
         let mut waiting = self.queue_record(key, node).waiting.clone();
         waiting.retain(|other| {
-            *other == waiter || !self.are_tied(waiter, *other) && !self.waiters[*other].has_used_a_donation()
+            *other == waiter
+                || !self.are_tied(waiter, *other) && !self.waiters[*other].has_used_a_donation()
         });
-        for skipped in waiting.iter().take_while(|other| **other != waiter && waiting.contains(&waiter)) {
+        for skipped in
+            waiting.iter().take_while(|other| **other != waiter && waiting.contains(&waiter))
+        {
             self.see_skipped(key, node, *skipped);
         }
-        // A node skips a client that lets a reservation expire. One that crosses its waiter's own claim can do so.
+        // A node skips a client that lets a reservation expire. One that crosses its waiter's own
+        // claim can do so.
         waiting.retain(|other| *other == waiter || !self.waiters[*other].may_be_skipped);
         if self.plan.calm {
             self.demand(
@@ -338,8 +367,9 @@ impl World {
         }
     }
 
-    /// Whether two waiters may have the same position after one has re-entered. Positions count microseconds, and a
-    /// simulated server, unlike a real one, can execute two commands in the same microsecond.
+    /// Whether two waiters may have the same position after one has re-entered. Positions count
+    /// microseconds, and a simulated server, unlike a real one, can execute two commands in the
+    /// same microsecond.
     fn are_tied(&self, waiter: usize, other: usize) -> bool {
         let (waiter, other) = (&self.waiters[waiter], &self.waiters[other]);
         let gap = waiter.arrival.zip(other.arrival).map(|(one, other)| one.abs_diff(other));
@@ -367,16 +397,17 @@ impl World {
         let Queued { key, node, takes_turns, arrival, .. } = self.waiters[waiter];
         self.counters.add(Seen::HandOverClaimed);
         let mut voted = self.queue_record(key, node).voted.clone();
-        // A later waiter can get the reservation if this one has already removed its entry. It is not overtaken.
+        // A later waiter can get the reservation if this one has already removed its entry. It is
+        // not overtaken.
         voted.retain(|other| arrival.is_none() || self.waiters[*other].arrival <= arrival);
-        // After a release by its own client, the next waiter claims without a reservation. It cannot know that the node has
-        // made one for another waiter since its last poll, for one that is first again after a failed claim, or
-        // after skipping its client.
+        // After a release by its own client, the next waiter claims without a reservation. It
+        // cannot know that the node has made one for another waiter since its last poll, for one
+        // that is first again after a failed claim, or after skipping its client.
         let was_first = self.waiters[waiter].place.is_some_and(|(_, _, position)| position == 0);
         let was_skipped = self.waiters[waiter].may_be_skipped;
         let has_failed = |first: &usize| self.waiters[*first].owners.len() > 1;
-        let has_claimed_early =
-            !voted.contains(&waiter) && (was_first || was_skipped || voted.first().is_some_and(has_failed));
+        let has_claimed_early = !voted.contains(&waiter)
+            && (was_first || was_skipped || voted.first().is_some_and(has_failed));
         if self.plan.calm && !takes_turns && !has_claimed_early {
             let finding = queue_invariants::grants_follow_votes(&voted, waiter);
             self.demand(Invariant::FirstComeFirstServed, finding);
@@ -386,7 +417,8 @@ impl World {
             Primitive::ReadWrite => self.tasks.len(),
             Primitive::Lock | Primitive::Multi => 1,
         };
-        for other in self.tasks.iter().filter_map(|task| task.acquiring.waiter).collect::<Vec<_>>() {
+        for other in self.tasks.iter().filter_map(|task| task.acquiring.waiter).collect::<Vec<_>>()
+        {
             let earlier = &mut self.waiters[other];
             if self.plan.calm
                 && earlier.key == key
@@ -397,7 +429,8 @@ impl World {
             {
                 earlier.overtaken_in = earlier.claim;
                 earlier.overtaken += 1;
-                let finding = request_invariants::overtaken_rarely(other, earlier.overtaken, holders);
+                let finding =
+                    request_invariants::overtaken_rarely(other, earlier.overtaken, holders);
                 self.demand(Invariant::OvertakenRarely, finding);
             }
         }
@@ -408,13 +441,15 @@ impl World {
 
     /// A lease that never queued was acquired. Counts it if the key was reserved for a waiter.
     pub fn grant_beside_the_queue(&mut self, key: usize) {
-        let overtaken = (0..self.plan.nodes).any(|node| self.queue_record(key, node).idle_vote.is_some());
+        let overtaken =
+            (0..self.plan.nodes).any(|node| self.queue_record(key, node).idle_vote.is_some());
         if overtaken {
             self.counters.add(Seen::NewcomerWon);
         }
     }
 
-    /// A waiter has left. On every node, each of its owners was released, or another owner took its place over.
+    /// A waiter has left. On every node, each of its owners was released, or another owner took its
+    /// place over.
     pub fn witness_leaving(&mut self, waiter: usize, claimed: bool) {
         let Queued { key, owner, .. } = self.waiters[waiter];
         for place in 0..self.waiters[waiter].owners.len() {
@@ -439,8 +474,8 @@ impl World {
         record.nodes[node].taken_over = true;
     }
 
-    /// A rename got its reply. If all requests of the earlier owner went over the same connection, no trace of it is
-    /// left. Otherwise it has been released as well.
+    /// A rename got its reply. If all requests of the earlier owner went over the same connection,
+    /// no trace of it is left. Otherwise it has been released as well.
     pub fn taken_over(&mut self, earlier: usize, node: usize, connection: ConnectionId) {
         if self.owners[earlier].nodes[node].released {
             self.counters.add(Seen::TakenOverElsewhere);
@@ -456,7 +491,8 @@ impl World {
         let Some(since) = self.waiters[waiter].enters.take() else { return };
         let client = self.waiters[waiter].client;
         let polled_from = self.tasks[self.waiters[waiter].task].polled_from;
-        let resumed = self.clients[client].clock.at(self.clients[client].paused_until.max(polled_from));
+        let resumed =
+            self.clients[client].clock.at(self.clients[client].paused_until.max(polled_from));
         // A correction of the clock is no time that the waiter has spent.
         let since = since.max(resumed).max(self.clients[client].clock_advanced);
         let waited = self.client_now(client).since(since);
@@ -482,7 +518,10 @@ impl World {
         if idle && !urged {
             let previous = self.idle_polls.insert((client, key, node), now);
             if self.plan.calm {
-                self.demand(Invariant::OnePollsForAll, queue_invariants::one_polls_for_all(previous, now));
+                self.demand(
+                    Invariant::OnePollsForAll,
+                    queue_invariants::one_polls_for_all(previous, now),
+                );
             }
         }
     }
@@ -498,16 +537,19 @@ impl World {
         // The waiter could not act in the time that its clock has skipped.
         let resumed = resumed.max(self.clients[client].clock_advanced);
         let Queued { node, key, takes_turns, had_turn, .. } = self.waiters[waiter];
-        // While its client lacks a quorum, a waiter's claims fail before a better node can reply to them.
+        // While its client lacks a quorum, a waiter's claims fail before a better node can reply to
+        // them.
         let quorum = self.plan.quorums[client];
         let usable = quorum.all().filter(|node| self.is_usable(client, node.index()));
-        let usable = usable.map(|node| (self.links[self.link_of(client, node.index())].usable_since, node));
+        let usable =
+            usable.map(|node| (self.links[self.link_of(client, node.index())].usable_since, node));
         let mut resumed = match had_turn {
             true => resumed.max(quorum.reached_at(NodeSet::EMPTY, usable).unwrap_or(now)),
             false => resumed,
         };
         if self.groups.skew > 0 && node < self.plan.nodes {
-            // A successor whose clock is behind looks stopped at first, and a waiter ignores such a node's replies.
+            // A successor whose clock is behind looks stopped at first, and a waiter ignores such a
+            // node's replies.
             resumed = resumed.max(self.links[self.link_of(client, node)].usable_since);
         }
         // A semaphore's queue is at the nodes of its first slot.
@@ -517,12 +559,17 @@ impl World {
             let link = self.link_of(client, better.index());
             let since = self.links[link].usable_since.max(self.waiters[waiter].since).max(resumed);
             // One waiter tries the node for all of its client's.
-            let tried = self.failed_entries.get(&(client, key, better.index())).copied().unwrap_or_default();
+            let tried = self
+                .failed_entries
+                .get(&(client, key, better.index()))
+                .copied()
+                .unwrap_or_default();
             let since = since.max(self.clients[client].ranked).max(tried);
             let refuses_for_long = self.plan.only_a_minority_fails
                 && self.servers[self.links[link].server].mood == Mood::Refusing;
             if self.is_usable(client, better.index()) && !refuses_for_long {
-                let finding = queue_invariants::stands_at_the_best_node(waiter, now.since(since), better);
+                let finding =
+                    queue_invariants::stands_at_the_best_node(waiter, now.since(since), better);
                 self.demand(Invariant::StandsAtTheBestNode, finding);
             }
         }

@@ -36,7 +36,8 @@ pub struct OwnerWitness {
     pub wake_lost: bool,
     /// Whether it was ever turned into parts.
     pub is_transferred: bool,
-    /// The key's last recorded holder after this owner's grant. That is another owner if this one's client was excused then.
+    /// The key's last recorded holder after this owner's grant. That is another owner if this one's
+    /// client was excused then.
     pub holder_at_grant: Option<usize>,
     /// When its revocation was confirmed.
     pub revoked: Option<TrueTime>,
@@ -104,23 +105,26 @@ pub struct RoundWitness {
     pub answered: NodeSet,
     /// The nodes that refused, and may be asked again.
     pub refused: NodeSet,
-    /// The nodes that really granted, and said so: this round set the key, or it still had this owner.
+    /// The nodes that really granted, and said so: this round set the key, or it still had this
+    /// owner.
     pub granted: NodeSet,
     /// The nodes that still had this owner, whether their grants count or not.
     pub still: NodeSet,
-    /// The nodes that said whether they have this owner, even after a timeout, and those among them that have it.
+    /// The nodes that said whether they have this owner, even after a timeout, and those among them
+    /// that have it.
     pub replied: NodeSet,
     pub with_key: NodeSet,
     /// The grants of the claims before a raise.
     pub claimed: NodeSet,
-    /// The nodes on which another owner held the key, those whose fencing counter was exhausted, and those whose grants
-    /// did not count, in this round or in earlier ones.
+    /// The nodes on which another owner held the key, those whose fencing counter was exhausted,
+    /// and those whose grants did not count, in this round or in earlier ones.
     pub held: NodeSet,
     pub spent: NodeSet,
     pub uncounted: NodeSet,
     /// The nodes that had no usable connection, or lost it. In this round or in earlier ones.
     pub cut_off: NodeSet,
-    /// The value of each node's fencing counter when the node last executed a command of this round and had the owner.
+    /// The value of each node's fencing counter when the node last executed a command of this round
+    /// and had the owner.
     pub stands: [u64; MOST_NODES],
     /// The counters that the nodes returned in this round, and the highest plausible one.
     pub numbers: [u64; MOST_NODES],
@@ -210,8 +214,8 @@ impl RoundWitness {
         }
     }
 
-    /// The node whose counter is implausibly high and matched by no other node. Always `None` if a list has fewer than
-    /// three nodes.
+    /// The node whose counter is implausibly high and matched by no other node. Always `None` if a
+    /// list has fewer than three nodes.
     pub fn lone_number(&self, quorum: Quorum) -> Option<NodeId> {
         let highest = *self.numbers.iter().max()?;
         let mut at = quorum.all().filter(|node| self.numbers[node.index()] == highest);
@@ -246,7 +250,9 @@ impl World {
             | Operation::Reader { .. }
             | Operation::Auxiliary { .. }
             | Operation::Raise { .. } => return,
-            Operation::Set { ttl, .. } | Operation::SetFenced { ttl, .. } | Operation::Claim { ttl, .. } => {
+            Operation::Set { ttl, .. }
+            | Operation::SetFenced { ttl, .. }
+            | Operation::Claim { ttl, .. } => {
                 if on_node.written && on_node.connection != connection_id(connection) {
                     self.counters.add(Seen::SetOnTwoConnections);
                 }
@@ -258,18 +264,27 @@ impl World {
                 (on_node.written, on_node.queued) = (true, true);
                 on_node.connection = connection_id(connection);
             }
-            Operation::Extend { ttl, .. } => record.longest_ttl = record.longest_ttl.max(ttl.as_millis()),
+            Operation::Extend { ttl, .. } => {
+                record.longest_ttl = record.longest_ttl.max(ttl.as_millis())
+            }
         }
         on_node.last_sent = local;
         if matches!(operation, Operation::Extend { .. }) {
-            let finding = invariants::nothing_follows_release(&self.owners[owner], NodeId::new(node));
+            let finding =
+                invariants::nothing_follows_release(&self.owners[owner], NodeId::new(node));
             self.demand(Invariant::NothingFollowsRelease, finding);
         }
     }
 
-    /// A lease sends a request. A new call ID begins a new round. The claims with which an extension heals have the
-    /// extension's ID.
-    pub fn witness_call(&mut self, driver: usize, node: NodeId, call: CallId, operation: &Operation) {
+    /// A lease sends a request. A new call ID begins a new round. The claims with which an
+    /// extension heals have the extension's ID.
+    pub fn witness_call(
+        &mut self,
+        driver: usize,
+        node: NodeId,
+        call: CallId,
+        operation: &Operation,
+    ) {
         let (started, started_locally) = (self.now, self.client_now(self.drivers[driver].client));
         let Driver { owner, round, valid_until, resuming, .. } = &mut self.drivers[driver];
         let kind = match operation {
@@ -286,7 +301,9 @@ impl World {
         };
         if round.call != call {
             // The undo of a failed round begins before the task learns of the failure.
-            let RoundWitness { granted: claimed, held, spent, uncounted, cut_off, expected, .. } = *round;
+            let RoundWitness {
+                granted: claimed, held, spent, uncounted, cut_off, expected, ..
+            } = *round;
             *round = RoundWitness {
                 call,
                 kind,
@@ -370,15 +387,22 @@ impl World {
         let queued = matches!(self.calls[call].operation, Operation::Queue { .. });
         on_node.effective_late |=
             (made || kept || queued) && self.now - sent > TRANSIT_MARGIN.as_nanos() as u64 / 10 * 9;
-        // If a poll is executed late, its owner enters the queue again, and may get a reservation at any time. For this
-        // case, rule 4 relies on the wake-up, and on the reservation's TTL.
+        // If a poll is executed late, its owner enters the queue again, and may get a reservation
+        // at any time. For this case, rule 4 relies on the wake-up, and on the reservation's TTL.
         on_node.effective_late |= queued && on_a_dead_connection;
     }
 
     /// A client learned the result of a call.
     ///
     /// `told` is the fencing counter in the reply, even if its grant does not count.
-    pub fn witness_reply(&mut self, driver: usize, node: usize, call: usize, reply: &Reply, told: u64) {
+    pub fn witness_reply(
+        &mut self,
+        driver: usize,
+        node: usize,
+        call: usize,
+        reply: &Reply,
+        told: u64,
+    ) {
         let now = self.client_now(self.drivers[driver].client);
         let answered = &self.calls[call];
         let Purpose::Lease { call: number, .. } = answered.purpose else { return };
@@ -434,14 +458,17 @@ impl World {
             round.numbers[node] = told;
             match reply {
                 Reply::Held(_) => round.held.insert(NodeId::new(node)),
-                Reply::Unknown(Unknown::ConnectionLost(_)) => round.cut_off.insert(NodeId::new(node)),
+                Reply::Unknown(Unknown::ConnectionLost(_)) => {
+                    round.cut_off.insert(NodeId::new(node))
+                }
                 Reply::CounterExhausted => round.spent.insert(NodeId::new(node)),
                 Reply::Uncounted(_) => round.uncounted.insert(NodeId::new(node)),
                 _ => {}
             }
-            // A raise shows only that the key has this owner. That may be a reservation of the queue, which expires
-            // soon.
-            let full = round.kind != RoundKind::Raise || self.owners[*owner].nodes[node].claim_counted;
+            // A raise shows only that the key has this owner. That may be a reservation of the
+            // queue, which expires soon.
+            let full =
+                round.kind != RoundKind::Raise || self.owners[*owner].nodes[node].claim_counted;
             if granted && counts && full {
                 round.granted.insert(NodeId::new(node));
             }

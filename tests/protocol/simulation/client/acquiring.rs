@@ -53,19 +53,21 @@ pub struct Acquiring {
     timer: Option<TrueTime>,
     /// The caller drops the future at the next opportunity.
     pub walks_away: bool,
-    /// Whether the request may wait, and until when on its client's clock. This is recorded apart from the request's
-    /// own data.
+    /// Whether the request may wait, and until when on its client's clock. This is recorded apart
+    /// from the request's own data.
     pub waits: bool,
     pub deadline: Instant,
-    /// Until when it may ask again, because the queue node has shown a key that a waiter may be claiming.
+    /// Until when it may ask again, because the queue node has shown a key that a waiter may be
+    /// claiming.
     pub may_ask_until: Instant,
-    /// The attempts and claims of each lease, how many of them were not immediate retries, and how many of those began
-    /// after the deadline.
+    /// The attempts and claims of each lease, how many of them were not immediate retries, and how
+    /// many of those began after the deadline.
     pub rounds: [Rounds; 3],
     /// The number of rounds of any kind that began after the deadline.
     pub overtime: u32,
     pub has_queued: bool,
-    /// How often it went on to the next queue node after its wait, because the last one gave it no position.
+    /// How often it went on to the next queue node after its wait, because the last one gave it no
+    /// position.
     pub late_entries: u32,
     /// When its first attempt began, if that needed a turn.
     pub admitted_at: Option<TrueTime>,
@@ -75,7 +77,8 @@ pub struct Acquiring {
     pub spent: bool,
     /// Whether a quorum refused its last attempt, so that it must wait in the queue next.
     pub must_queue: bool,
-    /// Whether its first attempt failed only on connections that have recovered, so that it must retry immediately.
+    /// Whether its first attempt failed only on connections that have recovered, so that it must
+    /// retry immediately.
     must_retry: bool,
     /// Whether one of its claims needed a second round for its token.
     pub raises: bool,
@@ -94,7 +97,8 @@ pub struct Rounds {
     pub was_cut_off: bool,
     /// Whether the last round failed without a majority for any one owner.
     pub was_split: bool,
-    /// The attempts after such a round that had no time to queue. They count neither as fresh nor as late.
+    /// The attempts after such a round that had no time to queue. They count neither as fresh nor
+    /// as late.
     pub split_retries: u32,
     /// Whether the request has dropped a lease that it had won.
     pub was_won: bool,
@@ -103,8 +107,9 @@ pub struct Rounds {
 }
 
 impl Acquiring {
-    /// The rounds that a key may need beyond one, without time to wait: one for each slot of a semaphore, an attempt after a
-    /// claim that proved nothing, one that was won but yielded, and one beside each round for an earlier key.
+    /// The rounds that a key may need beyond one, without time to wait: one for each slot of a
+    /// semaphore, an attempt after a claim that proved nothing, one that was won but yielded, and
+    /// one beside each round for an earlier key.
     pub fn extra_rounds(&self, index: usize) -> u32 {
         let slots = if let Some(Target::Permit(semaphore)) = &self.target {
             semaphore.slots().len() as u32
@@ -112,7 +117,10 @@ impl Acquiring {
             0
         };
         let beside_earlier_keys: u32 = self.rounds[..index].iter().map(|rounds| rounds.all).sum();
-        slots + u32::from(self.has_queued) + u32::from(self.rounds[index].has_yielded) + beside_earlier_keys
+        slots
+            + u32::from(self.has_queued)
+            + u32::from(self.rounds[index].has_yielded)
+            + beside_earlier_keys
     }
 }
 
@@ -125,8 +133,8 @@ impl World {
             self.begin_job(task);
         } else {
             let queues = self.clients[self.tasks[task].client].in_queue;
-            let waits =
-                self.healed || self.draw.happens(if queues { self.plan.waits } else { PerMille(700) });
+            let waits = self.healed
+                || self.draw.happens(if queues { self.plan.waits } else { PerMille(700) });
             let target = self.draw_target();
             self.request(task, target, waits);
         }
@@ -150,7 +158,11 @@ impl World {
         let spec = Spec {
             target: target.clone(),
             params: self.plan.params(client, ttl),
-            wait: if waits && self.injected_bug == Some(Bug::WaitsOn) { Wait::Unlimited } else { wait },
+            wait: if waits && self.injected_bug == Some(Bug::WaitsOn) {
+                Wait::Unlimited
+            } else {
+                wait
+            },
             queues,
             backoff: Backoff::new(least, self.plan.backoff),
             fenced: !reads,
@@ -170,10 +182,13 @@ impl World {
         Actor { client: self.tasks[task].client, world: self, task }
     }
 
-    /// Gives a request one input and all that has accumulated for it, unless its future is not being polled.
+    /// Gives a request one input and all that has accumulated for it, unless its future is not
+    /// being polled.
     pub fn drive(&mut self, task: usize, input: impl FnOnce(&mut Request, &mut Actor<'_>)) {
         let Task { state, ref acquiring, .. } = self.tasks[task];
-        if state != State::Acquiring || acquiring.waiter.is_some_and(|waiter| self.is_unpolled(waiter)) {
+        if state != State::Acquiring
+            || acquiring.waiter.is_some_and(|waiter| self.is_unpolled(waiter))
+        {
             return;
         }
         if let Some(waiter) = acquiring.waiter {
@@ -194,7 +209,9 @@ impl World {
                 return self.finish(task, request, outcome);
             } else if let Some((driver, event)) = self.tasks[task].acquiring.inbox.pop_front() {
                 self.handle_lease(task, &mut request, driver, event);
-            } else if let Some(waiter) = waiter.filter(|waiter| !self.waiters[*waiter].signals.is_empty()) {
+            } else if let Some(waiter) =
+                waiter.filter(|waiter| !self.waiters[*waiter].signals.is_empty())
+            {
                 let queued = &mut self.waiters[waiter];
                 let (signals, node) = (std::mem::take(&mut queued.signals), queued.node);
                 queued.urged |= std::mem::take(&mut queued.urges);
@@ -218,7 +235,9 @@ impl World {
                 self.counters.add(Seen::WaitedForTurn);
             }
         }
-        if let Some(due) = request.poll_timeout(&self.actor(task)).filter(|due| *due != Instant::FAR_FUTURE) {
+        if let Some(due) =
+            request.poll_timeout(&self.actor(task)).filter(|due| *due != Instant::FAR_FUTURE)
+        {
             let at = self.client_when(self.tasks[task].client, due).max(self.now);
             if self.tasks[task].acquiring.timer.replace(at) != Some(at) {
                 // Timers end late, never early.
@@ -232,7 +251,10 @@ impl World {
     pub fn request_timer(&mut self, task: usize) {
         // A timer that was replaced still fires, and must not set the later one a second time.
         self.tasks[task].acquiring.timer.take_if(|at| *at <= self.now);
-        let waiter = self.tasks[task].acquiring.waiter.filter(|waiter| self.waiters[*waiter].claim.is_none());
+        let waiter = self.tasks[task]
+            .acquiring
+            .waiter
+            .filter(|waiter| self.waiters[*waiter].claim.is_none());
         let has_vote = waiter.is_some_and(|waiter| self.has_vote(waiter));
         self.drive(task, |request, host| request.handle_timeout(host));
         if has_vote && waiter.is_some_and(|waiter| self.waiters[waiter].over) {
@@ -246,7 +268,13 @@ impl World {
         self.drive(task, |_, _| {});
     }
 
-    fn handle_lease(&mut self, task: usize, request: &mut Request, driver: usize, event: Option<LeaseEvent>) {
+    fn handle_lease(
+        &mut self,
+        task: usize,
+        request: &mut Request,
+        driver: usize,
+        event: Option<LeaseEvent>,
+    ) {
         let Acquiring { ref leases, waiter, .. } = self.tasks[task].acquiring;
         let Some(index) = leases.iter().position(|lease| *lease == Some(driver)) else { return };
         let claimant = waiter.filter(|waiter| self.waiters[*waiter].claim == Some(driver));
@@ -255,7 +283,9 @@ impl World {
             (Some(LeaseEvent::Held(_)), None) => {
                 self.grant_beside_the_queue(self.owners[self.drivers[driver].owner].key);
             }
-            (Some(LeaseEvent::Failed(failure)), _) => self.see_failure(task, index, driver, failure),
+            (Some(LeaseEvent::Failed(failure)), _) => {
+                self.see_failure(task, index, driver, failure)
+            }
             (Some(LeaseEvent::Extended(_)), _) => self.counters.add(Seen::EarlyKeyExtended),
             _ => {}
         }
@@ -271,11 +301,16 @@ impl World {
         let owner = failed.and_then(|waiter| self.waiters[waiter].owner);
         request.handle_lease(index, event, &mut self.actor(task));
         self.tasks[task].handles_failed_claim = false;
-        if failed.is_some_and(|waiter| !self.waiters[waiter].over && self.waiters[waiter].owner == owner) {
+        if failed
+            .is_some_and(|waiter| !self.waiters[waiter].over && self.waiters[waiter].owner == owner)
+        {
             self.counters.add(Seen::GaveWay);
         }
         let must_retry = std::mem::take(&mut self.tasks[task].acquiring.must_retry);
-        self.demand(Invariant::LostConnectionIsRetried, request_invariants::retries_at_once(must_retry));
+        self.demand(
+            Invariant::LostConnectionIsRetried,
+            request_invariants::retries_at_once(must_retry),
+        );
     }
 
     /// The reply to a waiter's command.
@@ -288,13 +323,15 @@ impl World {
         };
         let (node, connection) =
             (self.connections[self.calls[call].connection].node, self.calls[call].connection);
-        let taken_over = matches!(reply, Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_));
+        let taken_over =
+            matches!(reply, Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_));
         let refused = reply.is_an_answer() || matches!(reply, Reply::Unknown(Unknown::Error(_)));
         let waiter = &self.waiters[number];
         if waiter.over || waiter.generation != generation {
             return;
         }
-        let (task, claims, connection) = (waiter.task, waiter.claim.is_some(), connection_id(connection));
+        let (task, claims, connection) =
+            (waiter.task, waiter.claim.is_some(), connection_id(connection));
         self.tasks[task].acquiring.refused |= refused && !taken_over;
         let answer = Answer {
             node: NodeId::new(node),
@@ -361,7 +398,9 @@ impl World {
 
     /// A waiter may be dropped just when the key is reserved for it.
     pub fn strike_at_hand_over(&mut self, owner: usize) {
-        let Some(waiter) = self.owners[owner].waiter.map(|waiter| &self.waiters[waiter]) else { return };
+        let Some(waiter) = self.owners[owner].waiter.map(|waiter| &self.waiters[waiter]) else {
+            return;
+        };
         let (task, over) = (waiter.task, waiter.over);
         if !self.healed && !over && self.draw.happens(self.plan.bad_timing) {
             let soon = self.draw.below(8 * self.plan.latency);
@@ -372,8 +411,10 @@ impl World {
     fn finish(&mut self, task: usize, mut request: Request, outcome: Outcome) {
         self.see_wait_end(task);
         let Outcome::Failed { end: End { last, waited, .. }, .. } = outcome else {
-            let leases: Vec<_> =
-                std::mem::take(&mut self.tasks[task].acquiring.leases).into_iter().flatten().collect();
+            let leases: Vec<_> = std::mem::take(&mut self.tasks[task].acquiring.leases)
+                .into_iter()
+                .flatten()
+                .collect();
             self.see_features(task, &leases);
             if self.tasks[task].job.is_some() {
                 return self.job_locked(task, leases[0]);
@@ -381,7 +422,10 @@ impl World {
             return self.begin_to_hold(task, leases);
         };
         note!(self, "task {task} gives up after {waited:?}: {:?}", last.failure);
-        self.demand(Invariant::FailureAwaitsUndo, request_invariants::failure_awaits_undo(self, task));
+        self.demand(
+            Invariant::FailureAwaitsUndo,
+            request_invariants::failure_awaits_undo(self, task),
+        );
         request.abandon(&mut self.actor(task));
         if last.is_overload() {
             self.counters.add(Seen::FailedByOverload);
@@ -395,8 +439,13 @@ impl World {
         });
         if is_final && self.injected_bug == Some(Bug::GoesOnAfterTheEnd) {
             let now = self.client_now(self.tasks[task].client);
-            Request::start(AdmissionState::None, request.spec().clone(), now, &mut self.actor(task))
-                .abandon(&mut self.actor(task));
+            Request::start(
+                AdmissionState::None,
+                request.spec().clone(),
+                now,
+                &mut self.actor(task),
+            )
+            .abandon(&mut self.actor(task));
         }
         if self.tasks[task].job.is_some() {
             return self.job_not_locked(task, &last);
@@ -410,8 +459,8 @@ impl World {
     pub fn see_attempt(&mut self, task: usize, index: usize, bypassed: Option<&Key>) {
         let client = self.tasks[task].client;
         let now = self.client_now(client);
-        let is_crowded =
-            bypassed.is_some_and(|queue| self.attempts_in_flight(client, queue) >= MAX_DIRECT_ATTEMPTS);
+        let is_crowded = bypassed
+            .is_some_and(|queue| self.attempts_in_flight(client, queue) >= MAX_DIRECT_ATTEMPTS);
         let acquiring = &mut self.tasks[task].acquiring;
         let (rounds, is_late) = (&mut acquiring.rounds[index], now >= acquiring.deadline);
         let is_retry = std::mem::take(&mut rounds.was_cut_off);
@@ -435,7 +484,10 @@ impl World {
         let findings = [
             (Invariant::AsksNoMore, invariants::asks_no_more(acquiring, index)),
             (Invariant::ContentionQueues, invariants::contention_queues(acquiring)),
-            (Invariant::CrowdQueues, request_invariants::crowd_queues(acquiring, is_crowded && may_queue)),
+            (
+                Invariant::CrowdQueues,
+                request_invariants::crowd_queues(acquiring, is_crowded && may_queue),
+            ),
             (Invariant::WaitEndsInTime, request_invariants::one_late_attempt(acquiring, index)),
         ];
         findings.into_iter().for_each(|(invariant, finding)| self.demand(invariant, finding));
@@ -444,7 +496,8 @@ impl World {
     /// A task has entered a queue.
     pub fn see_queue_entry(&mut self, task: usize, waiter: usize) {
         let acquiring = &mut self.tasks[task].acquiring;
-        (acquiring.waiter, acquiring.must_queue, acquiring.has_queued) = (Some(waiter), false, true);
+        (acquiring.waiter, acquiring.must_queue, acquiring.has_queued) =
+            (Some(waiter), false, true);
         // The request still has its leases for the earlier keys.
         let index = acquiring.leases.iter().take_while(|lease| lease.is_some()).count();
         // A request whose wait has ended before its admission is a try too.
@@ -488,7 +541,8 @@ impl World {
         });
         let (quorum, now, is_attempt) =
             (self.plan.quorums[client], self.client_now(client), bypasses.is_some());
-        let back: NodeSet = round.cut_off.filter(|node| self.is_usable(client, node.index())).collect();
+        let back: NodeSet =
+            round.cut_off.filter(|node| self.is_usable(client, node.index())).collect();
         let can_succeed = !back.is_empty()
             && quorum.is_reached_by(back | lease.round().granted())
             && !self.drivers[driver].raises;
@@ -497,18 +551,21 @@ impl World {
             Eligibility::Confirmed { from, .. } => lease.round().started() < from,
             other => other == Eligibility::Unconfirmed,
         };
-        let has_holder = quorum.is_reached_by(round.held) && !lease.round().held().all(may_be_stale);
+        let has_holder =
+            quorum.is_reached_by(round.held) && !lease.round().held().all(may_be_stale);
         let value = |node| match lease.round().vote(node)?.reply? {
-            Reply::Held(holder) => Some(&holder.value).filter(|value| **value != HolderValue::Unnamed),
+            Reply::Held(holder) => {
+                Some(&holder.value).filter(|value| **value != HolderValue::Unnamed)
+            }
             _ => None,
         };
         let voters = quorum.all().filter(|node| {
             self.eligibility(client, node.index()).objection(lease.round().started()).is_none()
         });
         let voters: NodeSet = voters.collect();
-        let has_one_holder = voters
-            .filter_map(value)
-            .any(|held| quorum.is_reached_by(voters.filter(|node| value(*node) == Some(held)).collect()));
+        let has_one_holder = voters.filter_map(value).any(|held| {
+            quorum.is_reached_by(voters.filter(|node| value(*node) == Some(held)).collect())
+        });
         let acquiring = &mut self.tasks[task].acquiring;
         // With several keys, other parts of the request have rounds of their own.
         let is_single = acquiring.target.as_ref().is_some_and(|target| target.leases() == 1);
@@ -518,10 +575,12 @@ impl World {
         let may_be_losers = is_later_key && acquiring.rounds[index].split_retries == 0;
         let is_split = failure == Failure::Contended && (!has_one_holder || may_be_losers);
         acquiring.rounds[index].was_split = is_split;
-        let may_settle_split = is_split && acquiring.deadline <= now.after(self.plan.timeouts().longest());
+        let may_settle_split =
+            is_split && acquiring.deadline <= now.after(self.plan.timeouts().longest());
         let must_go_on = is_single && is_attempt && !may_settle_split;
         acquiring.must_retry = must_go_on && can_succeed && acquiring.rounds[index].all == 1;
-        acquiring.spent |= is_single && quorum.is_reached_by(round.spent) && round.uncounted.is_empty();
+        acquiring.spent |=
+            is_single && quorum.is_reached_by(round.spent) && round.uncounted.is_empty();
         acquiring.must_queue =
             must_go_on && has_holder && queues && !acquiring.refused && now < acquiring.deadline;
     }
@@ -533,24 +592,29 @@ impl World {
         if deadline == Instant::FAR_FUTURE {
             return;
         }
-        // A round may have begun just before the deadline. A fencing token doubles each round, and the undo or the
-        // extension of early keys follows. Each may wait for suspect nodes.
+        // A round may have begun just before the deadline. A fencing token doubles each round, and
+        // the undo or the extension of early keys follows. Each may wait for suspect nodes.
         let rounds = (1 + acquiring.overtime) * if acquiring.raises { 2 } else { 1 } + 1;
-        let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
-        // The first poll of a queue is awaited, and so are the last votes of a split and the pauses after it.
+        let rounds =
+            rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
+        // The first poll of a queue is awaited, and so are the last votes of a split and the pauses
+        // after it.
         let splits: u32 = acquiring.rounds.iter().map(|rounds| rounds.split_retries).sum();
         let splits = splits + acquiring.rival_checks;
         let rounds = rounds + u32::from(acquiring.has_queued) + acquiring.late_entries + 2 * splits;
         // A single attempt may first wait for its turn.
         let rounds = rounds + u32::from(self.plan.attempt_limit.is_some() && !acquiring.waits);
-        // Timers fire late. After the last fault, the latency is a quarter of what it was when they were set.
+        // Timers fire late. After the last fault, the latency is a quarter of what it was when they
+        // were set.
         let timers = u64::from(if self.healed { 16 } else { 4 } * rounds);
-        let slack =
-            rounds * self.plan.timeouts().longest() + Duration::from_nanos(timers * self.plan.latency);
+        let slack = rounds * self.plan.timeouts().longest()
+            + Duration::from_nanos(timers * self.plan.latency);
         let slack = slack + if splits > 0 { SHORTEST_SPLIT_PAUSES } else { Duration::ZERO };
-        // The last extension of early keys waits for slow nodes for as long as those keys are valid.
+        // The last extension of early keys waits for slow nodes for as long as those keys are
+        // valid.
         let has_extended = acquiring.extension_ended == Some(self.now);
-        let slack = slack + if has_extended { self.plan.longest_ttl().duration() } else { Duration::ZERO };
+        let slack =
+            slack + if has_extended { self.plan.longest_ttl().duration() } else { Duration::ZERO };
         let ended = self.client_when(client, deadline);
         // A clock that is advanced after a pause may jump past the deadline.
         let resumed = self.clients[client].paused_until.max(polled_from);

@@ -1,6 +1,8 @@
-//! Sets that a client sends to a node at the same instant, as one `MSETEX`. Drives the real `SetBatching`.
+//! Sets that a client sends to a node at the same instant, as one `MSETEX`. Drives the real
+//! `SetBatching`.
 //!
-//! Each set remains a call of its own, but only the first travels, and stands for all. Two sets are enough for a batch.
+//! Each set remains a call of its own, but only the first travels, and stands for all. Two sets are
+//! enough for a batch.
 
 use redquorum::protocol::lock::message::Unknown;
 use redquorum::protocol::nodes::set_batching::Outcome;
@@ -28,8 +30,8 @@ pub fn draw_free_sets(seed: u64, injected_bug: Option<Bug>) -> Option<u32> {
 }
 
 impl World {
-    /// Adds a new call to the batch that its connection has just begun, and returns true. Otherwise the call must be
-    /// written, and may begin a batch.
+    /// Adds a new call to the batch that its connection has just begun, and returns true. Otherwise
+    /// the call must be written, and may begin a batch.
     pub fn join_batch(&mut self, call: usize) -> bool {
         let Call { connection, ref operation, .. } = self.calls[call];
         let line = &mut self.connections[connection];
@@ -43,7 +45,10 @@ impl World {
             && let Some(batch) = last.batch
             && last.sent == self.now
             && line.set_batching.may_join(operation, Some(&last.operation))
-            && self.batches[batch].sets.iter().all(|set| self.calls[*set].operation.key() != operation.key())
+            && self.batches[batch]
+                .sets
+                .iter()
+                .all(|set| self.calls[*set].operation.key() != operation.key())
         {
             (self.calls[call].place, self.calls[call].batch) = (last.place, Some(batch));
             self.batches[batch].sets.push(call);
@@ -85,10 +90,9 @@ impl World {
     }
 
     fn set_all_or_none(&mut self, server: usize, sets: &[usize]) -> Outcome {
-        if sets
-            .iter()
-            .any(|set| self.servers[server].value(self.calls[*set].operation.key(), self.now).is_some())
-        {
+        if sets.iter().any(|set| {
+            self.servers[server].value(self.calls[*set].operation.key(), self.now).is_some()
+        }) {
             return Outcome::NoneSet;
         }
         for set in sets {
@@ -126,7 +130,8 @@ impl World {
             || self.injected_bug == Some(Bug::SetRepeatedAfterRelease)
     }
 
-    /// Writes a set again, behind all that its connection has sent since. Its lease does not learn of that.
+    /// Writes a set again, behind all that its connection has sent since. Its lease does not learn
+    /// of that.
     fn repeat_alone(&mut self, set: usize) {
         let Call { connection, owner, ref operation, .. } = self.calls[set];
         let finding = invariants::owner_is_retired(&self.owners[owner], operation);

@@ -51,14 +51,25 @@ impl World {
     }
 
     pub fn inspect(&mut self, client: usize, key: Key, topic: Topic) {
-        self.broadcast(client, vec![(self.plan.quorums[client].all(), Operation::Inspect { key })], topic);
+        self.broadcast(
+            client,
+            vec![(self.plan.quorums[client].all(), Operation::Inspect { key })],
+            topic,
+        );
     }
 
-    pub fn broadcast(&mut self, client: usize, operations: Vec<(NodeSet, Operation)>, topic: Topic) {
+    pub fn broadcast(
+        &mut self,
+        client: usize,
+        operations: Vec<(NodeSet, Operation)>,
+        topic: Topic,
+    ) {
         let number = self.broadcasts.len();
         let timeout = self.plan.timeouts().longest();
-        let mut replies =
-            vec![vec![Reply::Unknown(Unknown::Timeout(timeout)); self.plan.nodes]; operations.len()];
+        let mut replies = vec![
+            vec![Reply::Unknown(Unknown::Timeout(timeout)); self.plan.nodes];
+            operations.len()
+        ];
         let mut pending = 0;
         for (index, (nodes, operation)) in operations.into_iter().enumerate() {
             let owner = match topic {
@@ -124,7 +135,8 @@ impl World {
         }
     }
 
-    /// Executes an operation that has no owner. None may remove a key on which a valid lease relies.
+    /// Executes an operation that has no owner. None may remove a key on which a valid lease
+    /// relies.
     pub fn execute_auxiliary(&mut self, server: usize, call: usize) -> Reply {
         let protected = self.protected_by(server, None);
         let operation = &self.calls[call].operation;

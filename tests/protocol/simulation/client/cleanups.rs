@@ -1,5 +1,5 @@
-//! A client's cleanups: drives the real `CleanupQueue` as its contract says, and checks that each cleanup ends at the
-//! right time.
+//! A client's cleanups: drives the real `CleanupQueue` as its contract says, and checks that each
+//! cleanup ends at the right time.
 
 use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::lock::message::{ConnectionId, Reply};
@@ -18,11 +18,19 @@ pub fn id(number: usize) -> CleanupId {
 }
 
 impl World {
-    /// Processes the reply to a release. It either settles the cleanup that was sent with it, or leaves that to the
-    /// following hand-over or to the cleanup queue.
-    pub fn release_answered(&mut self, client: usize, call: usize, cleanup: Cleanup, reply: &Reply) {
-        let (owner, connection) = (self.calls[call].owner, connection_id(self.calls[call].connection));
-        let (node, left) = (cleanup.node.index(), cleanup.after(connection, reply, self.cleanup_now(client)));
+    /// Processes the reply to a release. It either settles the cleanup that was sent with it, or
+    /// leaves that to the following hand-over or to the cleanup queue.
+    pub fn release_answered(
+        &mut self,
+        client: usize,
+        call: usize,
+        cleanup: Cleanup,
+        reply: &Reply,
+    ) {
+        let (owner, connection) =
+            (self.calls[call].owner, connection_id(self.calls[call].connection));
+        let (node, left) =
+            (cleanup.node.index(), cleanup.after(connection, reply, self.cleanup_now(client)));
         let Some(cleanup) = left.filter(|_| !self.settles_falsely(reply)) else {
             self.counters.add(Seen::CleanupSettledByRelease);
             return self.settled_by_answer(owner, node, connection);
@@ -146,7 +154,14 @@ impl World {
             let cleanup = settlement.cleanup;
             let owner = self.clients[client].cleanups[cleanup.0 as usize].owner;
             let purpose = Purpose::Settlement { cleanup };
-            let sent = self.send(client, settlement.node.index(), owner, settlement.operation, purpose, None);
+            let sent = self.send(
+                client,
+                settlement.node.index(),
+                owner,
+                settlement.operation,
+                purpose,
+                None,
+            );
             if let Err(refusal) = sent {
                 let refusal = self.falsify_refusal(refusal);
                 let cleanup_queue = &mut self.clients[client].cleanup_queue;
@@ -178,7 +193,8 @@ impl World {
                     NodeId::new(cleanup.node)
                 );
                 self.owners[cleanup.owner].nodes[cleanup.node].left_to_ttl = true;
-                // If the clock is advanced after a pause, earlier cleanups and leases end that much sooner.
+                // If the clock is advanced after a pause, earlier cleanups and leases end that much
+                // sooner.
                 if self.clients[client].client_clock.paused().is_none() {
                     let finding = invariants::cleanup_outlasts_its_key(self, &cleanup);
                     self.demand(Invariant::CleanupsOutlastTheirKey, finding);
@@ -192,6 +208,9 @@ impl World {
             cleanup.ends > now
         });
         self.clients[client].pending_cleanups = open;
-        self.demand(Invariant::CleanupsAreBounded, invariants::cleanups_are_bounded(&self.clients[client]));
+        self.demand(
+            Invariant::CleanupsAreBounded,
+            invariants::cleanups_are_bounded(&self.clients[client]),
+        );
     }
 }

@@ -1,8 +1,11 @@
-//! A client's connection to a replicated group: drives the shipped `Schedule`, `Confirmer` and `Followers`.
+//! A client's connection to a replicated group: drives the shipped `Schedule`, `Confirmer` and
+//! `Followers`.
 
 use redquorum::protocol::lock::message::{Data, Reply, Uncounted};
 use redquorum::protocol::lock::{Drift, Instant, NodeId};
-use redquorum::protocol::nodes::group::{ACK_TIMEOUT, CONFIRM_INTERVAL, Confirmation, Reading, Schedule};
+use redquorum::protocol::nodes::group::{
+    ACK_TIMEOUT, CONFIRM_INTERVAL, Confirmation, Reading, Schedule,
+};
 use redquorum::protocol::nodes::restart::{PROBE_INTERVAL, RestartDelay};
 use redquorum::protocol::primitives::once::Followers;
 
@@ -24,7 +27,8 @@ pub struct Confirmations {
     monitor: Monitor,
     schedule: Schedule,
     followers: Followers,
-    /// Whether the client notices a failover by asking the seeds, or only because its confirmations fail.
+    /// Whether the client notices a failover by asking the seeds, or only because its confirmations
+    /// fail.
     asks_seeds: bool,
     /// The number of the last round trip, and when it was sent. Earlier ones are abandoned.
     serial: u32,
@@ -42,7 +46,8 @@ impl World {
     pub fn confirmation(&self, client: usize, node: usize) -> Option<Confirmation> {
         self.plan.groups.contains(NodeId::new(node)).then(|| {
             let connection = self.links[self.link_of(client, node)].connection;
-            let confirmations = connection.and_then(|it| self.connections[it].confirmations.as_ref());
+            let confirmations =
+                connection.and_then(|it| self.connections[it].confirmations.as_ref());
             confirmations.map(|it| it.monitor.confirmation).unwrap_or_default()
         })
     }
@@ -83,7 +88,8 @@ impl World {
         }
     }
 
-    /// Sends a confirmation if one is due, or leaves the server. This repeats while any task may still want a lock.
+    /// Sends a confirmation if one is due, or leaves the server. This repeats while any task may
+    /// still want a lock.
     pub fn confirmation_timer(&mut self, connection: usize) {
         let Connection { client, server, closed, .. } = self.connections[connection];
         if closed || self.tasks.iter().all(Task::is_done) {
@@ -91,7 +97,8 @@ impl World {
         }
         let now = self.client_now(client);
         let Confirmations { schedule, asks_seeds, .. } = *self.confirmations(connection);
-        let leaves = if asks_seeds { self.is_replaced(server) } else { schedule.should_reconnect(now) };
+        let leaves =
+            if asks_seeds { self.is_replaced(server) } else { schedule.should_reconnect(now) };
         if leaves {
             if !asks_seeds {
                 self.counters.add(Seen::LeftUnconfirmedPrimary);
@@ -140,10 +147,11 @@ impl World {
             (self.confirmations(connection).monitor.request(), self.confirmations(connection).sent);
         let is_well = self.servers[server].mood == Mood::Well;
         let reading = is_well.then(|| self.read_term(server, request, sent)).flatten();
-        // `WAIT` blocks the connection if too few replicas acknowledge. A real client does not count that as silence,
-        // so here it ends before the node would be suspect.
+        // `WAIT` blocks the connection if too few replicas acknowledge. A real client does not
+        // count that as silence, so here it ends before the node would be suspect.
         let blocks = reading.as_ref().is_some_and(|reading| reading.acks < request.acks);
-        let blocked = if blocks { ACK_TIMEOUT.min(self.plan.reply_timeout).as_nanos() as u64 } else { 0 };
+        let blocked =
+            if blocks { ACK_TIMEOUT.min(self.plan.reply_timeout).as_nanos() as u64 } else { 0 };
         self.confirmations(connection).reading = reading;
         if !mute {
             let way = self.way(connection);
@@ -223,6 +231,8 @@ impl World {
             (Seen::SuccessorCounted, grants && promoted.is_some()),
             (Seen::SurvivedFailover, survives && weighed.is_granted()),
         ];
-        seen.into_iter().filter(|(_, happened)| *happened).for_each(|(seen, _)| self.counters.add(seen));
+        seen.into_iter()
+            .filter(|(_, happened)| *happened)
+            .for_each(|(seen, _)| self.counters.add(seen));
     }
 }

@@ -1,10 +1,12 @@
-//! Fencing tokens: the clients' wall clocks, which supply the candidates, and the tokens that were issued.
+//! Fencing tokens: the clients' wall clocks, which supply the candidates, and the tokens that were
+//! issued.
 //!
-//! In *tame* histories, the clients' wall clocks are wrong by a small part of the restart delay. So is the clock of one
-//! node which all clients know. In all other histories they are wrong by hours, and one may be years ahead. Tokens rise
-//! all the same, unless a node loses its counters.
+//! In *tame* histories, the clients' wall clocks are wrong by a small part of the restart delay. So
+//! is the clock of one node which all clients know. In all other histories they are wrong by hours,
+//! and one may be years ahead. Tokens rise all the same, unless a node loses its counters.
 //!
-//! It has random numbers of its own, so that this file changes nothing in a history without fenced locks.
+//! It has random numbers of its own, so that this file changes nothing in a history without fenced
+//! locks.
 
 use std::time::Duration;
 
@@ -35,7 +37,8 @@ const FAR_OFF: u64 = 3_000_000_000;
 /// Ten years, for a client's clock that is years ahead.
 const DECADE: i64 = 315_360_000_000_000;
 
-/// Each claim may advance a counter by one microsecond, without a clock. A history has fewer claims than this.
+/// Each claim may advance a counter by one microsecond, without a clock. A history has fewer claims
+/// than this.
 const CLAIMS: u64 = 1_000;
 
 /// The fencing tokens of a history, and the clocks behind them.
@@ -128,8 +131,8 @@ impl Fencing {
         self.draw.below(2 * bound + 1) as i64 - bound as i64
     }
 
-    /// A node's clock at the beginning of the history, in nanoseconds: servers use the time of day. All nodes except
-    /// the first may be wrong by hours, even if the clients' clocks are tame.
+    /// A node's clock at the beginning of the history, in nanoseconds: servers use the time of day.
+    /// All nodes except the first may be wrong by hours, even if the clients' clocks are tame.
     pub fn node_origin(&mut self) -> u64 {
         let first = std::mem::replace(&mut self.next_node, 1) == 0;
         let wild = !first && self.draw.chance(500);
@@ -156,8 +159,8 @@ impl Fencing {
 }
 
 impl World {
-    /// Draws whether a lease is fenced. If so, derives its candidate from the client's clock and the known nodes'
-    /// clocks.
+    /// Draws whether a lease is fenced. If so, derives its candidate from the client's clock and
+    /// the known nodes' clocks.
     pub fn draw_fence(&mut self, client: usize) -> Options {
         if !self.fencing.is_on() || !self.fencing.draw.chance(self.fencing.share) {
             return Options::default();
@@ -168,7 +171,8 @@ impl World {
             .filter(|node| *node == 0 || !self.fencing.draw.chance(self.fencing.unmet))
             .map(|node| micros(self.servers[node].clock.at(self.now)))
             .collect();
-        // The node that forges counters reports a time to match, unless the client's clock may be wrong as well.
+        // The node that forges counters reports a time to match, unless the client's clock may be
+        // wrong as well.
         let lie = self.fencing.liar.and(self.fencing.tame).map(|_| END);
         let expected =
             fencing::max_plausible(wall, met.iter().copied().chain(lie), self.plan.quorums[client]);
@@ -181,23 +185,29 @@ impl World {
             candidate = wall;
         }
         let retention = Retention::new(self.fencing.retention);
-        let (fence, near) = (Some(Fence::Advance { candidate, retention }), fencing::is_near(candidate, met));
+        let (fence, near) =
+            (Some(Fence::Advance { candidate, retention }), fencing::is_near(candidate, met));
         Options { fence, near, expected, ..Options::default() }
     }
 
-    /// Sometimes sets a key's counter to an arbitrary value, as if another client wrote it or the node lied. It is
-    /// always the same node.
+    /// Sometimes sets a key's counter to an arbitrary value, as if another client wrote it or the
+    /// node lied. It is always the same node.
     pub fn forge_counter(&mut self) {
-        let Some(liar) = self.fencing.liar.filter(|_| self.fencing.draw.chance(100)) else { return };
+        let Some(liar) = self.fencing.liar.filter(|_| self.fencing.draw.chance(100)) else {
+            return;
+        };
         let key = self.fencing.draw.below(self.keys.len() as u64) as usize;
         let ahead = self.fencing.draw.pick(&[60_000_000, 4 * FAR_OFF, END - 2 * NOON]);
         let local = micros(self.servers[liar].clock.at(self.now));
         let number = (2 * FAR_OFF + local.max(NOON) + ahead).min(END - 4);
-        self.servers[liar].store.put_counter(&self.keys[key], Counter { number, expires: u64::MAX });
+        self.servers[liar]
+            .store
+            .put_counter(&self.keys[key], Counter { number, expires: u64::MAX });
         self.counters.add(Seen::CounterForged);
     }
 
-    /// Sometimes exhausts a key's counter on many nodes, as a client whose clock is centuries ahead would.
+    /// Sometimes exhausts a key's counter on many nodes, as a client whose clock is centuries ahead
+    /// would.
     pub fn spend_counters(&mut self) {
         if !self.fencing.spends || !self.fencing.draw.chance(100) {
             return;
@@ -211,7 +221,8 @@ impl World {
         }
     }
 
-    /// Records the value of a node's counter, and how it got there, after the node executed a command of a lease.
+    /// Records the value of a node's counter, and how it got there, after the node executed a
+    /// command of a lease.
     pub fn witness_counter(&mut self, server: usize, call: usize, reply: &Reply) {
         let Call { owner, ref operation, purpose, .. } = self.calls[call];
         let Purpose::Lease { driver, call: number } = purpose else { return };
@@ -230,7 +241,8 @@ impl World {
         let place = &mut self.servers[server];
         let local = place.clock.at(self.now);
         let stands = place.store.counter(key, local).map_or(0, |counter| counter.number);
-        let carries = crate::simulation::workload::primitives::carries(&mut place.store, key, subject, local);
+        let carries =
+            crate::simulation::workload::primitives::carries(&mut place.store, key, subject, local);
         if let Operation::Claim { fence: Some(Fence::Carry(_)), .. } = operation {
             self.counters.add(Seen::CounterHealed);
         }
@@ -243,10 +255,12 @@ impl World {
     /// Checks the token of a lease that was just acquired.
     pub fn judge_token(&mut self, driver: usize) {
         let holder = &self.drivers[driver];
-        let (owner, began, round, client) = (holder.owner, holder.began, holder.round, holder.client);
+        let (owner, began, round, client) =
+            (holder.owner, holder.began, holder.round, holder.client);
         let Some(token) = holder.lease.fencing_token() else { return };
         let key = self.owners[owner].key;
-        let highest = self.servers.iter().map(|node| micros(node.clock.at(self.now))).max().unwrap_or(0);
+        let highest =
+            self.servers.iter().map(|node| micros(node.clock.at(self.now))).max().unwrap_or(0);
         self.counters.add(Seen::TokenHandedOut);
         let finding = token_stands_at_quorum(&round, token, self.plan.quorums[client]);
         self.demand(Invariant::TokenStandsAtQuorum, finding);
@@ -255,7 +269,8 @@ impl World {
         // A pause stops the wall clock together with the monotonic one.
         let actor = &self.clients[client];
         let stood = actor.client_clock.paused().is_some();
-        // A client whose clock was paused cannot know before its next probe that its grant has long expired.
+        // A client whose clock was paused cannot know before its next probe that its grant has long
+        // expired.
         if actor.stood.is_none() && self.clocks_may_tell(began, stood) {
             if self.fencing.lost {
                 self.counters.add(Seen::TokenAfterLoss);
@@ -268,13 +283,15 @@ impl World {
     pub fn judge_carried_token(&mut self, driver: usize) {
         let holder = &self.drivers[driver];
         let Some(token) = holder.lease.fencing_token() else { return };
-        let finding = token_stands_at_quorum(&holder.round, token, self.plan.quorums[holder.client]);
+        let finding =
+            token_stands_at_quorum(&holder.round, token, self.plan.quorums[holder.client]);
         self.demand(Invariant::TokenStandsAtQuorum, finding);
     }
 
-    /// Whether tokens must increase. They must if no counter was lost. They also must if all clocks differ by less than
-    /// the restart delay minus the duration of this acquire, and by less than the counters' retention. `stood` means
-    /// that the wall clock was paused, in which case it proves nothing.
+    /// Whether tokens must increase. They must if no counter was lost. They also must if all clocks
+    /// differ by less than the restart delay minus the duration of this acquire, and by less than
+    /// the counters' retention. `stood` means that the wall clock was paused, in which case it
+    /// proves nothing.
     fn clocks_may_tell(&self, began: TrueTime, stood: bool) -> bool {
         let expire = self.fencing.retention < Duration::from_secs(3_600);
         let lost = self.fencing.lost || self.groups.has_failed_over;
@@ -283,12 +300,14 @@ impl World {
         }
         let guard = self.plan.restart_delay().min(self.fencing.retention.as_nanos() as u64) / 1_000;
         let took = (self.now - began) / 1_000;
-        // Allow for clock rates that are off by half a per cent, over the restart delay and the round.
+        // Allow for clock rates that are off by half a per cent, over the restart delay and the
+        // round.
         let rates = (guard + took) / 100;
         !stood && self.fencing.tame.is_some_and(|bound| 2 * bound + took + rates + CLAIMS < guard)
     }
 
-    /// While the injected bug is on, a node loses its counters at times, and no restart delay protects the tokens.
+    /// While the injected bug is on, a node loses its counters at times, and no restart delay
+    /// protects the tokens.
     pub fn lose_counters(&mut self, node: usize) {
         if self.injected_bug == Some(Bug::CountersLost) {
             for key in &self.keys {
@@ -320,8 +339,8 @@ fn tokens_rise(last: Option<(FencingToken, usize)>, token: FencingToken) -> Find
     require(before < token, || format!("token {token} after {before} of o{owner}"))
 }
 
-/// A quorum of nodes has the token in its counter and the owner under the key, after the acquire and after each
-/// extension.
+/// A quorum of nodes has the token in its counter and the owner under the key, after the acquire
+/// and after each extension.
 fn token_stands_at_quorum(round: &RoundWitness, token: FencingToken, quorum: Quorum) -> Finding {
     let standing = |node: &NodeId| round.stands[node.index()] >= token.as_u64();
     let standing: NodeSet = quorum.all().filter(standing).collect();
@@ -331,7 +350,9 @@ fn token_stands_at_quorum(round: &RoundWitness, token: FencingToken, quorum: Quo
 /// No client's clock moves a token by more than 10 s beyond the clock of every node.
 fn tokens_are_bounded(token: FencingToken, highest: u64) -> Finding {
     let most = highest + MAX_CLOCK_LEAD.as_micros() as u64 + CLAIMS;
-    require(token.as_u64() <= most, || format!("token {token} at {highest} by the foremost node's clock"))
+    require(token.as_u64() <= most, || {
+        format!("token {token} at {highest} by the foremost node's clock")
+    })
 }
 
 /// Updates a node's counters as an injected bug would. `None` if no bug affects the operation.
@@ -349,20 +370,29 @@ pub fn count_falsely(
         // Each node caps the candidate by its own clock.
         (
             Bug::CappedByEachNode,
-            Operation::Claim { key, owner, ttl, fence: Some(Fence::Advance { candidate, retention }) },
+            Operation::Claim {
+                key,
+                owner,
+                ttl,
+                fence: Some(Fence::Advance { candidate, retention }),
+            },
         ) => {
             let capped = (*candidate).min(micros(local) + MAX_CLOCK_LEAD.as_micros() as u64);
             let fence = Some(Fence::Advance { candidate: capped, retention: *retention });
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence };
             Some(store.execute(&claim, local))
         }
-        // A raise counts only on nodes that granted the claim, so a node that lies must have lied before.
+        // A raise counts only on nodes that granted the claim, so a node that lies must have lied
+        // before.
         (Bug::TokenOfAllNodes, Operation::SetFenced { candidate, .. }) => {
             let reply = store.execute(operation, local);
             let refused = matches!(reply, Reply::Held(_));
             Some(if refused { Reply::Fenced(FencingToken::new(*candidate)) } else { reply })
         }
-        (Bug::TokenOfAllNodes, Operation::Claim { fence: Some(Fence::Advance { candidate, .. }), .. }) => {
+        (
+            Bug::TokenOfAllNodes,
+            Operation::Claim { fence: Some(Fence::Advance { candidate, .. }), .. },
+        ) => {
             let reply = store.execute(operation, local);
             let refused = matches!(reply, Reply::Held(_));
             Some(if refused { Reply::Fenced(FencingToken::new(*candidate)) } else { reply })
@@ -375,12 +405,17 @@ pub fn count_falsely(
             }
             Some(if reply.is_an_answer() { Reply::Granted } else { reply })
         }
-        (Bug::CounterLeftBehind, Operation::Claim { key, owner, ttl, fence: Some(Fence::Carry(_)) }) => {
-            let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
+        (
+            Bug::CounterLeftBehind,
+            Operation::Claim { key, owner, ttl, fence: Some(Fence::Carry(_)) },
+        ) => {
+            let claim =
+                Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
             Some(store.execute(&claim, local))
         }
         (Bug::CounterLeftBehind, Operation::Extend { key, owner, ttl, carry: Some(_) }) => {
-            let extend = Operation::Extend { key: key.clone(), owner: *owner, ttl: *ttl, carry: None };
+            let extend =
+                Operation::Extend { key: key.clone(), owner: *owner, ttl: *ttl, carry: None };
             Some(store.execute(&extend, local))
         }
         _ => None,
@@ -392,7 +427,8 @@ fn micros(local: Instant) -> u64 {
     local.as_nanos() / 1_000
 }
 
-/// Tame clocks differ by little. So tokens have to rise after every loss, except in the slowest rounds.
+/// Tame clocks differ by little. So tokens have to rise after every loss, except in the slowest
+/// rounds.
 #[test]
 fn generated_clock_skew_stays_below_the_restart_delay() {
     for seed in 0..1_000 {

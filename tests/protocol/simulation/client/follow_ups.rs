@@ -1,4 +1,5 @@
-//! What a guard does after a round that did not succeed: it repeats an extension or a release, or clears tombstones.
+//! What a guard does after a round that did not succeed: it repeats an extension or a release, or
+//! clears tombstones.
 
 use redquorum::protocol::lock::lease::Released;
 use redquorum::protocol::lock::message::{Auxiliary, Reply};
@@ -29,7 +30,8 @@ impl World {
         let (quorum, timeouts, now) =
             (self.plan.quorums[client], self.plan.timeouts(), self.client_now(client));
         let round = self.drivers[driver].lease.round().clone();
-        let retry = extension.retries.after_extension(&round, quorum, timeouts, &self.actor(task), now);
+        let retry =
+            extension.retries.after_extension(&round, quorum, timeouts, &self.actor(task), now);
         let pause = match retry {
             Retry::CheckAt(at) => self.client_when(client, at).saturating_sub(self.now).max(1),
             Retry::Now | Retry::No => self.hold_time(task, driver),
@@ -71,15 +73,23 @@ impl World {
     pub fn repetition_answered(&mut self, driver: usize, was_valid: bool, replies: &[Reply]) {
         let Driver { client, owner, ref lease, .. } = self.drivers[driver];
         let eligibility = |node: NodeId| self.eligibility(client, node.index());
-        if is_repetition_confirmed(lease.round(), replies, was_valid, eligibility, self.client_now(client))
-            || self.injected_bug == Some(Bug::RepetitionAlwaysConfirms)
+        if is_repetition_confirmed(
+            lease.round(),
+            replies,
+            was_valid,
+            eligibility,
+            self.client_now(client),
+        ) || self.injected_bug == Some(Bug::RepetitionAlwaysConfirms)
         {
             self.counters.add(Seen::ReleaseConfirmedByRepetition);
             let quorum = self.plan.quorums[client];
-            let nodes =
-                quorum.all().filter(|node| self.owners[owner].nodes[node.index()].executed_release).collect();
-            let finding =
-                require(quorum.is_reached_by(nodes), || format!("only {nodes:?} have released o{owner}"));
+            let nodes = quorum
+                .all()
+                .filter(|node| self.owners[owner].nodes[node.index()].executed_release)
+                .collect();
+            let finding = require(quorum.is_reached_by(nodes), || {
+                format!("only {nodes:?} have released o{owner}")
+            });
             self.demand(Invariant::ConfirmedReleaseReachedQuorum, finding);
         }
     }

@@ -1,5 +1,5 @@
-//! What a client learns about its earlier connections: that the node has closed them, or that nothing listens at its
-//! address. Either one bounds the cleanups for unanswered sets.
+//! What a client learns about its earlier connections: that the node has closed them, or that
+//! nothing listens at its address. Either one bounds the cleanups for unanswered sets.
 
 use redquorum::protocol::lock::NodeId;
 
@@ -11,9 +11,11 @@ use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::network::connection_id;
 
 impl World {
-    /// On a new connection, asks whether the node has closed the earlier ones, if any of them left a call unanswered.
+    /// On a new connection, asks whether the node has closed the earlier ones, if any of them left
+    /// a call unanswered.
     pub fn ask_about_earlier(&mut self, connection: usize) {
-        let (client, node) = (self.connections[connection].client, self.connections[connection].node);
+        let (client, node) =
+            (self.connections[connection].client, self.connections[connection].node);
         let link = self.link_of(client, node);
         if self.links[link].left {
             let way = self.way(connection);
@@ -54,10 +56,12 @@ impl World {
     /// Whether a node may still execute a command that creates this owner's key.
     pub fn may_still_be_set(&self, owner: usize, node: usize) -> bool {
         let calls = self.calls.iter().enumerate().filter(|(_, call)| call.owner == owner);
-        let mut unexecuted = calls.filter(|(_, call)| call.operation.creates() && call.reply.is_none());
+        let mut unexecuted =
+            calls.filter(|(_, call)| call.operation.creates() && call.reply.is_none());
         unexecuted.any(|(number, call)| {
             let (line, number) = (&self.connections[call.connection], self.carrier(number));
-            let waits = self.servers[line.server].unread.contains(&number) || line.behind.contains(&number);
+            let waits =
+                self.servers[line.server].unread.contains(&number) || line.behind.contains(&number);
             line.node == node && (line.brings(call) || waits)
         })
     }
@@ -96,7 +100,8 @@ impl World {
         for number in &actor.pending_cleanups {
             let witness = &mut actor.cleanups[*number];
             if witness.node == node {
-                witness.ends = actor.cleanup_queue.ends(super::cleanups::id(*number)).unwrap_or(witness.ends);
+                witness.ends =
+                    actor.cleanup_queue.ends(super::cleanups::id(*number)).unwrap_or(witness.ends);
             }
         }
     }

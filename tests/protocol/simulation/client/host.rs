@@ -1,4 +1,5 @@
-//! A simulated client as the `Host` of a task's `Request`. It decides nothing, and records what the invariants need.
+//! A simulated client as the `Host` of a task's `Request`. It decides nothing, and records what the
+//! invariants need.
 
 use std::time::Duration;
 
@@ -47,13 +48,14 @@ pub struct Queued {
     pub client: usize,
     pub task: usize,
     pub key: usize,
-    /// Whether it locks another key than the one it queues under, as readers and waiters for a permit do.
+    /// Whether it locks another key than the one it queues under, as readers and waiters for a
+    /// permit do.
     pub takes_turns: bool,
     /// The current owner, and all it ever had.
     pub owner: Option<usize>,
     pub owners: Vec<usize>,
-    /// Identifies its current mailbox. Each of its owners has a new one, so that messages for an earlier owner are
-    /// lost.
+    /// Identifies its current mailbox. Each of its owners has a new one, so that messages for an
+    /// earlier owner are lost.
     pub generation: u32,
     pub signals: Signals,
     /// Whether these signals give it a reason to poll early.
@@ -88,7 +90,8 @@ pub struct Queued {
 }
 
 impl Queued {
-    /// A donated position lasts for one turn. After a failed claim, the waiter may return to its own.
+    /// A donated position lasts for one turn. After a failed claim, the waiter may return to its
+    /// own.
     pub fn has_used_a_donation(&self) -> bool {
         !self.donations.is_empty() && self.owners.len() > 1
     }
@@ -115,9 +118,11 @@ impl World {
         waiters().any(|one| waiters().any(|other| compete(one, other) && one.node != other.node))
     }
 
-    /// The nodes that a client takes for slow. Clients disagree, except in histories that check the order of the queue.
+    /// The nodes that a client takes for slow. Clients disagree, except in histories that check the
+    /// order of the queue.
     fn avoided_nodes(&self, client: usize) -> NodeSet {
-        let is_slow = |node: &NodeId| self.links[self.link_of(client, node.index())].speed > SLOW_LINK;
+        let is_slow =
+            |node: &NodeId| self.links[self.link_of(client, node.index())].speed > SLOW_LINK;
         self.plan.quorums[client].all().filter(is_slow).filter(|_| !self.plan.calm).collect()
     }
 
@@ -130,10 +135,13 @@ impl World {
         }
     }
 
-    /// The queue nodes that a lease of this client needs for its release. `None` if the client uses no queues.
+    /// The queue nodes that a lease of this client needs for its release. `None` if the client uses
+    /// no queues.
     pub fn queues(&self, client: usize, key: usize) -> Option<QueueNodes> {
         let (id, quorum) = (self.clients[client].id, self.plan.quorums[client]);
-        self.clients[client].in_queue.then(|| self.ranks(client, &self.keys[key]).queues(id, quorum))
+        self.clients[client]
+            .in_queue
+            .then(|| self.ranks(client, &self.keys[key]).queues(id, quorum))
     }
 
     pub fn listen_no_more(&mut self, client: usize, owner: usize) {
@@ -144,9 +152,11 @@ impl World {
     /// The number of a client's undecided direct attempts for this queue's key.
     pub fn attempts_in_flight(&self, client: usize, queue: &Key) -> u32 {
         let tasks = self.tasks.iter().filter(|task| task.client == client);
-        let leases =
-            tasks.flat_map(|task| task.acquiring.leases.iter().flatten()).map(|lease| &self.drivers[*lease]);
-        let attempts = leases.filter(|lease| !lease.round.decided && lease.bypasses.as_ref() == Some(queue));
+        let leases = tasks
+            .flat_map(|task| task.acquiring.leases.iter().flatten())
+            .map(|lease| &self.drivers[*lease]);
+        let attempts =
+            leases.filter(|lease| !lease.round.decided && lease.bypasses.as_ref() == Some(queue));
         // Scaled so that two attempts reach the limit.
         attempts.count() as u32 * MAX_DIRECT_ATTEMPTS.div_ceil(2)
     }
@@ -190,7 +200,11 @@ impl Actor<'_> {
     fn stand(&mut self, number: usize, waiter: &Waiter, place: &Position, dropped: bool) {
         let (world, node) = (&mut *self.world, waiter.node());
         note!(world, "w{number} is {}. at {node}", place.before);
-        if place.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_))) {
+        if place
+            .holder
+            .as_ref()
+            .is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_)))
+        {
             world.counters.add(Seen::ForeignWaitedFor);
         }
         if place.was_in_use && place.before == 0 && place.holder.is_some() {
@@ -227,19 +241,25 @@ impl Actor<'_> {
         world.witness_turn(number);
         world.waiters[number].over = true;
         let claim = world.waiters[number].claim.take();
-        world.witness_leaving(number, claim.is_some_and(|claim| world.drivers[claim].waiter.is_some()));
+        world.witness_leaving(
+            number,
+            claim.is_some_and(|claim| world.drivers[claim].waiter.is_some()),
+        );
     }
 }
 
 impl NodeStates for Actor<'_> {
     fn is_usable(&self, node: NodeId) -> bool {
-        let is_hidden = matches!(self.world.injected_bug, Some(Bug::NeverReturns | Bug::NoImmediateRetry));
+        let is_hidden =
+            matches!(self.world.injected_bug, Some(Bug::NeverReturns | Bug::NoImmediateRetry));
         self.world.is_usable(self.client, node.index()) && !is_hidden
     }
 
     /// The injected bugs that hide usable nodes do not apply here.
     fn reaches(&self, quorum: Quorum) -> bool {
-        if !self.world.plan.stands_aside && self.now() < self.world.tasks[self.task].acquiring.deadline {
+        if !self.world.plan.stands_aside
+            && self.now() < self.world.tasks[self.task].acquiring.deadline
+        {
             return true;
         }
         quorum.is_reached_by(
@@ -296,12 +316,15 @@ impl Host for Actor<'_> {
         self.quorum_delay().or(Some(Delay { latest: usual, shortest: usual }))
     }
 
-    /// Simulated nodes never saturate, so a history with overload reports congestion in every fourth second.
+    /// Simulated nodes never saturate, so a history with overload reports congestion in every
+    /// fourth second.
     fn quorum_delay(&self) -> Option<Delay> {
         self.world.plan.attempt_limit?;
         let shortest = Duration::from_nanos(2 * self.world.plan.latency);
-        let is_congested = !self.world.healed && Duration::from_nanos(self.world.now).as_secs() % 4 == 1;
-        let latest = if is_congested { 2 * shortest + Duration::from_millis(100) } else { shortest };
+        let is_congested =
+            !self.world.healed && Duration::from_nanos(self.world.now).as_secs() % 4 == 1;
+        let latest =
+            if is_congested { 2 * shortest + Duration::from_millis(100) } else { shortest };
         Some(Delay { latest, shortest })
     }
 
@@ -310,7 +333,8 @@ impl Host for Actor<'_> {
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {
-        let ranks = self.world.clients[self.client].in_queue.then(|| self.world.ranks(self.client, key))?;
+        let ranks =
+            self.world.clients[self.client].in_queue.then(|| self.world.ranks(self.client, key))?;
         self.world.falsify_ranks(self.task, ranks)
     }
 
@@ -337,10 +361,16 @@ impl Host for Actor<'_> {
 
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
         self.drop_lease(index);
-        let (waiter, world, task) = (self.waiter().filter(|_| queue.is_none()), &mut *self.world, self.task);
+        let (waiter, world, task) =
+            (self.waiter().filter(|_| queue.is_none()), &mut *self.world, self.task);
         let (owner, key) =
             (world.owner_number(lease.owner()).expect("an owner"), world.key_number(lease.key()));
-        note!(world, "c{} task {task} asks for {} as o{owner}, from {waiter:?}", self.client, lease.key());
+        note!(
+            world,
+            "c{} task {task} asks for {} as o{owner}, from {waiter:?}",
+            self.client,
+            lease.key()
+        );
         world.see_attempt(task, index, queue);
         world.see_admitted_attempt(task, index, queue.is_some());
         (world.owners[owner].key, world.owners[owner].is_reader) = (key, world.tasks[task].reads);
@@ -396,10 +426,14 @@ impl Host for Actor<'_> {
 
     fn listen(&mut self, subject: Owner, key: &Key, node: NodeId) {
         self.stop_listening();
-        let (Some(number), world, client) = (self.waiter(), &mut *self.world, self.client) else { return };
-        let (owner, now) = (world.owner_number(subject).expect("an owner"), world.client_now(client));
+        let (Some(number), world, client) = (self.waiter(), &mut *self.world, self.client) else {
+            return;
+        };
+        let (owner, now) =
+            (world.owner_number(subject).expect("an owner"), world.client_now(client));
         note!(world, "w{number} (task {}) is o{owner} at {node}", self.task);
-        (world.owners[owner].key, world.owners[owner].waiter) = (world.waiters[number].key, Some(number));
+        (world.owners[owner].key, world.owners[owner].waiter) =
+            (world.waiters[number].key, Some(number));
         world.tasks[self.task].acquiring.listens = Some(owner);
         world.clients[client].cohorts.listen(subject, key.clone());
         world.clients[client].contended_keys.note(key, node);
@@ -442,8 +476,10 @@ impl Host for Actor<'_> {
             };
             return world.send(client, send.node.index(), NO_OWNER, send.operation, purpose, None);
         }
-        let owner = send.operation.owner().and_then(|owner| world.owner_number(owner)).expect("an owner");
-        let (node, releases, pending_cleanup) = (send.node, send.operation.releases(), send.cleanup.clone());
+        let owner =
+            send.operation.owner().and_then(|owner| world.owner_number(owner)).expect("an owner");
+        let (node, releases, pending_cleanup) =
+            (send.node, send.operation.releases(), send.cleanup.clone());
         match send.operation {
             Operation::Queue { yields: true, .. } => world.counters.add(Seen::Yielded),
             Operation::Queue { rename_from: Some(_), .. } => world.counters.add(Seen::VoteKept),
@@ -460,7 +496,8 @@ impl Host for Actor<'_> {
         world.falsify_poll(client, &mut send.operation);
         let generation = world.waiters[number].generation;
         let purpose = Purpose::Line { waiter: number, call: send.call, generation };
-        let admitted = world.send(client, node.index(), owner, send.operation, purpose, send.cleanup);
+        let admitted =
+            world.send(client, node.index(), owner, send.operation, purpose, send.cleanup);
         if releases && pending_cleanup.is_none() {
             world.owners[owner].nodes[node.index()].given_back = true;
         } else if releases {
@@ -471,11 +508,12 @@ impl Host for Actor<'_> {
 
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
         let result = change(&mut self.world.clients[self.client].cohorts);
-        // A new leader takes over the old one's reason to poll. The first two waiters have one when the holder's key
-        // expires.
+        // A new leader takes over the old one's reason to poll. The first two waiters have one when
+        // the holder's key expires.
         let waiter = self.waiter().map(|waiter| &self.world.waiters[waiter]);
-        let urged =
-            waiter.is_some_and(|waiter| waiter.urged || waiter.place.is_some_and(|(.., before)| before <= 1));
+        let urged = waiter.is_some_and(|waiter| {
+            waiter.urged || waiter.place.is_some_and(|(.., before)| before <= 1)
+        });
         self.world.deliver_signals(self.client, urged);
         result
     }
@@ -496,12 +534,13 @@ impl Host for Actor<'_> {
     }
 
     fn query(&mut self, nodes: NodeSet, operation: Operation) {
-        let checks_rivals = self.waiter().is_some() || matches!(operation, Operation::Inspect { .. });
+        let checks_rivals =
+            self.waiter().is_some() || matches!(operation, Operation::Inspect { .. });
         let now = self.now();
         let acquiring = &mut self.world.tasks[self.task].acquiring;
         // Asking again has its own allowance.
-        let asks_again =
-            acquiring.rival_checks > 0 && (acquiring.deadline..acquiring.may_ask_until).contains(&now);
+        let asks_again = acquiring.rival_checks > 0
+            && (acquiring.deadline..acquiring.may_ask_until).contains(&now);
         acquiring.rival_checks += u32::from(checks_rivals && !asks_again);
         acquiring.query = Some((nodes, operation));
         let at = self.world.now + 2 * self.world.plan.latency;
@@ -517,8 +556,13 @@ impl Host for Actor<'_> {
             (RequestEvent::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
             (RequestEvent::StoodAside(_), Some(number)) => self.stand_aside(number),
             (RequestEvent::QueueLeft, Some(number)) => self.leave(number),
-            (RequestEvent::Availability(availability), _) => self.world.see_availability(availability),
-            (RequestEvent::Queued { .. } | RequestEvent::StoodAside(_) | RequestEvent::QueueLeft, None) => {}
+            (RequestEvent::Availability(availability), _) => {
+                self.world.see_availability(availability)
+            }
+            (
+                RequestEvent::Queued { .. } | RequestEvent::StoodAside(_) | RequestEvent::QueueLeft,
+                None,
+            ) => {}
         }
     }
 }

@@ -1,7 +1,7 @@
 //! One client: drives the real `Lease`s as their contract says, on a clock of its own.
 //!
-//! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its
-//! cleanups are in `cleanups.rs`.
+//! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back
+//! the results. Its cleanups are in `cleanups.rs`.
 
 use redquorum::protocol::load::admission::Admission;
 use redquorum::protocol::lock::answer::Answer;
@@ -38,7 +38,8 @@ pub struct Client {
     /// The total time for which it has been paused.
     pub slept: u64,
     pub paused_until: TrueTime,
-    /// While a pause of its clock is undetected: when that ended, and the nodes that it has probed since.
+    /// While a pause of its clock is undetected: when that ended, and the nodes that it has probed
+    /// since.
     pub stood: Option<(TrueTime, NodeSet)>,
     /// Its evidence of such pauses.
     pub client_clock: ClientClock,
@@ -134,7 +135,8 @@ pub struct Driver {
     pub round: RoundWitness,
     /// The time until which the holder acts. `None` if it does not act.
     pub valid_until: Option<Instant>,
-    /// The latest deadline that its guard has shown, until that is released, dropped or transferred.
+    /// The latest deadline that its guard has shown, until that is released, dropped or
+    /// transferred.
     pub shown_until: Option<Instant>,
     /// Whether a node has lost its data while too few others had this lease's key.
     pub has_lost_its_quorum: bool,
@@ -188,8 +190,8 @@ impl Driver {
 }
 
 impl World {
-    /// Takes all outputs of a lease, as its contract says: first the sends, then the event, until there are none. A
-    /// client may be stopped in the middle, or its caller may go away.
+    /// Takes all outputs of a lease, as its contract says: first the sends, then the event, until
+    /// there are none. A client may be stopped in the middle, or its caller may go away.
     pub fn drain(&mut self, driver: usize) {
         self.drivers[driver].resuming = std::mem::take(&mut self.drivers[driver].interrupted);
         loop {
@@ -242,7 +244,8 @@ impl World {
         true
     }
 
-    /// The future or guard is dropped: open requests become cleanups, and no task listens to the lease.
+    /// The future or guard is dropped: open requests become cleanups, and no task listens to the
+    /// lease.
     pub fn abandon(&mut self, driver: usize) {
         note!(self, "o{} is abandoned", self.drivers[driver].owner);
         self.note_queues(driver);
@@ -268,7 +271,8 @@ impl World {
         }
     }
 
-    /// Once the releases of a lock have been sent, the next waiter may claim if it belongs to the same client.
+    /// Once the releases of a lock have been sent, the next waiter may claim if it belongs to the
+    /// same client.
     fn announce_release(&mut self, driver: usize) {
         let Driver { client, ref lease, ref mut announced, .. } = self.drivers[driver];
         let is_contended = self.clients[client].contended_keys.contains(lease.key());
@@ -281,7 +285,8 @@ impl World {
         }
     }
 
-    /// Updates the queue nodes before a release: a node's name may have changed, and with it the ranking.
+    /// Updates the queue nodes before a release: a node's name may have changed, and with it the
+    /// ranking.
     pub fn note_queues(&mut self, driver: usize) {
         let Driver { client, owner, ref lease, .. } = self.drivers[driver];
         let key = self.owners[owner].key;
@@ -291,7 +296,8 @@ impl World {
         }
     }
 
-    /// The client listens for an owner that waited in the queue until its releases have been handed to the nodes.
+    /// The client listens for an owner that waited in the queue until its releases have been handed
+    /// to the nodes.
     fn stop_listening(&mut self, driver: usize) {
         let Driver { waiter, client, owner, ref lease, .. } = self.drivers[driver];
         let listens = waiter.is_some() || self.owners[owner].has_queued_as_holder;
@@ -311,8 +317,9 @@ impl World {
         if self.owners[holder.owner].retired {
             let record = &self.owners[holder.owner];
             let gave_back = record.nodes.iter().any(|node| node.given_back);
-            // A waiter that gave up its reservation still has to leave the queue. It sends that request when it ends.
-            // After a failed claim, the waiter is responsible for its queue node. That is checked when it leaves.
+            // A waiter that gave up its reservation still has to leave the queue. It sends that
+            // request when it ends. After a failed claim, the waiter is responsible for its queue
+            // node. That is checked when it leaves.
             let is_the_waiters = holder.waiter.is_some_and(|waiter| !self.waiters[waiter].over);
             if !gave_back && !is_the_waiters {
                 self.demand(
@@ -320,7 +327,10 @@ impl World {
                     invariants::release_reaches_every_write(record),
                 );
             }
-        } else if !holder.dropped && holder.min_hold.is_none() && holder.round.kind != RoundKind::Release {
+        } else if !holder.dropped
+            && holder.min_hold.is_none()
+            && holder.round.kind != RoundKind::Release
+        {
             let quorum = self.plan.quorums[holder.client];
             // A resume that has failed still awaits the replies that could prove a loss.
             let is_resuming = holder.parts.is_some() && holder.lease.validity().is_none();
@@ -329,7 +339,10 @@ impl World {
                 && quorum.may_hold(undenied)
                 && !quorum.may_hold(undenied & holder.round.answered);
             if !may_prove_loss {
-                self.demand(Invariant::DecidedAtOnce, invariants::decided_at_once(&holder.round, quorum));
+                self.demand(
+                    Invariant::DecidedAtOnce,
+                    invariants::decided_at_once(&holder.round, quorum),
+                );
             }
         }
     }
@@ -409,8 +422,9 @@ impl World {
         // Half of the releases are in no batch. There the hand-over replaces a release script.
         if owner.is_multiple_of(2)
             && !self.servers[node.index()].deletes_natively
-            && let Some(hand_over) =
-                pending_cleanup.as_ref().and_then(|pending_cleanup| pending_cleanup.hand_over_for(&operation))
+            && let Some(hand_over) = pending_cleanup
+                .as_ref()
+                .and_then(|pending_cleanup| pending_cleanup.hand_over_for(&operation))
         {
             self.counters.add(Seen::HandOverReplacedRelease);
             operation = hand_over;
@@ -436,12 +450,14 @@ impl World {
         self.clients[client].cohorts.listen(lease.owner(), lease.key().clone());
         self.owners[owner].has_queued_as_holder = true;
         if let Some(waiter) = self.owners[owner].waiter.take() {
-            self.queue_records.iter_mut().for_each(|queue| queue.waiting.retain(|other| *other != waiter));
+            self.queue_records
+                .iter_mut()
+                .for_each(|queue| queue.waiting.retain(|other| *other != waiter));
         }
     }
 
-    /// A release that was sent carries its cleanup with it. If it could not be sent, the cleanup goes to the cleanup
-    /// queue (rule 3). A release without a cleanup had nothing to delete.
+    /// A release that was sent carries its cleanup with it. If it could not be sent, the cleanup
+    /// goes to the cleanup queue (rule 3). A release without a cleanup had nothing to delete.
     pub fn release_went(
         &mut self,
         client: usize,
@@ -464,7 +480,8 @@ impl World {
         }
     }
 
-    /// Feeds the result of a call back: first to its cleanup, which lives longer than the lease, then to the lease.
+    /// Feeds the result of a call back: first to its cleanup, which lives longer than the lease,
+    /// then to the lease.
     pub fn deliver(&mut self, client: usize, node: usize, call: usize, reply: Reply) {
         let connection = connection_id(self.calls[call].connection);
         let owner = self.calls[call].owner;
@@ -481,12 +498,15 @@ impl World {
         match self.calls[call].purpose {
             Purpose::Settlement { cleanup } => {
                 let eligibility = self.eligibility(client, node);
-                let weighed = self.clients[client].cleanup_queue.weighed(cleanup, reply, eligibility);
+                let weighed =
+                    self.clients[client].cleanup_queue.weighed(cleanup, reply, eligibility);
                 self.settlement_answered(client, cleanup, connection, weighed)
             }
             Purpose::Lease { driver, .. } => self.feed(driver, node, call, reply),
             Purpose::Line { waiter, .. } => self.feed_waiter(waiter, call, reply),
-            Purpose::Broadcast { number, index } => self.broadcast_answered(number, index, call, reply),
+            Purpose::Broadcast { number, index } => {
+                self.broadcast_answered(number, index, call, reply)
+            }
             Purpose::Nobody => {}
         }
     }
@@ -527,7 +547,9 @@ impl World {
             self.drivers[driver].task.filter(|task| self.tasks[*task].state == State::Acquiring)
         {
             self.tell_request(task, driver, None);
-        } else if let Some(task) = self.drivers[driver].task.filter(|_| self.plan.only_a_minority_fails) {
+        } else if let Some(task) =
+            self.drivers[driver].task.filter(|_| self.plan.only_a_minority_fails)
+        {
             self.schedule_renewal(task, driver);
         }
     }
@@ -546,16 +568,20 @@ impl World {
             holder.view = HolderView::default();
         }
         holder.view.follow(&holder.lease);
-        holder.shown_until = holder.shown_until.max(holder.view.validity().map(|validity| validity.until()));
-        let finding =
-            request_invariants::loss_is_final(holder.loss_reported, holder.view.validity().is_some());
+        holder.shown_until =
+            holder.shown_until.max(holder.view.validity().map(|validity| validity.until()));
+        let finding = request_invariants::loss_is_final(
+            holder.loss_reported,
+            holder.view.validity().is_some(),
+        );
         self.demand(Invariant::LossIsFinal, finding);
         let holder = &self.drivers[driver];
         if holder.min_hold.is_some() {
             return;
         }
         let (told, before) = (holder.lease.validity(), holder.valid_until);
-        let Some(until) = self.falsify_validity(driver, told.map(|validity| validity.until())) else {
+        let Some(until) = self.falsify_validity(driver, told.map(|validity| validity.until()))
+        else {
             self.drivers[driver].valid_until = None;
             return self.holders.retain(|other| *other != driver);
         };
@@ -572,7 +598,10 @@ impl World {
                 }
             }
             Some(old) => {
-                self.demand(Invariant::ExpiredIsNotExtended, invariants::expired_is_not_extended(now, old));
+                self.demand(
+                    Invariant::ExpiredIsNotExtended,
+                    invariants::expired_is_not_extended(now, old),
+                );
                 self.demand(
                     Invariant::ExtensionNeverShortens,
                     invariants::extension_never_shortens(old, until),
@@ -595,9 +624,13 @@ impl World {
         match event {
             LeaseEvent::Held(validity) if !is_resumed => {
                 let now = self.client_now(holder.client);
-                let finding = invariants::minimum_validity(now, validity.until(), holder.ttl_millis);
+                let finding =
+                    invariants::minimum_validity(now, validity.until(), holder.ttl_millis);
                 self.demand(Invariant::MinimumValidity, finding);
-                self.demand(Invariant::OnlyGrantsCount, invariants::only_grants_count(&round, quorum));
+                self.demand(
+                    Invariant::OnlyGrantsCount,
+                    invariants::only_grants_count(&round, quorum),
+                );
                 let owner = self.drivers[driver].owner;
                 let finding = queue_invariants::not_held_when_released(&self.owners[owner], owner);
                 self.demand(Invariant::OwnerIsRetired, finding);
@@ -611,7 +644,10 @@ impl World {
             LeaseEvent::Extended(_) | LeaseEvent::Held(_) => {
                 self.see_not_revoked(driver);
                 self.judge_carried_token(driver);
-                self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));
+                self.demand(
+                    Invariant::StillHeldByQuorum,
+                    invariants::still_held_by_quorum(&round, quorum),
+                );
                 let finding = invariants::forgotten_votes_end(self, &round, quorum);
                 self.demand(Invariant::ForgottenVotesEnd, finding);
             }

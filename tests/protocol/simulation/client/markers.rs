@@ -1,13 +1,14 @@
 //! Clients that come and go, and adopt, mark and re-mark nodes that lose their data.
 //!
-//! Invariant: no client counts a node's vote within one TTL of a loss. The faults are those that `docs/safety.md` lists
-//! as detected.
+//! Invariant: no client counts a node's vote within one TTL of a loss. The faults are those that
+//! `docs/safety.md` lists as detected.
 
 use std::time::Duration;
 
 use redquorum::protocol::lock::{Drift, Instant, NodeId, Quorum, Ttl};
 use redquorum::protocol::nodes::restart::{
-    Adoption, FirstUse, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Run, marker_date,
+    Adoption, FirstUse, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Run,
+    marker_date,
 };
 
 use crate::simulation::engine::draw::Draw;
@@ -59,7 +60,13 @@ impl World {
     /// Servers that have run for a day, and that no client has used.
     fn new(bug: Option<Bug>) -> Self {
         let now = Instant::default().after(Duration::from_secs(86_400));
-        Self { bug, now, nodes: Default::default(), clients: [(); 3].map(|()| Client::new()), markers: 0 }
+        Self {
+            bug,
+            now,
+            nodes: Default::default(),
+            clients: [(); 3].map(|()| Client::new()),
+            markers: 0,
+        }
     }
 
     fn read(&mut self, client: usize, index: usize) {
@@ -77,17 +84,20 @@ impl World {
         client.views[index].1.handle_reading(&reading, true, false);
     }
 
-    /// Probes a node and maintains its marker, as the node's task does. Returns whether it votes; `None` if it votes
-    /// but must not.
+    /// Probes a node and maintains its marker, as the node's task does. Returns whether it votes;
+    /// `None` if it votes but must not.
     fn probe(&mut self, client: usize, index: usize, can_wait: bool) -> Option<bool> {
         self.read(client, index);
-        let (node, Client { first_use, views }) = (&mut self.nodes[index], &mut self.clients[client]);
+        let (node, Client { first_use, views }) =
+            (&mut self.nodes[index], &mut self.clients[client]);
         let replaces = node.marker.is_some();
         if views[index].1.needs_marker(&views[index].0, false)
             && !(replaces && self.bug == Some(Bug::KeepsOutdatedMarker))
         {
             let adoption = match first_use.decide(NodeId::new(index), can_wait, self.now) {
-                Adoption::Undecided if self.bug == Some(Bug::AdoptsBeforeAllAreProbed) => Adoption::Adopt,
+                Adoption::Undecided if self.bug == Some(Bug::AdoptsBeforeAllAreProbed) => {
+                    Adoption::Adopt
+                }
                 adoption => adoption,
             };
             if let Some(age) = adoption.age(self.now.since(node.started)) {
@@ -123,7 +133,8 @@ impl World {
                 let node = &mut self.nodes[index];
                 (node.run, node.started, node.has_canary) = (node.run + 1, self.now, false);
             }
-            // The scripts are flushed too, so only the other nodes' markers show the loss to a new client.
+            // The scripts are flushed too, so only the other nodes' markers show the loss to a new
+            // client.
             7 if all_marked => {
                 self.flush(index);
                 (self.nodes[index].has_canary, self.clients[client]) = (false, Client::new());
@@ -131,7 +142,8 @@ impl World {
                     self.probe(client, next % NODES, true)?;
                 }
             }
-            // A server with a copy of the marker takes over. Only a client that knew the old one notices.
+            // A server with a copy of the marker takes over. Only a client that knew the old one
+            // notices.
             8 if all_marked => {
                 self.probe(client, index, false)?;
                 self.now = self.now.after(Duration::from_secs(1));

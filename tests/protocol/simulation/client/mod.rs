@@ -1,4 +1,5 @@
-//! The client's runtime around the shipped protocol: requests, leases, cleanups, probes and wake-ups.
+//! The client's runtime around the shipped protocol: requests, leases, cleanups, probes and
+//! wake-ups.
 
 pub mod acquiring;
 pub mod batches;

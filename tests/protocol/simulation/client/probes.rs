@@ -1,5 +1,5 @@
-//! How clients detect data loss after they have connected: by probes, by a node's invalidation of its marker, and by
-//! noticing pauses of their own clock. Also the faults that only these detect.
+//! How clients detect data loss after they have connected: by probes, by a node's invalidation of
+//! its marker, and by noticing pauses of their own clock. Also the faults that only these detect.
 //!
 //! It has random numbers of its own, so that histories without these faults stay the same.
 
@@ -23,8 +23,8 @@ use crate::simulation::nodes::server::{Presence, ProbeCount};
 #[derive(Debug)]
 pub struct Probes {
     draw: Draw,
-    /// Whether a node sends its connected clients an invalidation when it loses data. Otherwise only regular probes
-    /// show it.
+    /// Whether a node sends its connected clients an invalidation when it loses data. Otherwise
+    /// only regular probes show it.
     pub told: bool,
     /// The time between two probes, on the client's clock.
     every: u64,
@@ -48,7 +48,8 @@ struct Probe {
 /// What a client knows of a node from its probes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Probed {
-    /// When the last answered probe was sent. `began` is the same for the last probe, answered or not.
+    /// When the last answered probe was sent. `began` is the same for the last probe, answered or
+    /// not.
     pub at: Instant,
     began: Instant,
     /// How many invalidations the node has sent, and how many of them a later probe has checked.
@@ -76,10 +77,11 @@ enum Fault {
     FlushAll,
     /// A node comes back with an older state of itself.
     Restore,
-    /// Another server takes a node's place: its replica, which has everything except the latest keys.
+    /// Another server takes a node's place: its replica, which has everything except the latest
+    /// keys.
     Replace,
-    /// All clients are paused until their probes have expired, and the nodes are flushed just before the clients
-    /// resume.
+    /// All clients are paused until their probes have expired, and the nodes are flushed just
+    /// before the clients resume.
     StopAndFlush,
     /// A client is paused together with its clock.
     StandStill,
@@ -165,7 +167,8 @@ impl World {
     }
 
     fn probes_way(&mut self, link: usize) -> u64 {
-        self.plan.latency * self.links[link].speed / 1_000 * self.probes.draw.between(500, 1_500) / 1_000
+        self.plan.latency * self.links[link].speed / 1_000 * self.probes.draw.between(500, 1_500)
+            / 1_000
     }
 
     /// A probe reaches its node, which replies.
@@ -267,8 +270,8 @@ impl World {
         self.probe(link);
     }
 
-    /// Suspends the node's vote unless the last probe is still valid: it is recent, and no invalidation has followed
-    /// it.
+    /// Suspends the node's vote unless the last probe is still valid: it is recent, and no
+    /// invalidation has followed it.
     pub fn seen(&self, client: usize, node: usize, eligibility: Eligibility) -> Eligibility {
         let probed = &self.links[self.link_of(client, node)].probed;
         if probed.doubts != probed.settled {
@@ -281,12 +284,14 @@ impl World {
         eligibility.as_seen(probed.at, self.probes.lasts(), self.client_now(client))
     }
 
-    /// Called before a command that creates a key. If the last probe is out of date, sends a new one first.
+    /// Called before a command that creates a key. If the last probe is out of date, sends a new
+    /// one first.
     pub fn probe_first(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
         let now = self.client_now(client);
         let late = |moment: Instant| now.since(moment) > self.probes.lasts();
-        if self.server_eligibility(client, node) == Eligibility::UNSEEN && late(self.links[link].probed.began)
+        if self.server_eligibility(client, node) == Eligibility::UNSEEN
+            && late(self.links[link].probed.began)
         {
             self.counters.add(Seen::ProbedFirst);
             self.probe(link);
@@ -319,11 +324,14 @@ impl World {
         }
         if jump.is_some() && goes_on {
             // Each jump of a node's clock triggers probes of all nodes.
-            let links = (0..self.plan.nodes).map(|node| self.link_of(client, node)).collect::<Vec<_>>();
+            let links =
+                (0..self.plan.nodes).map(|node| self.link_of(client, node)).collect::<Vec<_>>();
             links.into_iter().for_each(|link| self.probe(link));
         }
         let quorum = self.plan.quorums[client];
-        let Some((until, mut seen)) = self.clients[client].stood.filter(|(until, _)| *until <= sent) else {
+        let Some((until, mut seen)) =
+            self.clients[client].stood.filter(|(until, _)| *until <= sent)
+        else {
             return;
         };
         // Without a probe from before the pause, a node cannot reveal it.
@@ -339,7 +347,8 @@ impl World {
         }
     }
 
-    /// Fires the timers that were set before the clock was advanced, so that they are checked again.
+    /// Fires the timers that were set before the clock was advanced, so that they are checked
+    /// again.
     fn wake_all(&mut self, client: usize) {
         for driver in 0..self.drivers.len() {
             if self.drivers[driver].client == client && !self.drivers[driver].dropped {
@@ -419,15 +428,18 @@ impl World {
             return;
         }
         self.counters.add(Seen::Restored);
-        let links = (0..self.clients.len()).map(|client| self.link_of(client, self.servers[server].node));
-        let probed: Vec<_> = links.filter_map(|link| self.links[link].probed.probe_counter).collect();
+        let links =
+            (0..self.clients.len()).map(|client| self.link_of(client, self.servers[server].node));
+        let probed: Vec<_> =
+            links.filter_map(|link| self.links[link].probed.probe_counter).collect();
         self.servers[server].lower_probe_counters(&probed);
         self.lose_keys(server);
         let down = self.probes.draw.below(10 * MILLI);
         self.crash(server, down, false);
     }
 
-    /// Replaces the node with another server, which has been running and has copies of its marker and probe counters.
+    /// Replaces the node with another server, which has been running and has copies of its marker
+    /// and probe counters.
     fn replace(&mut self, node: usize) {
         if self.servers[node].presence != Presence::Up {
             return;
@@ -446,7 +458,8 @@ impl World {
 
     fn stop_and_flush(&mut self) {
         let lasts = self.probes.lasts().as_nanos() as u64;
-        // A probe expires by its client's clock. A flush before that is one of the undetected cases of `docs/safety.md`.
+        // A probe expires by its client's clock. A flush before that is one of the undetected cases
+        // of `docs/safety.md`.
         let pauses = self.clients.iter().filter_map(|client| client.stood);
         let all_clocks_run = pauses.map(|(resumes, _)| resumes).fold(self.now, TrueTime::max);
         let stopped = all_clocks_run - self.now + lasts + lasts / 50 + 20 * self.plan.latency;

@@ -1,4 +1,5 @@
-//! Wake-ups: the delivery of a node's `PUBLISH` to its clients, and of the real `Cohorts`' signals to their waiters.
+//! Wake-ups: the delivery of a node's `PUBLISH` to its clients, and of the real `Cohorts`' signals
+//! to their waiters.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ impl World {
         for wake_up in wake_ups {
             let client = self.clients.iter().position(|client| client.id == wake_up.client);
             let key = self.keys.iter().position(|key| *key == wake_up.key);
-            let (Some(client), Some(key), Some(owner)) = (client, key, self.owner_number(wake_up.owner))
+            let (Some(client), Some(key), Some(owner)) =
+                (client, key, self.owner_number(wake_up.owner))
             else {
                 continue;
             };
@@ -59,8 +61,9 @@ impl World {
     fn send_wake_up(&mut self, publication: Publication) {
         let connection = publication.connection;
         let line = &self.connections[connection];
-        let trouble =
-            self.plan.wake_faults > PerMille(0) && !self.healed && self.draw.happens(self.plan.wake_faults);
+        let trouble = self.plan.wake_faults > PerMille(0)
+            && !self.healed
+            && self.draw.happens(self.plan.wake_faults);
         let lost = line.closed || line.broken || line.mute || (trouble && self.draw.chance(500));
         if lost {
             note!(self, "wake-up of o{} is lost on #{connection}", publication.owner);
@@ -125,7 +128,8 @@ impl World {
     /// A wake-up is read by its client.
     pub fn hear(&mut self, number: usize) {
         let Publication { connection, owner, key } = self.publications[number];
-        let (client, node) = (self.connections[connection].client, self.connections[connection].node);
+        let (client, node) =
+            (self.connections[connection].client, self.connections[connection].node);
         if self.connections[connection].closed {
             note!(self, "wake-up of o{owner} is lost with #{connection}");
             self.counters.add(Seen::WakeUpLost);
@@ -138,7 +142,8 @@ impl World {
         }
         let (now, subject) = (self.client_now(client), self.owners[owner].owner);
         let cohorts = &mut self.clients[client].cohorts;
-        let cleanup = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
+        let cleanup =
+            cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
         let cleanup = cleanup.filter(|_| self.injected_bug != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
         if self.owners[owner].is_transferred {
@@ -149,13 +154,17 @@ impl World {
             });
             return self.demand(Invariant::TransferKeepsKey, finding);
         }
-        // If a wake-up arrives twice within a short time, only the first is passed on: that release is in flight or
-        // done.
+        // If a wake-up arrives twice within a short time, only the first is passed on: that release
+        // is in flight or done.
         let named = self.owners[owner].nodes[node].named;
-        let just_answered = self.owners[owner].retired && now.since(named) < Duration::from_millis(100);
+        let just_answered =
+            self.owners[owner].retired && now.since(named) < Duration::from_millis(100);
         let answered = cleanup.is_some() || just_answered;
-        let finding =
-            queue_invariants::stale_wake_up_is_answered(owner, self.owners[owner].retired, answered);
+        let finding = queue_invariants::stale_wake_up_is_answered(
+            owner,
+            self.owners[owner].retired,
+            answered,
+        );
         self.demand(Invariant::StaleWakeUpIsAnswered, finding);
         if let Some(cleanup) = cleanup {
             self.counters.add(Seen::StaleWakeUpAnswered);
@@ -181,8 +190,9 @@ impl World {
         }
     }
 
-    /// Puts signals into the waiters' mailboxes, and returns whether there were any. Signals for an earlier owner of a
-    /// waiter are lost. `urged` means that the last leader had a reason to poll early, which the new leader inherits.
+    /// Puts signals into the waiters' mailboxes, and returns whether there were any. Signals for an
+    /// earlier owner of a waiter are lost. `urged` means that the last leader had a reason to poll
+    /// early, which the new leader inherits.
     pub fn deliver_signals(&mut self, client: usize, urged: bool) -> bool {
         let mut any = false;
         while let Some((owner, signal)) = self.clients[client].cohorts.poll_signal() {
@@ -194,7 +204,8 @@ impl World {
     }
 
     fn deliver_signal(&mut self, owner: Owner, signal: Signal, urged: bool) {
-        let number = self.owner_number(owner).and_then(|owner| Some((owner, self.owners[owner].waiter?)));
+        let number =
+            self.owner_number(owner).and_then(|owner| Some((owner, self.owners[owner].waiter?)));
         let Some((owner, number)) = number else { return };
         if self.waiters[number].over
             || self.waiters[number].owner != Some(owner)

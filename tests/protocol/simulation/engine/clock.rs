@@ -14,14 +14,17 @@ pub const MILLI: u64 = 1_000_000;
 
 const MILLION: u64 = 1_000_000;
 
-/// How far a clock's rate may be wrong, in parts per million. Two clocks then differ by at most 1.005 / 0.995. That is
-/// just within the one per cent that the protocol allows between a client and a node (rule 1).
+/// How far a clock's rate may be wrong, in parts per million. Two clocks then differ by at most
+/// 1.005 / 0.995. That is just within the one per cent that the protocol allows between a client
+/// and a node (rule 1).
 pub const RATE_BOUND: u64 = 5_000;
 
-/// A clock with a constant, slightly wrong rate. Its reading can be shifted, which models a step or a pause.
+/// A clock with a constant, slightly wrong rate. Its reading can be shifted, which models a step or
+/// a pause.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// The reading at the beginning of the history. It is large enough that no step makes a reading negative.
+    /// The reading at the beginning of the history. It is large enough that no step makes a reading
+    /// negative.
     origin: u64,
     /// Nanoseconds shown per millisecond of true time.
     rate: u64,
@@ -43,7 +46,9 @@ impl Clock {
 
     /// The clock's reading at `now`.
     pub fn at(self, now: TrueTime) -> Instant {
-        Instant::from_nanos(self.origin + now / MILLION * self.rate + now % MILLION * self.rate / MILLION)
+        Instant::from_nanos(
+            self.origin + now / MILLION * self.rate + now % MILLION * self.rate / MILLION,
+        )
     }
 
     /// The first true moment at which the clock shows at least `reading`.

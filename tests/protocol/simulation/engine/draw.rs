@@ -1,7 +1,8 @@
-//! The only source of random numbers: a small generator, so that one seed gives the same history on every machine.
+//! The only source of random numbers: a small generator, so that one seed gives the same history on
+//! every machine.
 //!
-//! SplitMix64 (Steele, Lea, Flood: *Fast Splittable Pseudorandom Number Generators*, 2014). It uses only integers,
-//! since floating point may differ between platforms.
+//! SplitMix64 (Steele, Lea, Flood: *Fast Splittable Pseudorandom Number Generators*, 2014). It uses
+//! only integers, since floating point may differ between platforms.
 
 /// A probability, in thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,8 +47,8 @@ impl Draw {
         self.chance(probability.0)
     }
 
-    /// A number from `least` to `most` in which each doubling is equally likely. It is for quantities whose order of
-    /// magnitude matters. `least` is at least 1.
+    /// A number from `least` to `most` in which each doubling is equally likely. It is for
+    /// quantities whose order of magnitude matters. `least` is at least 1.
     pub fn spread(&mut self, least: u64, most: u64) -> u64 {
         let least = least.max(1);
         let doublings = (most.max(least) / least).ilog2();

@@ -1,5 +1,5 @@
-//! The plan that a seed draws before its history begins: the clients and nodes, their settings, and the kinds of
-//! faults.
+//! The plan that a seed draws before its history begins: the clients and nodes, their settings, and
+//! the kinds of faults.
 
 use std::time::Duration;
 
@@ -43,17 +43,21 @@ pub struct Plan {
     pub impatience: PerMille,
     /// Longest pause between two attempts.
     pub backoff: Duration,
-    /// The faults of this history. Each history has its own choice, since faults may hide each other.
+    /// The faults of this history. Each history has its own choice, since faults may hide each
+    /// other.
     pub faults: Vec<Fault>,
-    /// Whether there are no faults and all waiters use the queue. Only then is the order of the queue checked.
+    /// Whether there are no faults and all waiters use the queue. Only then is the order of the
+    /// queue checked.
     pub calm: bool,
     /// Whether it is a history of `workload/minority.rs`.
     pub only_a_minority_fails: bool,
     /// Whether it is a history of `nodes/no_scripts.rs`.
     pub without_scripts: bool,
-    /// Whether holders heal soon after a refusal, and before a transfer. Clients before 0.1.8 do neither.
+    /// Whether holders heal soon after a refusal, and before a transfer. Clients before 0.1.8 do
+    /// neither.
     pub heals_early: bool,
-    /// Whether a waiter notices that its client lacks a quorum before its wait is over. Those of 0.1.8 do not.
+    /// Whether a waiter notices that its client lacks a quorum before its wait is over. Those of
+    /// 0.1.8 do not.
     pub stands_aside: bool,
     /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
     pub attempt_limit: Option<u32>,
@@ -67,8 +71,8 @@ pub struct Plan {
     pub forbidden: PerMille,
     /// The share of wake-ups that are lost, late or doubled.
     pub wake_faults: PerMille,
-    /// The share of nodes that a client knows under a marker of its own, as after a marker was lost while some of the
-    /// clients were connected.
+    /// The share of nodes that a client knows under a marker of its own, as after a marker was lost
+    /// while some of the clients were connected.
     pub other_markers: PerMille,
     /// The share of hand-overs at which the waiter is dropped, or its wait ends.
     pub bad_timing: PerMille,
@@ -95,17 +99,19 @@ pub struct Plan {
 
 fn ttl(millis: u64) -> Ttl {
     let duration = Duration::from_millis(millis);
-    Ttl::new(duration, Drift::default(), duration).expect("the drawn TTLs exceed the drift allowance")
+    Ttl::new(duration, Drift::default(), duration)
+        .expect("the drawn TTLs exceed the drift allowance")
 }
 
-/// The share of opportunities at which a history uses a feature. With an injected bug, it does so only if the bug `needs` it.
+/// The share of opportunities at which a history uses a feature. With an injected bug, it does so
+/// only if the bug `needs` it.
 fn share(draw: &mut Draw, injected_bug: Option<Bug>, needs: fn(Bug) -> bool) -> PerMille {
     let any = draw.pick(&[0, 0, 0, 150, 500]);
     PerMille(injected_bug.map_or(any, |bug| if needs(bug) { 500 } else { 0 }))
 }
 
-/// Draws the nodes that are groups, from a stream of its own. Returns the number of nodes too, since a group is often
-/// the only one.
+/// Draws the nodes that are groups, from a stream of its own. Returns the number of nodes too,
+/// since a group is often the only one.
 fn draw_groups(draw: &Draw, nodes: usize, injected_bug: Option<Bug>) -> (usize, NodeSet) {
     let mut draw = Draw::new(draw.clone().next() ^ 0x6772_6f75_7073);
     if !injected_bug.map_or(draw.chance(100), Bug::is_about_groups) {
@@ -135,7 +141,9 @@ impl Plan {
             primitive,
             keys: primitive.keys(draw.pick(&[1, 1, 2, 3])),
             ttls: [ttl(shortest), ttl(shorter), ttl(longest)],
-            reply_timeout: Duration::from_nanos(draw.between(4 * latency, 40 * latency).max(2 * MILLI)),
+            reply_timeout: Duration::from_nanos(
+                draw.between(4 * latency, 40 * latency).max(2 * MILLI),
+            ),
             latency,
             slow: PerMille(draw.pick(&[0, 20, 100])),
             backlog: draw.pick(&[1, 2, 6, 100]),
@@ -177,7 +185,8 @@ impl Plan {
         if injected_bug.map_or(groups.is_empty() && draw.chance(80), Bug::is_about_overload) {
             return plan.overloaded(draw);
         }
-        if injected_bug.is_none() && groups.is_empty() && Draw::new(draw.clone().next()).chance(40) {
+        if injected_bug.is_none() && groups.is_empty() && Draw::new(draw.clone().next()).chance(40)
+        {
             plan = plan.with_a_hot_key();
         }
         if draw.chance(120)
@@ -228,7 +237,8 @@ impl Plan {
         self
     }
 
-    /// The same with independent nodes of which only a minority fails, and a TTL that is long against the timeouts.
+    /// The same with independent nodes of which only a minority fails, and a TTL that is long
+    /// against the timeouts.
     fn with_failing_minority(self, draw: &mut Draw) -> Self {
         let nodes = draw.pick(&[3, 5]);
         let latency = self.latency.min(4 * MILLI);
@@ -239,7 +249,9 @@ impl Plan {
             quorums: vec![Quorum::of(nodes).expect("at least one node"); self.clients],
             ttls: [ttl(draw.between(3_000, 4_000)); 3],
             latency,
-            reply_timeout: Duration::from_nanos(draw.between(8 * latency, 40 * latency).max(2 * MILLI)),
+            reply_timeout: Duration::from_nanos(
+                draw.between(8 * latency, 40 * latency).max(2 * MILLI),
+            ),
             slow: PerMille(0),
             backlog: 100,
             think: draw.spread(50 * MILLI, 500 * MILLI),
@@ -254,7 +266,8 @@ impl Plan {
         }
     }
 
-    /// The same with many clients, whose only task gives up after a few round trips and soon asks again.
+    /// The same with many clients, whose only task gives up after a few round trips and soon asks
+    /// again.
     fn with_a_hot_key(self) -> Self {
         let clients = 12;
         Self {
@@ -301,7 +314,11 @@ impl Plan {
     pub fn timeouts(&self) -> Timeouts {
         Timeouts {
             reply: self.reply_timeout,
-            limit: self.reply_timeout.subsec_nanos().is_multiple_of(2).then(|| 3 * self.reply_timeout),
+            limit: self
+                .reply_timeout
+                .subsec_nanos()
+                .is_multiple_of(2)
+                .then(|| 3 * self.reply_timeout),
         }
     }
 
@@ -310,11 +327,14 @@ impl Plan {
         self.ttls[2]
     }
 
-    /// The state of a client that has not probed a node yet. With one injected bug, its restart delay covers only the
-    /// shortest TTL.
+    /// The state of a client that has not probed a node yet. With one injected bug, its restart
+    /// delay covers only the shortest TTL.
     pub fn new_memory(&self, node: usize, injected_bug: Option<Bug>) -> Memory {
-        let longest =
-            if injected_bug == Some(Bug::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
+        let longest = if injected_bug == Some(Bug::RestartDelayTooShort) {
+            self.ttls[0]
+        } else {
+            self.longest_ttl()
+        };
         let mut memory = Memory::new(Some(RestartDelay::new(longest, Drift::default())));
         if self.groups.contains(NodeId::new(node)) {
             memory.expect_failovers();

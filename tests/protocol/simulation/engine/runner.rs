@@ -31,7 +31,8 @@ pub struct Run {
     pub operations: u64,
     pub grants: u64,
     pub faults: u64,
-    /// The longest time after the last fault until every task had its lock, beyond the settling time, and its seed.
+    /// The longest time after the last fault until every task had its lock, beyond the settling
+    /// time, and its seed.
     pub longest_recovery: (TrueTime, u64),
     pub counters: Counters,
     pub meetings: Meetings,
@@ -49,7 +50,8 @@ pub fn run_seeds(seeds: Range<u64>, injected_bug: Option<Bug>) -> Run {
     let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
     let mut total = Run::default();
     thread::scope(|scope| {
-        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(|| work(&next, &end, injected_bug))).collect();
+        let workers: Vec<_> =
+            (0..cores).map(|_| scope.spawn(|| work(&next, &end, injected_bug))).collect();
         for worker in workers {
             total.merge(worker.join().expect("a history panicked"));
         }
@@ -58,8 +60,8 @@ pub fn run_seeds(seeds: Range<u64>, injected_bug: Option<Bug>) -> Run {
     total
 }
 
-/// Takes seeds in turn. A core that stops ends the run for all higher seeds. So the lowest failing seed is always found,
-/// however the cores share the work.
+/// Takes seeds in turn. A core that stops ends the run for all higher seeds. So the lowest failing
+/// seed is always found, however the cores share the work.
 fn work(next: &AtomicU64, end: &AtomicU64, injected_bug: Option<Bug>) -> Run {
     let mut run = Run::default();
     loop {
@@ -70,7 +72,8 @@ fn work(next: &AtomicU64, end: &AtomicU64, injected_bug: Option<Bug>) -> Run {
         let mut world = World::new(seed, injected_bug, Trace::default());
         if let Some(violation) = world.run() {
             run.failures.push(Failure { seed, violation, injected_bug });
-            let broken_promises = run.failures.iter().filter(|it| !it.violation.invariant.is_shortfall());
+            let broken_promises =
+                run.failures.iter().filter(|it| !it.violation.invariant.is_shortfall());
             if injected_bug.is_some() || broken_promises.count() == MOST_FAILURES {
                 end.fetch_min(seed, Ordering::Relaxed);
             }
@@ -125,8 +128,10 @@ impl Failure {
         const LINES: usize = 150;
         let mut world = World::new(self.seed, self.injected_bug, Trace::new(true));
         world.run();
-        let bug =
-            self.injected_bug.map(|bug| format!("REDQUORUM_BROKEN={} ", bug.name())).unwrap_or_default();
+        let bug = self
+            .injected_bug
+            .map(|bug| format!("REDQUORUM_BROKEN={} ", bug.name()))
+            .unwrap_or_default();
         let Violation { invariant, at, detail } = &self.violation;
         format!(
             "{}\nseed {}: {invariant:?} is broken at {at} ns of true time: {detail}\nreplay: REDQUORUM_SEED={} {bug}\
@@ -141,8 +146,8 @@ impl Failure {
 /// One seed with its whole trace, under an injected bug if one is named.
 pub fn replay(seed: u64) {
     let injected_bug = std::env::var("REDQUORUM_BROKEN").ok();
-    let injected_bug =
-        injected_bug.map(|name| Bug::named(&name).unwrap_or_else(|| panic!("no bug is called {name}")));
+    let injected_bug = injected_bug
+        .map(|name| Bug::named(&name).unwrap_or_else(|| panic!("no bug is called {name}")));
     let mut world = World::new(seed, injected_bug, Trace::new(true));
     let violation = world.run();
     for line in world.trace.lines() {

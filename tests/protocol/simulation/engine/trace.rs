@@ -1,4 +1,5 @@
-//! The events of a history, line by line: the true time, the client, the event, the node and the connection.
+//! The events of a history, line by line: the true time, the client, the event, the node and the
+//! connection.
 //!
 //! It is off while thousands of seeds are tried. A failing seed is run once more with the trace on.
 

@@ -1,5 +1,5 @@
-//! One history: a queue of events in true time, drawn from one seed. Faults come first, then a time without faults, in
-//! which all must make progress.
+//! One history: a queue of events in true time, drawn from one seed. Faults come first, then a time
+//! without faults, in which all must make progress.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -38,7 +38,8 @@ use crate::simulation::workload::task::Task;
 pub enum Event {
     /// A request reaches its node.
     Arrive(usize),
-    /// A node is asked whether it has closed the connections before this one. The query is repeated after `pause`.
+    /// A node is asked whether it has closed the connections before this one. The query is repeated
+    /// after `pause`.
     AskedOfEarlier {
         connection: usize,
         pause: u64,
@@ -87,7 +88,8 @@ pub enum Event {
     ProbeAnswered(usize),
     /// A client receives a node's invalidation.
     ToldOfLoss(usize),
-    /// A client checks whether a connection to a group is due for a confirmation, or should be replaced.
+    /// A client checks whether a connection to a group is due for a confirmation, or should be
+    /// replaced.
     ConfirmationTimer(usize),
     ConfirmationAnswered {
         connection: usize,
@@ -124,7 +126,8 @@ pub enum Event {
 /// The events to come, by time and then in the order of their scheduling.
 #[derive(Debug, Default)]
 struct Events {
-    /// The time in the upper half, and the index in `scheduled` in the lower. Plain numbers keep the heap fast.
+    /// The time in the upper half, and the index in `scheduled` in the lower. Plain numbers keep
+    /// the heap fast.
     order: BinaryHeap<Reverse<u128>>,
     scheduled: Vec<Event>,
 }
@@ -144,22 +147,24 @@ impl Events {
 /// The latest end of all faults.
 const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 
-/// A history with more events than this is stuck in a loop. Regular probes before [`Event::Deadline`] do not count, since
-/// their number depends only on the history's length.
+/// A history with more events than this is stuck in a loop. Regular probes before
+/// [`Event::Deadline`] do not count, since their number depends only on the history's length.
 const MOST_EVENTS: u64 = 200_000;
 
-/// The same limit if a lock has queues on two nodes, whose first waiters can wake each other without a pause.
+/// The same limit if a lock has queues on two nodes, whose first waiters can wake each other
+/// without a pause.
 const MOST_EVENTS_WITH_SPLIT_QUEUES: u64 = 10 * MOST_EVENTS;
 
 /// A probe is sent, arrives and is answered.
 const EVENTS_PER_PROBE: u64 = 3;
 
-/// After the last fault, every task must get its lock within the settling time plus this time, which is for many tasks
-/// that retry in random order.
+/// After the last fault, every task must get its lock within the settling time plus this time,
+/// which is for many tasks that retry in random order.
 const RETRY_ALLOWANCE: TrueTime = 3_000 * MILLI;
 
-/// Like `RETRY_ALLOWANCE`, for tasks that wait in the queue. A hung waiter or a lost wake-up costs one reservation and one poll
-/// interval. If the first waiters of two nodes block each other, one of them gives way after eight claims.
+/// Like `RETRY_ALLOWANCE`, for tasks that wait in the queue. A hung waiter or a lost wake-up costs
+/// one reservation and one poll interval. If the first waiters of two nodes block each other, one
+/// of them gives way after eight claims.
 const QUEUE_ALLOWANCE: TrueTime = 6_000 * MILLI;
 
 /// The error messages for replies, allocated once.
@@ -204,7 +209,8 @@ pub struct World {
     pub lost_early: Vec<usize>,
     pub owners: Vec<OwnerWitness>,
     pub broadcasts: Vec<Broadcast>,
-    /// By key: the owner that acquired it last, the periods of its job, and the features that have acted on it.
+    /// By key: the owner that acquired it last, the periods of its job, and the features that have
+    /// acted on it.
     pub last_holders: Vec<Option<usize>>,
     pub periods: Vec<[PeriodWitness; PERIODS]>,
     pub features: Vec<Features>,
@@ -259,7 +265,8 @@ impl World {
         };
         let clients = (0..plan.clients).map(client).collect();
         let tasks = plan.tasks.iter().enumerate();
-        let tasks = tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client))).collect();
+        let tasks =
+            tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client))).collect();
         let link = |draw: &mut Draw, node| Link {
             connection: None,
             server: node,
@@ -272,8 +279,9 @@ impl World {
             probed: Probed::default(),
             left: false,
         };
-        let links =
-            (0..plan.clients * plan.nodes).map(|number| link(&mut draw, number % plan.nodes)).collect();
+        let links = (0..plan.clients * plan.nodes)
+            .map(|number| link(&mut draw, number % plan.nodes))
+            .collect();
         let mut world = Self {
             now: 0,
             queue: Events::default(),
@@ -307,7 +315,11 @@ impl World {
             faults: 0,
             counters: Counters::default(),
             trace,
-            words: Words { lost: "reset".into(), refused: "READONLY".into(), failed: "ERR in script".into() },
+            words: Words {
+                lost: "reset".into(),
+                refused: "READONLY".into(),
+                failed: "ERR in script".into(),
+            },
             injected_bug,
             violation: None,
             shortfall: None,
@@ -348,8 +360,9 @@ impl World {
         self.queue.push(at, event);
     }
 
-    /// Records a checker's violation, if its invariant applies. While a bug is injected, only that bug's invariant
-    /// applies. With `evictions`, the invariants that cannot hold then do not apply.
+    /// Records a checker's violation, if its invariant applies. While a bug is injected, only that
+    /// bug's invariant applies. With `evictions`, the invariants that cannot hold then do not
+    /// apply.
     pub fn demand(&mut self, invariant: Invariant, finding: Finding) {
         let Err(detail) = finding else { return };
         let excused = self.plan.evictions
@@ -363,7 +376,8 @@ impl World {
                     | Invariant::TokenStandsAtQuorum
                     | Invariant::JobStartsOnlyIfDue
             );
-        // A successor may have a key or a queue entry whose deletion was not replicated, and may lack a revocation.
+        // A successor may have a key or a queue entry whose deletion was not replicated, and may
+        // lack a revocation.
         let is_lost_in_failover = self.groups.has_failed_over
             && matches!(
                 invariant,
@@ -373,8 +387,9 @@ impl World {
                     | Invariant::PlaceIsKept
                     | Invariant::RevokedIsNotExtended
             );
-        let counts =
-            self.injected_bug.map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
+        let counts = self
+            .injected_bug
+            .map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
             note!(self, "VIOLATION of {invariant:?}: {detail}");
             let goes_on = invariant.is_shortfall() && self.injected_bug.is_none();
@@ -412,10 +427,15 @@ impl World {
             if self.violation.is_some() {
                 return self.violation.take();
             }
-            let enough = self.operations >= self.plan.operations || self.now >= LONGEST_SAFETY_PHASE;
+            let enough =
+                self.operations >= self.plan.operations || self.now >= LONGEST_SAFETY_PHASE;
             if enough && !self.healed {
                 self.heal();
-                let crowd = if self.plan.in_queue > PerMille(0) { QUEUE_ALLOWANCE } else { RETRY_ALLOWANCE };
+                let crowd = if self.plan.in_queue > PerMille(0) {
+                    QUEUE_ALLOWANCE
+                } else {
+                    RETRY_ALLOWANCE
+                };
                 // Pauses and the signs of a replaced server outlast the healing.
                 let pauses = self.clients.iter().map(|client| client.paused_until);
                 let replacements = self.servers.iter().map(|server| server.is_replaced_until);
@@ -498,7 +518,9 @@ impl World {
             | Event::ConfirmationAnswered { connection, .. }
             | Event::ToldOfEarlier(connection)
             | Event::ToldOfLoss(connection) => Some(self.connections[connection].client),
-            Event::ProbeAnswered(probe) => Some(self.connections[self.probes.connection(probe)].client),
+            Event::ProbeAnswered(probe) => {
+                Some(self.connections[self.probes.connection(probe)].client)
+            }
             Event::Connect(link) | Event::Probe(link) | Event::ProbeAgain(link) => {
                 Some(link / self.plan.nodes)
             }
@@ -509,7 +531,9 @@ impl World {
             | Event::Cohorts(client)
             | Event::AdmissionTimer(client)
             | Event::Admitted { client, .. } => Some(client),
-            Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
+            Event::WakeUp(number) => {
+                Some(self.connections[self.publications[number].connection].client)
+            }
             Event::BroadcastEnds(number) => Some(self.broadcasts[number].client),
             Event::Signal(waiter) => Some(self.waiters[waiter].client),
             Event::Task { task, .. } | Event::RequestTimer(task) | Event::QueryAnswered(task) => {
@@ -538,7 +562,8 @@ impl World {
         note!(self, "the end");
     }
 
-    /// One restart delay for nodes that come back late, one for keys that no client can delete, and what groups need.
+    /// One restart delay for nodes that come back late, one for keys that no client can delete, and
+    /// what groups need.
     fn settling_time(&self) -> TrueTime {
         2 * self.plan.restart_delay() + self.groups.settling_time()
     }
@@ -558,7 +583,9 @@ impl World {
 fn node_clock(draw: &mut Draw, injected_bug: Option<Bug>) -> Clock {
     let clock = draw_clock(draw);
     match injected_bug {
-        Some(Bug::DriftBeyondBound) => Clock::new(clock.origin(), draw.between(1_020_000, 1_100_000)),
+        Some(Bug::DriftBeyondBound) => {
+            Clock::new(clock.origin(), draw.between(1_020_000, 1_100_000))
+        }
         _ => clock,
     }
 }

@@ -1,7 +1,9 @@
-//! The injected bugs. Each breaks one assumption or rule, at the boundary between the protocol and its environment.
+//! The injected bugs. Each breaks one assumption or rule, at the boundary between the protocol and
+//! its environment.
 //!
-//! A checker that cannot fail proves nothing. Each bug gives the protocol false input, or does not carry out its
-//! commands; the protocol itself knows nothing of them. Each names the invariant that must catch it.
+//! A checker that cannot fail proves nothing. Each bug gives the protocol false input, or does not
+//! carry out its commands; the protocol itself knows nothing of them. Each names the invariant that
+//! must catch it.
 
 use crate::groups::monitor;
 use crate::simulation::checks::invariants::Invariant;
@@ -94,7 +96,8 @@ bugs! {
     LivesAreSet => LivesOnlyGrow,
     /// An extension requests less than the remaining validity, from nodes that overwrite the TTL.
     AsksForLess => MutualExclusion,
-    /// Nodes without scripts are sent only the remaining validity, which can arrive after a transfer.
+    /// Nodes without scripts are sent only the remaining validity, which can arrive after a
+    /// transfer.
     OverwritesWithRemainder => TransferKeepsKey,
     /// An extension heals before a quorum has replied to it.
     HealsAtOnce => HealsAfterQuorum,
@@ -256,7 +259,8 @@ bugs! {
     GroupSizeTakenFromServer => MutualExclusion,
     /// One replica confirms the primary of five servers.
     GroupNeedsOneAck => MutualExclusion,
-    /// A new primary waits only the restart delay, and not for its predecessor's confirmations to end.
+    /// A new primary waits only the restart delay, and not for its predecessor's confirmations to
+    /// end.
     GroupDoesNotAwaitPredecessor => MutualExclusion,
     /// A new primary confirms extensions at once.
     GroupExtendsAtOnce => MutualExclusion,
@@ -307,7 +311,10 @@ impl Bug {
     }
 
     pub fn is_about_a_minority(self) -> bool {
-        matches!(self, Self::HealsOnlyIfConfirmed | Self::RaceWinnerHealsLate | Self::LossReleasesKeys)
+        matches!(
+            self,
+            Self::HealsOnlyIfConfirmed | Self::RaceWinnerHealsLate | Self::LossReleasesKeys
+        )
     }
 
     pub fn is_about_overload(self) -> bool {
@@ -315,7 +322,10 @@ impl Bug {
     }
 
     pub fn is_about_transfers(self) -> bool {
-        matches!(self, Self::TransferredOwnerIsRetired | Self::WritesInFlightIgnored | Self::ResumeSetsKeys)
+        matches!(
+            self,
+            Self::TransferredOwnerIsRetired | Self::WritesInFlightIgnored | Self::ResumeSetsKeys
+        )
     }
 
     pub fn is_about_groups(self) -> bool {

@@ -1,6 +1,8 @@
-//! The effects of the injected bugs of `bugs.rs`: on the clocks, on the protocol's input, and on its commands.
+//! The effects of the injected bugs of `bugs.rs`: on the clocks, on the protocol's input, and on
+//! its commands.
 //!
-//! All of them act at the boundary of the protocol. Without an injected bug, every function here returns its input.
+//! All of them act at the boundary of the protocol. Without an injected bug, every function here
+//! returns its input.
 
 use std::time::Duration;
 
@@ -39,7 +41,8 @@ impl World {
         }
     }
 
-    /// The true moment at which the client's clock will show `reading`, if it is not stepped before.
+    /// The true moment at which the client's clock will show `reading`, if it is not stepped
+    /// before.
     pub fn client_when(&self, client: usize, reading: Instant) -> TrueTime {
         let client = &self.clients[client];
         match self.injected_bug {
@@ -116,8 +119,9 @@ impl World {
                 if news { until.after(took) } else { holder.valid_until.unwrap_or(until) }
             }),
             Some(Bug::ValidAfterRelease) => told.or(holder.valid_until),
-            Some(Bug::ExtensionShortens) if holder.valid_until.is_some() => told
-                .map(|until| until.min(holder.round.started_locally.after(self.plan.ttls[0].duration() / 2))),
+            Some(Bug::ExtensionShortens) if holder.valid_until.is_some() => told.map(|until| {
+                until.min(holder.round.started_locally.after(self.plan.ttls[0].duration() / 2))
+            }),
             _ => told,
         }
     }
@@ -130,20 +134,24 @@ impl World {
         answer: Answer,
         weighed: &Reply,
     ) -> Option<Answer> {
-        let absent =
-            matches!(self.calls[call].operation, Operation::Extend { .. }) && *weighed == Reply::Absent;
+        let absent = matches!(self.calls[call].operation, Operation::Extend { .. })
+            && *weighed == Reply::Absent;
         let granted = Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer };
         match self.injected_bug {
             Some(Bug::UnknownCounts) if matches!(weighed, Reply::Unknown(_)) => Some(granted),
             Some(Bug::AbsentCounts) if absent => Some(granted),
-            Some(Bug::HealedVotes) if matches!(self.calls[call].operation, Operation::Extend { .. }) => {
+            Some(Bug::HealedVotes)
+                if matches!(self.calls[call].operation, Operation::Extend { .. }) =>
+            {
                 Some(Answer { eligibility: Eligibility::COUNTS, ..answer })
             }
             Some(Bug::HealsAfterRelease | Bug::HealsExpired | Bug::HealsAtOnce) if absent => {
                 self.heal_regardless(driver, answer.node.index(), call);
                 Some(answer)
             }
-            Some(Bug::ReaderCountsRestartedNode) if self.owners[self.calls[call].owner].is_reader => {
+            Some(Bug::ReaderCountsRestartedNode)
+                if self.owners[self.calls[call].owner].is_reader =>
+            {
                 Some(Answer { eligibility: Eligibility::COUNTS, ..answer })
             }
             Some(Bug::WaitsForAll) => self.withhold(driver, answer),
@@ -160,7 +168,8 @@ impl World {
         }
     }
 
-    /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats silence as a reply.
+    /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats
+    /// silence as a reply.
     pub fn falsify_cleanup(&self, mut cleanup: Cleanup, now: Instant) -> Cleanup {
         cleanup.is_reader &= self.injected_bug != Some(Bug::ReaderCleanupIsExclusive);
         if self.injected_bug != Some(Bug::CleanupsEndInSilence) {
@@ -218,7 +227,8 @@ impl World {
         let one_short = !granted.is_empty() && !quorum.is_reached_by(granted);
         let acquiring = round.kind == RoundKind::Acquire && !round.decided;
         if self.injected_bug == Some(Bug::QuorumLessOne) && acquiring && one_short {
-            let suffices = |node: &NodeId| quorum.is_reached_by(granted | NodeSet::from_iter([*node]));
+            let suffices =
+                |node: &NodeId| quorum.is_reached_by(granted | NodeSet::from_iter([*node]));
             if let Some(node) = (quorum.all() - round.answered).find(suffices) {
                 self.grant_falsely(driver, node);
             }
@@ -247,7 +257,9 @@ impl World {
         let over = match self.injected_bug {
             Some(Bug::HealsAfterRelease) => self.owners[owner].retired,
             Some(Bug::HealsAtOnce) => !self.drivers[driver].round.decided,
-            _ => self.drivers[driver].valid_until.is_some_and(|until| until <= self.client_now(client)),
+            _ => self.drivers[driver]
+                .valid_until
+                .is_some_and(|until| until <= self.client_now(client)),
         };
         if over {
             let key = self.calls[call].operation.key().clone();
@@ -265,10 +277,19 @@ impl World {
     /// Called after a release was handed to a node. The injected bug follows it with an extension.
     pub fn falsify_release(&mut self, driver: usize, node: NodeId, call: CallId) {
         let Driver { client, owner, ref lease, .. } = self.drivers[driver];
-        if self.injected_bug == Some(Bug::ExtendsAfterRelease) && lease.end() == Some(End::Released) {
+        if self.injected_bug == Some(Bug::ExtendsAfterRelease) && lease.end() == Some(End::Released)
+        {
             let (key, ttl) = (lease.key().clone(), self.plan.longest_ttl());
-            let extension = Operation::Extend { key, owner: self.owners[owner].owner, ttl, carry: None };
-            let _ = self.send(client, node.index(), owner, extension, Purpose::Lease { driver, call }, None);
+            let extension =
+                Operation::Extend { key, owner: self.owners[owner].owner, ttl, carry: None };
+            let _ = self.send(
+                client,
+                node.index(),
+                owner,
+                extension,
+                Purpose::Lease { driver, call },
+                None,
+            );
         }
     }
 
@@ -288,8 +309,8 @@ impl World {
     }
 }
 
-/// Executes an operation as a node with this bug would. `ttls` are those that clients ask for, the shortest first, and
-/// `released` is an owner that has already been released.
+/// Executes an operation as a node with this bug would. `ttls` are those that clients ask for, the
+/// shortest first, and `released` is an owner that has already been released.
 pub fn execute(
     bug: Option<Bug>,
     store: &mut Store,
@@ -322,25 +343,33 @@ fn execute_falsely(
             Operation::Reader { key, owner, action: ReaderAction::Claim { ttl, .. } },
         ) => {
             let action = ReaderAction::Claim { ttl: *ttl, gate: None };
-            Some(store.execute(&Operation::Reader { key: key.clone(), owner: *owner, action }, local))
+            Some(
+                store
+                    .execute(&Operation::Reader { key: key.clone(), owner: *owner, action }, local),
+            )
         }
         (Bug::HealedCounts | Bug::ResumeSetsKeys, Operation::Extend { key, owner, ttl, .. }) => {
-            let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
+            let claim =
+                Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
             Some(store.execute(&claim, local))
         }
-        (Bug::KeysOutliveTtl, Operation::Set { key, owner, .. } | Operation::Claim { key, owner, .. }) => {
+        (
+            Bug::KeysOutliveTtl,
+            Operation::Set { key, owner, .. } | Operation::Claim { key, owner, .. },
+        ) => {
             let hour = Duration::from_secs(3_600);
             let ttl = Ttl::new(hour, Drift::default(), hour).ok()?;
-            Some(
-                store.execute(&Operation::Claim { key: key.clone(), owner: *owner, ttl, fence: None }, local),
-            )
+            Some(store.execute(
+                &Operation::Claim { key: key.clone(), owner: *owner, ttl, fence: None },
+                local,
+            ))
         }
         _ => None,
     }
 }
 
-/// Executes a write as an injected bug would: it sets the requested TTL, however much is left. An extension
-/// requests more than its TTL if more is left, and one of the bugs removes that excess.
+/// Executes a write as an injected bug would: it sets the requested TTL, however much is left. An
+/// extension requests more than its TTL if more is left, and one of the bugs removes that excess.
 fn give_life_falsely(
     bug: Option<Bug>,
     ttls: &[Ttl; 3],
@@ -368,7 +397,12 @@ fn give_life_falsely(
 }
 
 /// Executes a reader's operation as an injected bug would. `None` if no bug affects it.
-fn share_falsely(bug: Option<Bug>, store: &mut Store, operation: &Operation, now: Instant) -> Option<Reply> {
+fn share_falsely(
+    bug: Option<Bug>,
+    store: &mut Store,
+    operation: &Operation,
+    now: Instant,
+) -> Option<Reply> {
     let (Some(bug), Operation::Reader { key, action, .. }) = (bug, operation) else { return None };
     let reply = store.execute(operation, now);
     let left = store.holder(key, now).and_then(|holder| holder.remaining);
@@ -379,7 +413,12 @@ fn share_falsely(bug: Option<Bug>, store: &mut Store, operation: &Operation, now
         (Bug::ReaderDeletesSharedKey, ReaderAction::Release { .. }, Reply::Granted, _) => {
             _ = store.remove(key)
         }
-        (Bug::ReaderExtendsWithoutMembership, ReaderAction::Extend { ttl }, Reply::Absent, Some(left)) => {
+        (
+            Bug::ReaderExtendsWithoutMembership,
+            ReaderAction::Extend { ttl },
+            Reply::Absent,
+            Some(left),
+        ) => {
             store.set_ttl(key, left.max(ttl.duration()), now);
             return Some(Reply::Granted);
         }

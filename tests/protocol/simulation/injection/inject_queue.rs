@@ -1,10 +1,12 @@
-//! The effects of the injected bugs of `bugs.rs` on the wait queue. Without an injected bug, every function here
-//! returns its input.
+//! The effects of the injected bugs of `bugs.rs` on the wait queue. Without an injected bug, every
+//! function here returns its input.
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::lease::End;
-use redquorum::protocol::lock::message::{ConnectionId, HolderValue, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::lock::message::{
+    ConnectionId, HolderValue, Operation, Owner, Reply, Unknown,
+};
 use redquorum::protocol::lock::{Instant, NodeId};
 use redquorum::protocol::nodes::rank::Ranks;
 use redquorum::protocol::nodes::restart::Eligibility;
@@ -44,12 +46,18 @@ impl World {
     /// The ranks that a request is told.
     pub fn falsify_ranks(&self, task: usize, ranks: Ranks) -> Option<Ranks> {
         let task = &self.tasks[task];
-        let has_entered = task.acquiring.waiter.is_some_and(|waiter| self.waiters[waiter].claim.is_none());
+        let has_entered =
+            task.acquiring.waiter.is_some_and(|waiter| self.waiters[waiter].claim.is_none());
         match self.injected_bug {
             Some(Bug::RanksAreKept) if has_entered => None,
-            // With the ranking reversed, a node that replied seems to rank better than the waiter's own.
+            // With the ranking reversed, a node that replied seems to rank better than the waiter's
+            // own.
             Some(Bug::HeadGivesUpItsVote) if task.handles_failed_claim => Some(
-                ranks.as_slice().iter().rev().fold(Ranks::default(), |reversed, node| reversed.and(*node)),
+                ranks
+                    .as_slice()
+                    .iter()
+                    .rev()
+                    .fold(Ranks::default(), |reversed, node| reversed.and(*node)),
             ),
             _ => Some(ranks),
         }
@@ -74,10 +82,13 @@ impl World {
 
     /// The reply that a waiter gets.
     pub fn falsify_unable(&self, mut reply: Reply) -> Reply {
-        // Behind a foreign value a waiter claims every second, and those claims would lead it back as well.
+        // Behind a foreign value a waiter claims every second, and those claims would lead it back
+        // as well.
         if let (Some(Bug::NeverReturns), Reply::Queued(place)) = (self.injected_bug, &mut reply)
-            && let Some(holder) =
-                place.holder.as_mut().filter(|holder| matches!(holder.value, HolderValue::Foreign(_)))
+            && let Some(holder) = place
+                .holder
+                .as_mut()
+                .filter(|holder| matches!(holder.value, HolderValue::Foreign(_)))
         {
             holder.value = HolderValue::Owner(Owner::from_bytes([0xee; 16]));
         }
@@ -89,20 +100,21 @@ impl World {
         }
     }
 
-    /// Makes a failed claim show one holder on all nodes that did not refuse it, so that its waiter sees no reason to
-    /// give way.
+    /// Makes a failed claim show one holder on all nodes that did not refuse it, so that its waiter
+    /// sees no reason to give way.
     pub fn falsify_failed_claim(&mut self, driver: usize) {
         if self.injected_bug != Some(Bug::HeadsNeverGiveWay) {
             return;
         }
         let (now, holder) = (self.lease_now(driver), &mut self.drivers[driver]);
-        let refusal = holder
-            .lease
-            .round()
-            .votes()
-            .find_map(|vote| vote.reply.filter(|reply| matches!(reply, Reply::Held(_))).cloned());
-        for (node, reply) in self.plan.quorums[holder.client].all().zip(refusal.into_iter().cycle()) {
-            let (call, connection, eligibility) = (holder.lease.call(), ConnectionId(0), Eligibility::COUNTS);
+        let refusal =
+            holder.lease.round().votes().find_map(|vote| {
+                vote.reply.filter(|reply| matches!(reply, Reply::Held(_))).cloned()
+            });
+        for (node, reply) in self.plan.quorums[holder.client].all().zip(refusal.into_iter().cycle())
+        {
+            let (call, connection, eligibility) =
+                (holder.lease.call(), ConnectionId(0), Eligibility::COUNTS);
             holder.lease.handle_answer(
                 Answer { node, call, connection, creates: false, reply, eligibility, read: now },
                 now,
@@ -133,7 +145,10 @@ impl World {
     pub fn retired_before(&self, owner: usize) -> Option<Owner> {
         let key = self.owners[owner].key;
         let earlier = self.owners[..owner].iter().rev();
-        earlier.filter(|record| record.key == key && record.retired).map(|record| record.owner).next()
+        earlier
+            .filter(|record| record.key == key && record.retired)
+            .map(|record| record.owner)
+            .next()
     }
 
     /// Called after a claim was sent. An injected bug may count grants before their replies arrive.
@@ -170,9 +185,16 @@ pub fn keep_queue_falsely(
     match (bug?, operation) {
         (Bug::HandsOverToReleased, Operation::HandOver { key, hand_over, .. }) => {
             let reply = store.execute(operation, local);
-            let (Reply::HandedOver, Some(released)) = (&reply, released) else { return Some(reply) };
+            let (Reply::HandedOver, Some(released)) = (&reply, released) else {
+                return Some(reply);
+            };
             store.remove(key);
-            let claim = Operation::Claim { key: key.clone(), owner: released, ttl: *hand_over, fence: None };
+            let claim = Operation::Claim {
+                key: key.clone(),
+                owner: released,
+                ttl: *hand_over,
+                fence: None,
+            };
             store.execute(&claim, local);
             Some(reply)
         }
@@ -183,7 +205,10 @@ pub fn keep_queue_falsely(
         (Bug::SlotIsNotOffered, Operation::HandOver { key, owner, .. })
             if carries(store, key, *owner, local) =>
         {
-            Some(store.execute(&Operation::Release { key: key.clone(), owner: *owner, asks: false }, local))
+            Some(store.execute(
+                &Operation::Release { key: key.clone(), owner: *owner, asks: false },
+                local,
+            ))
         }
         (Bug::QueuesAreNotLeft, Operation::HandOver { key, owner, .. }) => {
             let own = carries(store, key, *owner, local);

@@ -1,4 +1,5 @@
-//! The faults of nodes, connections and clients, and the end of all faults, after which every task must make progress.
+//! The faults of nodes, connections and clients, and the end of all faults, after which every task
+//! must make progress.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ pub enum Fault {
     Reset,
     /// Requests on a connection are stuck. They are lost or executed late.
     Stall,
-    /// Requests on a connection are stuck when it ends, so that others overtake them on the next one.
+    /// Requests on a connection are stuck when it ends, so that others overtake them on the next
+    /// one.
     Detour,
     /// Replies on a connection are lost.
     Mute,
@@ -38,7 +40,8 @@ pub enum Fault {
     Fail,
     /// A client is paused.
     Pause,
-    /// A client's process is killed: its connections end, and no process clears the keys that it leaves.
+    /// A client's process is killed: its connections end, and no process clears the keys that it
+    /// leaves.
     Kill,
     /// A waiter is told that it was woken, although it was not.
     FalseWake,
@@ -48,14 +51,15 @@ pub enum Fault {
     Revoke,
     /// A foreign client's value takes a free key, on one node or wherever it can.
     Foreign,
-    /// Another client deletes a lock's key. No lock survives that, so it occurs only in plans with `evictions`.
+    /// Another client deletes a lock's key. No lock survives that, so it occurs only in plans with
+    /// `evictions`.
     Evict,
     /// A node is flushed while it runs. No lock survives that either.
     Flush,
     /// A client's wall clock steps. Harmless, since the protocol never reads it.
     WallStep,
-    /// A node's clock jumps ahead. The protocol does not promise to survive that, so it occurs only with its injected
-    /// bug.
+    /// A node's clock jumps ahead. The protocol does not promise to survive that, so it occurs only
+    /// with its injected bug.
     ServerStep,
 }
 
@@ -89,7 +93,8 @@ impl Fault {
 }
 
 impl World {
-    /// A server handles commands normally again. After the long refusals of a failing minority, waiters need time to return.
+    /// A server handles commands normally again. After the long refusals of a failing minority,
+    /// waiters need time to return.
     pub fn recover(&mut self, server: usize) {
         self.servers[server].mood = Mood::Well;
         for link in 0..self.links.len() {
@@ -149,7 +154,8 @@ impl World {
             Fault::Freeze => self.freeze(server, duration),
             Fault::Crash | Fault::Amnesia => self.crash(server, duration, fault == Fault::Amnesia),
             Fault::Refuse | Fault::Fail => {
-                self.servers[server].mood = if fault == Fault::Fail { Mood::Failing } else { Mood::Refusing };
+                self.servers[server].mood =
+                    if fault == Fault::Fail { Mood::Failing } else { Mood::Refusing };
                 self.schedule(self.now + duration.min(100 * MILLI), Event::Well(server));
             }
             Fault::Pause => self.pause(client, duration),
@@ -166,8 +172,10 @@ impl World {
             }
             Fault::Foreign if self.draw.chance(500) => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
-                let longer = if self.injected_bug.is_some_and(Bug::is_about_moving) { 4 } else { 1 };
-                (0..self.servers.len()).for_each(|server| self.put_foreign(server, key, longer * duration));
+                let longer =
+                    if self.injected_bug.is_some_and(Bug::is_about_moving) { 4 } else { 1 };
+                (0..self.servers.len())
+                    .for_each(|server| self.put_foreign(server, key, longer * duration));
             }
             Fault::Foreign => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
@@ -218,8 +226,8 @@ impl World {
         }
     }
 
-    /// A node that was frozen reads the waiting requests now: in order on each connection, and in any order across
-    /// connections.
+    /// A node that was frozen reads the waiting requests now: in order on each connection, and in
+    /// any order across connections.
     pub fn thaw(&mut self, server: usize) {
         if self.servers[server].presence != Presence::Frozen {
             return;
@@ -232,7 +240,8 @@ impl World {
         }
         while !unread.is_empty() {
             let some = self.calls[unread[self.draw.below(unread.len() as u64) as usize]].connection;
-            let first = unread.iter().position(|call| self.calls[*call].connection == some).unwrap_or(0);
+            let first =
+                unread.iter().position(|call| self.calls[*call].connection == some).unwrap_or(0);
             let call = unread.remove(first);
             self.read_request(call);
         }
@@ -243,7 +252,8 @@ impl World {
             return;
         }
         // A node that lost its data mostly restarts soon, since only then can it do harm.
-        let down = if forgets && self.draw.chance(700) { duration.min(10 * MILLI) } else { duration };
+        let down =
+            if forgets && self.draw.chance(700) { duration.min(10 * MILLI) } else { duration };
         if forgets {
             self.forget(server);
         }
@@ -318,7 +328,8 @@ impl World {
             task.state = State::Done;
         }
         for driver in self.drivers.iter_mut().filter(|driver| driver.client == client) {
-            (driver.valid_until, driver.shown_until, driver.dropped, driver.task) = (None, None, true, None);
+            (driver.valid_until, driver.shown_until, driver.dropped, driver.task) =
+                (None, None, true, None);
         }
         let drivers = &self.drivers;
         self.holders.retain(|driver| drivers[*driver].client != client);
@@ -359,7 +370,8 @@ impl World {
         self.healed_at = self.now;
         self.plan.latency = (self.plan.latency / 4).max(1);
         self.plan.slow = PerMille(0);
-        // A request that renews some keys while it asks for another needs room for both. Real clients have room for thousands.
+        // A request that renews some keys while it asks for another needs room for both. Real
+        // clients have room for thousands.
         if matches!(self.plan.primitive, Primitive::Multi | Primitive::ReadWrite) {
             self.plan.backlog = self.plan.backlog.max(2 * self.keys.len());
         }

@@ -1,8 +1,9 @@
-//! Nodes that are replicated groups: asynchronous replication, failovers, and other changes of their topology.
+//! Nodes that are replicated groups: asynchronous replication, failovers, and other changes of
+//! their topology.
 //!
-//! The topology is the model checker's, and nothing coordinates it. A replaced primary serves its clients until it is
-//! demoted. The faults of `faults.rs` strike primaries. It has random numbers of its own, so that histories without
-//! groups stay the same.
+//! The topology is the model checker's, and nothing coordinates it. A replaced primary serves its
+//! clients until it is demoted. The faults of `faults.rs` strike primaries. It has random numbers
+//! of its own, so that histories without groups stay the same.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ use crate::simulation::injection::bugs::Bug;
 /// How long the replicas have been connected when a history begins.
 const UPTIME: TrueTime = 900_000 * MILLI;
 
-/// A job's record survives a failover that takes the old primary's majority away within 3 s, on any clock.
+/// A job's record survives a failover that takes the old primary's majority away within 3 s, on any
+/// clock.
 const QUICK_FAILOVER: TrueTime = 2_900 * MILLI;
 
 /// The groups of one history.
@@ -43,7 +45,8 @@ pub struct Groups {
     /// The most by which a replica's clock differs from that of the first primary.
     pub skew: u64,
     pub has_failed_over: bool,
-    /// Whether a server that missed a job's record has had a majority. `docs/jobs.md` promises nothing then.
+    /// Whether a server that missed a job's record has had a majority. `docs/jobs.md` promises
+    /// nothing then.
     pub may_have_lost_records: bool,
 }
 
@@ -79,13 +82,20 @@ impl Group {
     }
 
     fn members(&self, are_primaries: bool) -> Vec<usize> {
-        (0..self.servers.len()).filter(|it| self.topology.servers[*it].is_primary == are_primaries).collect()
+        (0..self.servers.len())
+            .filter(|it| self.topology.servers[*it].is_primary == are_primaries)
+            .collect()
     }
 }
 
 impl Groups {
     /// Draws the groups, and adds their replicas to `servers`.
-    pub fn draw(seed: u64, plan: &Plan, servers: &mut Vec<Server>, injected_bug: Option<Bug>) -> Self {
+    pub fn draw(
+        seed: u64,
+        plan: &Plan,
+        servers: &mut Vec<Server>,
+        injected_bug: Option<Bug>,
+    ) -> Self {
         let mut draw = Draw::new(seed ^ 0x7265_706c_6963_6173);
         let skew = if plan.groups.is_empty() { 0 } else { draw.pick(&[0, 0, 500, 5_000]) * MILLI };
         let mut group = |node: usize| {
@@ -111,7 +121,8 @@ impl Groups {
             groups,
             replicated: draw.pick(&[0, 300, 900]),
             outdated: draw.pick(&[0, 300, 900]),
-            fault_pause: draw.spread(2_000 * MILLI, 24_000 * MILLI) / plan.groups.len().max(1) as u64,
+            fault_pause: draw.spread(2_000 * MILLI, 24_000 * MILLI)
+                / plan.groups.len().max(1) as u64,
             skew,
             has_failed_over: false,
             may_have_lost_records: false,
@@ -123,8 +134,9 @@ impl Groups {
         self.groups[node].as_ref().map(|group| group.setup)
     }
 
-    /// How much longer than independent nodes the groups may need after the last fault: for a lost confirmation to be
-    /// repeated, for the predecessor's to end, and for keys that were replicated from a clock that is ahead.
+    /// How much longer than independent nodes the groups may need after the last fault: for a lost
+    /// confirmation to be repeated, for the predecessor's to end, and for keys that were replicated
+    /// from a clock that is ahead.
     pub fn settling_time(&self) -> TrueTime {
         let confirmations = 2 * CONFIRMATION_VALIDITY.as_nanos() as u64;
         if self.groups.iter().any(Option::is_some) { confirmations + 2 * self.skew } else { 0 }
@@ -147,7 +159,8 @@ impl World {
     pub fn find_primary(&mut self, node: usize) -> usize {
         let Groups { draw, groups, outdated, .. } = &mut self.groups;
         let Some(group) = &groups[node] else { return node };
-        group.servers[if draw.chance(*outdated) { draw.pick(&group.members(true)) } else { group.current }]
+        group.servers
+            [if draw.chance(*outdated) { draw.pick(&group.members(true)) } else { group.current }]
     }
 
     pub fn is_replaced(&self, server: usize) -> bool {
@@ -178,7 +191,8 @@ impl World {
     /// Executes one round trip of a confirmation. `None` on a replica, which refuses the write.
     pub fn read_term(&mut self, server: usize, request: Request, sent: Instant) -> Option<Reading> {
         self.replicate(server, 1_000);
-        let (now, time) = (self.topology_now(), self.servers[server].clock.at(self.now).as_nanos() / 1_000);
+        let (now, time) =
+            (self.topology_now(), self.servers[server].clock.at(self.now).as_nanos() / 1_000);
         let (group, member) = self.group_of(server)?;
         let mut reading = group.topology.read(member, request, sent, now)?;
         reading
@@ -202,9 +216,12 @@ impl World {
         let group = self.groups.groups[node].as_ref()?;
         let followers: Vec<_> = group.followers(number).collect();
         if followers.len() >= group.setup.confirm.into() {
-            for other in (0..group.servers.len()).filter(|it| *it != number && !followers.contains(it)) {
+            for other in
+                (0..group.servers.len()).filter(|it| *it != number && !followers.contains(it))
+            {
                 let other = &mut self.servers[group.servers[other]].membership;
-                let is_just_promoted = other.promoted.is_some_and(|at| self.now < at + QUICK_FAILOVER);
+                let is_just_promoted =
+                    other.promoted.is_some_and(|at| self.now < at + QUICK_FAILOVER);
                 other.missed_record |= other.is_replica || !is_just_promoted;
             }
         }
@@ -227,13 +244,16 @@ impl World {
         }
     }
 
-    /// A crashed primary is back, with a new replication ID. Unless it has been replaced, its replicas return.
+    /// A crashed primary is back, with a new replication ID. Unless it has been replaced, its
+    /// replicas return.
     pub fn restart_primary(&mut self, server: usize) {
         let now = self.topology_now();
         let Some((group, member)) = self.group_of(server) else { return };
         group.topology.apply(Change::Promote(member), now);
         if group.current == member {
-            for replica in group.members(false).into_iter().map(|it| group.servers[it]).collect::<Vec<_>>() {
+            for replica in
+                group.members(false).into_iter().map(|it| group.servers[it]).collect::<Vec<_>>()
+            {
                 self.rejoin_within(replica, 1_000 * MILLI);
             }
         }
@@ -262,8 +282,11 @@ impl World {
             0..5 => self.fail_over(node, member),
             5 => self.change(node, Change::Follow(member, current)),
             6 | 7 => {
-                let leaves =
-                    draw.pick(&[Change::Cut(member), Change::Restore(member), Change::Join(member, current)]);
+                let leaves = draw.pick(&[
+                    Change::Cut(member),
+                    Change::Restore(member),
+                    Change::Join(member, current),
+                ]);
                 self.change(node, leaves);
                 self.rejoin_within(servers[member], 8_000 * MILLI);
             }
@@ -286,8 +309,8 @@ impl World {
         self.schedule_group_fault();
     }
 
-    /// Promotes a replica. The others follow it one by one, and the old primary mostly last. In a partition it has lost
-    /// them before.
+    /// Promotes a replica. The others follow it one by one, and the old primary mostly last. In a
+    /// partition it has lost them before.
     fn fail_over(&mut self, node: usize, successor: usize) {
         let group = self.groups.groups[node].as_ref().expect("a group");
         if group.topology.servers[successor].is_primary {
@@ -309,7 +332,8 @@ impl World {
         self.schedule(self.now + delay, Event::Rejoin(server));
     }
 
-    /// Makes a server follow the current primary, unless it does. The primary may have noticed its dead links by then.
+    /// Makes a server follow the current primary, unless it does. The primary may have noticed its
+    /// dead links by then.
     pub fn rejoin(&mut self, server: usize) {
         let node = self.servers[server].node;
         let Some((group, member)) = self.group_of(server) else { return };
@@ -391,7 +415,8 @@ impl World {
         let Some(primary) = group.topology.primary_of(member) else { return };
         let has_majority = group.followers(primary).count() >= group.setup.confirm.into();
         let primary = group.servers[primary];
-        self.groups.may_have_lost_records |= has_majority && self.servers[primary].membership.missed_record;
+        self.groups.may_have_lost_records |=
+            has_majority && self.servers[primary].membership.missed_record;
         self.replicate(primary, 1_000);
     }
 }

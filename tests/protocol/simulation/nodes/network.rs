@@ -1,10 +1,12 @@
-//! Connections and their messages. Messages are in order on each connection, and in no order across connections. They
-//! may be late or lost, or executed after the client has given up the connection.
+//! Connections and their messages. Messages are in order on each connection, and in no order across
+//! connections. They may be late or lost, or executed after the client has given up the connection.
 
 use std::collections::VecDeque;
 
 use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
-use redquorum::protocol::lock::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::lock::message::{
+    CallId, ConnectionId, NotSent, Operation, Reply, Unknown,
+};
 use redquorum::protocol::lock::{Instant, NodeId};
 use redquorum::protocol::nodes::rank::NodeName;
 use redquorum::protocol::nodes::restart::{Eligibility, Memory};
@@ -42,7 +44,8 @@ pub struct Link {
     pub memory: Memory,
     /// What the client's probes of the node showed.
     pub probed: Probed,
-    /// Whether an earlier connection ended with an unanswered call, and the node has not confirmed that it closed it.
+    /// Whether an earlier connection ended with an unanswered call, and the node has not confirmed
+    /// that it closed it.
     pub left: bool,
 }
 
@@ -76,8 +79,8 @@ pub struct Connection {
     /// Calls without a reply, in the order of sending.
     pub outstanding: VecDeque<usize>,
     stuck: Vec<usize>,
-    /// Whether the first of a request's two commands has been executed. Requests that arrive meanwhile wait in
-    /// `behind`.
+    /// Whether the first of a request's two commands has been executed. Requests that arrive
+    /// meanwhile wait in `behind`.
     pub divided: bool,
     pub behind: Vec<usize>,
     pub set_batching: SetBatching,
@@ -189,7 +192,12 @@ impl World {
         self.operations += 1;
 
         let call = self.calls.len();
-        note!(self, "c{client} → {} #{connection}: {} o{owner}", NodeId::new(node), operation.name());
+        note!(
+            self,
+            "c{client} → {} #{connection}: {} o{owner}",
+            NodeId::new(node),
+            operation.name()
+        );
         let (sent, reply) = (self.now, None);
         self.calls.push(Call {
             connection,
@@ -224,8 +232,8 @@ impl World {
         self.watch(connection);
     }
 
-    /// Whether a request may be sent. Requests that delete keys have twice the backlog limit of those that set them, so
-    /// that undos always keep up.
+    /// Whether a request may be sent. Requests that delete keys have twice the backlog limit of
+    /// those that set them, so that undos always keep up.
     fn admit(
         &mut self,
         client: usize,
@@ -238,7 +246,9 @@ impl World {
         let link = &self.links[self.link_of(client, node)];
         let refusal = match link.connection {
             None => (Seen::RefusedAsDown, NotSent::Down(self.words.lost.clone())),
-            Some(_) if link.suspect && !is_first_release => (Seen::RefusedAsSuspect, NotSent::Suspect),
+            Some(_) if link.suspect && !is_first_release => {
+                (Seen::RefusedAsSuspect, NotSent::Suspect)
+            }
             Some(connection) if self.connections[connection].outstanding.len() >= most => {
                 (Seen::RefusedByBacklog, NotSent::Backlog)
             }
@@ -270,7 +280,8 @@ impl World {
     /// How long one message takes on this connection.
     pub fn way(&mut self, connection: usize) -> u64 {
         let line = &self.connections[connection];
-        let mean = self.plan.latency * self.links[self.link_of(line.client, line.node)].speed / 1_000;
+        let mean =
+            self.plan.latency * self.links[self.link_of(line.client, line.node)].speed / 1_000;
         let usual = mean * self.draw.between(500, 1_500) / 1_000;
         if self.plan.slow > PerMille(0) && self.draw.happens(self.plan.slow) {
             return usual * self.draw.between(2, 30);
@@ -344,8 +355,8 @@ impl World {
         }
     }
 
-    /// The network cuts the connection. With `executes_more`, the first few requests that are still in flight may yet
-    /// arrive.
+    /// The network cuts the connection. With `executes_more`, the first few requests that are still
+    /// in flight may yet arrive.
     pub fn break_connection(&mut self, connection: usize, executes_more: bool) {
         let line = &mut self.connections[connection];
         if line.broken || line.closed {
@@ -360,15 +371,19 @@ impl World {
             self.connections[connection].last_executable += more as u32;
         }
         // A node may believe that a client is connected long after the connection ended on the way.
-        let noticed =
-            if self.draw.chance(700) { 0 } else { self.draw.spread(MILLI, 2 * self.plan.restart_delay()) };
+        let noticed = if self.draw.chance(700) {
+            0
+        } else {
+            self.draw.spread(MILLI, 2 * self.plan.restart_delay())
+        };
         self.schedule(self.now + noticed, Event::Deafen(connection));
         let heard = self.draw.between(0, 2 * self.plan.latency);
         note!(self, "#{connection} breaks");
         self.schedule(self.now + heard, Event::Lost(connection));
     }
 
-    /// The client learns, or decides, that a connection is gone. The results of all open calls on it are unknown.
+    /// The client learns, or decides, that a connection is gone. The results of all open calls on
+    /// it are unknown.
     pub fn lose_connection(&mut self, connection: usize) {
         let line = &mut self.connections[connection];
         if std::mem::replace(&mut line.closed, true) {
@@ -378,7 +393,12 @@ impl World {
         let open = std::mem::take(&mut line.outstanding);
         let link = self.link_of(client, node);
         self.links[link].connection = None;
-        note!(self, "c{client}: #{connection} to {} is gone, {} open", NodeId::new(node), open.len());
+        note!(
+            self,
+            "c{client}: #{connection} to {} is gone, {} open",
+            NodeId::new(node),
+            open.len()
+        );
         if !open.is_empty() {
             self.links[link].left = true;
             self.counters.add(Seen::ConnectionLost);
@@ -395,7 +415,8 @@ impl World {
         }
     }
 
-    /// Delivers the requests that were stuck: at once if the connection works again, late if it has ended.
+    /// Delivers the requests that were stuck: at once if the connection works again, late if it has
+    /// ended.
     pub fn release_stuck(&mut self, connection: usize, late: bool) {
         self.connections[connection].stalled = false;
         let stuck = std::mem::take(&mut self.connections[connection].stuck);
@@ -442,7 +463,10 @@ impl World {
             stuck: Vec::new(),
             divided: false,
             behind: Vec::new(),
-            set_batching: SetBatching::new(self.plan.free_sets.is_some(), self.plan.free_sets.unwrap_or(0)),
+            set_batching: SetBatching::new(
+                self.plan.free_sets.is_some(),
+                self.plan.free_sets.unwrap_or(0),
+            ),
             watched: false,
         });
         // A successor whose clock differs can hide a pause of the client's.
@@ -462,13 +486,15 @@ impl World {
         self.ask_about_earlier(connection);
     }
 
-    /// Probes the node on a new connection. Sometimes the client first forgets its earlier evidence, like a client that
-    /// was just started.
+    /// Probes the node on a new connection. Sometimes the client first forgets its earlier
+    /// evidence, like a client that was just started.
     fn read_node(&mut self, link: usize) {
         let (client, server) = (link / self.plan.nodes, self.links[link].server);
         if self.draw.chance(100) {
-            self.links[link].memory = self.plan.new_memory(link % self.plan.nodes, self.injected_bug);
-            // As in the real client, an earlier pause is applied before any reading of the corrected clock.
+            self.links[link].memory =
+                self.plan.new_memory(link % self.plan.nodes, self.injected_bug);
+            // As in the real client, an earlier pause is applied before any reading of the
+            // corrected clock.
             if let Some(pause) = self.clients[client].client_clock.paused() {
                 self.links[link].memory.handle_pause(pause);
             }
@@ -487,14 +513,17 @@ impl World {
     /// A node's vote eligibility, as a client sees it.
     pub fn eligibility(&self, client: usize, node: usize) -> Eligibility {
         let server = self.server_eligibility(client, node);
-        self.confirmation(client, node).map_or(server, |it| it.apply(server, self.client_now(client)))
+        self.confirmation(client, node)
+            .map_or(server, |it| it.apply(server, self.client_now(client)))
     }
 
     /// The eligibility that the node would have as an independent server.
     pub fn server_eligibility(&self, client: usize, node: usize) -> Eligibility {
         match self.injected_bug {
             Some(Bug::MemoryLossUnguarded) => Eligibility::COUNTS,
-            _ => self.seen(client, node, self.links[self.link_of(client, node)].memory.eligibility()),
+            _ => {
+                self.seen(client, node, self.links[self.link_of(client, node)].memory.eligibility())
+            }
         }
     }
 
@@ -522,8 +551,8 @@ impl World {
         }
     }
 
-    /// Checks a connection with an outstanding reply. A node that has been silent for some time becomes suspect, and
-    /// after a longer time its connection is closed.
+    /// Checks a connection with an outstanding reply. A node that has been silent for some time
+    /// becomes suspect, and after a longer time its connection is closed.
     pub fn look_at(&mut self, connection: usize) {
         let line = &mut self.connections[connection];
         line.watched = false;

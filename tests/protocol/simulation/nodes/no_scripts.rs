@@ -1,6 +1,8 @@
-//! Histories in which plain locks are transferred on nodes without scripts, where `SET IFEQ` overwrites a key's TTL.
+//! Histories in which plain locks are transferred on nodes without scripts, where `SET IFEQ`
+//! overwrites a key's TTL.
 //!
-//! No client knows beforehand that scripts are forbidden, so a transfer checks its lease on all nodes.
+//! No client knows beforehand that scripts are forbidden, so a transfer checks its lease on all
+//! nodes.
 
 use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::lease::End;
@@ -38,7 +40,11 @@ impl Plan {
 impl World {
     /// The TTL of an acquire or a resume. Without scripts, the manual demands the same for both.
     pub fn draw_lock_ttl(&mut self) -> Ttl {
-        if self.plan.without_scripts { self.plan.longest_ttl() } else { self.draw.pick(&self.plan.ttls) }
+        if self.plan.without_scripts {
+            self.plan.longest_ttl()
+        } else {
+            self.draw.pick(&self.plan.ttls)
+        }
     }
 
     /// Does to a lease's operation what a connection without scripts does.
@@ -48,8 +54,8 @@ impl World {
         }
     }
 
-    /// Gives the key the TTL of a granted extension or claim, however much is left. Checks that a giver's late command does not end
-    /// the key before the validity of the next holder.
+    /// Gives the key the TTL of a granted extension or claim, however much is left. Checks that a
+    /// giver's late command does not end the key before the validity of the next holder.
     pub fn overwrite_ttl(&mut self, server: usize, call: usize) {
         let (Operation::Extend { key, owner, ttl, .. } | Operation::Claim { key, owner, ttl, .. }) =
             self.calls[call].operation.clone()
@@ -58,7 +64,12 @@ impl World {
         };
         let before = self.protected_by(server, None);
         let place = &mut self.servers[server];
-        place.store.put_foreign(&key, &owner.to_hex(), Some(ttl.duration()), place.clock.at(self.now));
+        place.store.put_foreign(
+            &key,
+            &owner.to_hex(),
+            Some(ttl.duration()),
+            place.clock.at(self.now),
+        );
         if let Purpose::Lease { driver, .. } = self.calls[call].purpose
             && self.drivers[driver].lease.end() == Some(End::Transferred)
             && !before.is_empty()

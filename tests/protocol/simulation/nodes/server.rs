@@ -6,7 +6,9 @@ use std::time::Duration;
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::fencing::{Fence, FencingToken};
-use redquorum::protocol::lock::message::{Holder, HolderValue, Key, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::lock::message::{
+    Holder, HolderValue, Key, Operation, Owner, Reply, Unknown,
+};
 use redquorum::protocol::nodes::rank::NodeName;
 use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Run};
 
@@ -54,8 +56,8 @@ pub struct Server {
     pub mood: Mood,
     /// Requests that reached a frozen node.
     pub unread: Vec<usize>,
-    /// How often its marker was recreated, and the marker's date on the node's clock. The date is `None` until a client
-    /// sets a marker.
+    /// How often its marker was recreated, and the marker's date on the node's clock. The date is
+    /// `None` until a client sets a marker.
     marker: u64,
     marked: Option<u64>,
     /// When it was last started, on its own clock. `None` if that is long ago.
@@ -66,7 +68,8 @@ pub struct Server {
     probe_counters: BTreeMap<u64, u64>,
     /// Whether it fsyncs every write before replying, and reports so.
     durable: bool,
-    /// Whether it has a native compare-and-delete. A release that checks for waiters is then two commands.
+    /// Whether it has a native compare-and-delete. A release that checks for waiters is then two
+    /// commands.
     pub deletes_natively: bool,
     /// Nobody may publish on it.
     pub forbids_wake_ups: bool,
@@ -89,8 +92,8 @@ impl Server {
     pub fn new(clock: Clock, node: usize, forbids_wake_ups: bool, durable: bool) -> Self {
         let mut store = Store::default();
         store.set_may_publish(!forbids_wake_ups);
-        // Low enough that some polls hit the limit for skipping dead entries: one on the first node, three on the
-        // third.
+        // Low enough that some polls hit the limit for skipping dead entries: one on the first
+        // node, three on the third.
         store.set_max_skipped(1 + node as u64 % 3);
         Self {
             store,
@@ -114,7 +117,8 @@ impl Server {
         }
     }
 
-    /// The replica with this number in the server's group. Its clock is `ahead` by so many nanoseconds.
+    /// The replica with this number in the server's group. Its clock is `ahead` by so many
+    /// nanoseconds.
     pub fn replica(&self, number: usize, ahead: i64) -> Self {
         let mut replica = Self::new(self.clock, self.node, self.forbids_wake_ups, self.durable);
         replica.clock.step(ahead);
@@ -127,7 +131,8 @@ impl Server {
     pub fn copy_from(&mut self, primary: &Self) {
         self.store.copy_data_from(&primary.store);
         self.probe_counters.clone_from(&primary.probe_counters);
-        (self.marker, self.marked, self.lost_memory) = (primary.marker, primary.marked, primary.lost_memory);
+        (self.marker, self.marked, self.lost_memory) =
+            (primary.marker, primary.marked, primary.lost_memory);
         self.membership.missed_record = primary.membership.missed_record;
         self.membership.lags = false;
     }
@@ -136,8 +141,8 @@ impl Server {
         self.presence == Presence::Up
     }
 
-    /// The marker that names the node for all clients. It changes when the memory is lost. Some clients may know an
-    /// older one.
+    /// The marker that names the node for all clients. It changes when the memory is lost. Some
+    /// clients may know an older one.
     pub fn name(&self, older: bool) -> NodeName {
         let older = if older { "old " } else { "" };
         NodeName::of(format!("{older}marker {} of {}", self.marker, self.node).as_bytes())
@@ -154,14 +159,14 @@ impl Server {
     /// It is started again, with its data.
     pub fn start(&mut self, now: TrueTime) {
         self.started = Some(self.clock.at(now));
-        // If a replacement server restarts before any client has probed it, clients mistake it for the old one. The
-        // design assumes that this does not happen.
+        // If a replacement server restarts before any client has probed it, clients mistake it for
+        // the old one. The design assumes that this does not happen.
         self.durable &= self.is_replaced_until <= now;
         self.run += 1;
     }
 
-    /// The result of a probe, before and after the client has set a missing marker. Clients here know that these nodes
-    /// have been used before.
+    /// The result of a probe, before and after the client has set a missing marker. Clients here
+    /// know that these nodes have been used before.
     ///
     /// `known` is the run that the client saw last, whose probe counter it reads.
     pub fn reading(&mut self, now: TrueTime, read: Instant, known: Option<u64>) -> [Reading; 2] {
@@ -170,12 +175,16 @@ impl Server {
         let seconds = |moment: Instant| moment.as_nanos() / 1_000_000_000;
         let uptime = self.started.map_or(100_000, |started| time / 1_000_000 - seconds(started));
         let id = |number: u64| Id::of(&number.to_le_bytes());
-        let run =
-            Run { id: Some(id(self.run)), uptime: Some(Duration::from_secs(uptime)), durable: self.durable };
+        let run = Run {
+            id: Some(id(self.run)),
+            uptime: Some(Duration::from_secs(uptime)),
+            durable: self.durable,
+        };
         let found = |since| MarkerSeen::Found(Marker { id: id(self.marker), since });
         let marker = self.marked.map_or(MarkerSeen::Absent, found);
         let kept = known.map(|run| self.probe_counters.get(&run).copied().unwrap_or_default());
-        // Until then the server looks like a promoted replica to new clients: it has a marker, but no canary script.
+        // Until then the server looks like a promoted replica to new clients: it has a marker, but
+        // no canary script.
         let is_copy = now < self.is_replaced_until;
         let first = Reading {
             time: Some(time),
@@ -217,7 +226,8 @@ impl Server {
         self.store.holder(key, self.clock.at(now)).map(|holder| holder.value)
     }
 
-    /// The time until which the node really keeps a key for `owner`. `None` if the key has another value, or is free.
+    /// The time until which the node really keeps a key for `owner`. `None` if the key has another
+    /// value, or is free.
     pub fn keeps_until(&mut self, key: &Key, owner: Owner, now: TrueTime) -> Option<TrueTime> {
         let local = self.clock.at(now);
         let holder = holder_for(&mut self.store, key, owner, local)?;
@@ -289,8 +299,9 @@ impl World {
         }
     }
 
-    /// Executes the first of a request's two commands, and schedules the second. A release deletes the key and then
-    /// checks for waiters; an injected bug reverses that. A fenced set sets the key and then raises its counter.
+    /// Executes the first of a request's two commands, and schedules the second. A release deletes
+    /// the key and then checks for waiters; an injected bug reverses that. A fenced set sets the
+    /// key and then raises its counter.
     fn first_command(&mut self, server: usize, call: usize) {
         let reply = match self.calls[call].operation.clone() {
             Operation::SetFenced { key, owner, ttl, .. } => {
@@ -305,8 +316,8 @@ impl World {
         self.schedule(self.now + pause, Event::SecondCommand(call));
     }
 
-    /// Executes the second of a request's two commands, and then the requests that arrived meanwhile on the same
-    /// connection.
+    /// Executes the second of a request's two commands, and then the requests that arrived
+    /// meanwhile on the same connection.
     pub fn second_command(&mut self, call: usize) {
         let connection = self.calls[call].connection;
         let Connection { node, server, .. } = self.connections[connection];
@@ -334,8 +345,8 @@ impl World {
         }
     }
 
-    /// The second part of a fenced set: raises the counter. If the key was set, and the counter is as high as the
-    /// candidate already, the claim that follows is made at once.
+    /// The second part of a fenced set: raises the counter. If the key was set, and the counter is
+    /// as high as the candidate already, the claim that follows is made at once.
     fn count(&mut self, server: usize, call: usize, set: Reply) -> Reply {
         let Operation::SetFenced { key, owner, ttl, candidate, retention } =
             self.calls[call].operation.clone()
@@ -343,7 +354,8 @@ impl World {
             return set;
         };
         let place = &mut self.servers[server];
-        let taken = place.store.offer_candidate(&key, candidate, retention, place.clock.at(self.now));
+        let taken =
+            place.store.offer_candidate(&key, candidate, retention, place.clock.at(self.now));
         let taken = match self.injected_bug {
             Some(Bug::CandidateAlwaysTaken) => Some(Reply::Fenced(FencingToken::new(candidate))),
             _ => taken,
@@ -395,7 +407,8 @@ impl World {
         self.owners[owner].nodes[node].executed_release |= self.calls[call].operation.releases();
         let (subject, is_reader) = (self.owners[owner].owner, self.owners[owner].is_reader);
         let protected = if is_reader { self.protected_by(server, Some(owner)) } else { Vec::new() };
-        // The other readers of a key are no obstacle to a reader. `protected` checks that they keep it.
+        // The other readers of a key are no obstacle to a reader. `protected` checks that they keep
+        // it.
         let seen = |holder: Option<Holder>| {
             holder
                 .filter(|holder| !(is_reader && holder.value.is_shared()))
@@ -409,14 +422,21 @@ impl World {
         let operation = &self.calls[call].operation;
         // A reader that comes from the gate's queue, or heals its key, may pass the gate.
         let is_attempt = matches!(self.calls[call].purpose, Purpose::Lease { driver, call: FIRST_CALL } if self.drivers[driver].bypasses.is_some());
-        let is_gated = is_attempt && meets_writer(&mut place.store, operation, &self.keys[0], local);
+        let is_gated =
+            is_attempt && meets_writer(&mut place.store, operation, &self.keys[0], local);
         let released = match self.injected_bug {
             Some(Bug::HandsOverToReleased) => self.retired_before(owner),
             _ => None,
         };
         let place = &mut self.servers[server];
-        let reply =
-            inject::execute(self.injected_bug, &mut place.store, operation, &self.plan.ttls, released, local);
+        let reply = inject::execute(
+            self.injected_bug,
+            &mut place.store,
+            operation,
+            &self.plan.ttls,
+            released,
+            local,
+        );
         let (after, left) = seen(holder_for(&mut place.store, key, subject, local));
         let wake_ups = place.store.take_wake_ups();
 
@@ -434,7 +454,8 @@ impl World {
             invariants::others_are_untouched(subject, &operation, &change),
         );
         self.demand(Invariant::GateRefusesReaders, gate_refuses_readers(is_gated, &reply));
-        // A release can hand the key to an entry of its own owner that it cannot remove: that of the giver of a transfer.
+        // A release can hand the key to an entry of its own owner that it cannot remove: that of
+        // the giver of a transfer.
         if carries
             && carried
             && !(self.owners[self.calls[call].owner].is_transferred && reply == Reply::HandedOver)

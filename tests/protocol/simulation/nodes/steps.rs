@@ -1,7 +1,8 @@
 //! Histories during a change of nodes: each client knows the old list, both lists, or the new one.
 //!
-//! Neighbouring steps exclude each other: clients with the old list and with both, or with both and the new one. It
-//! draws from a stream of its own, so that a history without a change is what it would be without this file.
+//! Neighbouring steps exclude each other: clients with the old list and with both, or with both and
+//! the new one. It draws from a stream of its own, so that a history without a change is what it
+//! would be without this file.
 
 use redquorum::protocol::lock::{NodeId, NodeSet, Quorum};
 

@@ -1,13 +1,17 @@
-//! One client with default timeouts on slow and uneven links, whose round trips change without warning.
+//! One client with default timeouts on slow and uneven links, whose round trips change without
+//! warning.
 //!
-//! Invariant: if a majority replies within a tenth of the TTL, a free lock is granted and a renewed lock is not lost.
+//! Invariant: if a majority replies within a tenth of the TTL, a free lock is granted and a renewed
+//! lock is not lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::answer::Answer;
-use redquorum::protocol::lock::lease::{Asking, Event, Failure, Lease, NotExtended, Options, Params};
+use redquorum::protocol::lock::lease::{
+    Asking, Event, Failure, Lease, NotExtended, Options, Params,
+};
 use redquorum::protocol::lock::message::{ConnectionId, Key, NotSent, Operation, Owner};
 use redquorum::protocol::lock::renewal::{Due, Renewal};
 use redquorum::protocol::lock::{Drift, Instant, Quorum, RoundTrip, Timeouts, Ttl};
@@ -60,14 +64,24 @@ impl Network {
             estimate: RoundTrip::default(),
             last_reply: now,
         };
-        Self { draw, params, nodes: (0..nodes).map(node).collect(), now, replies: BTreeMap::new(), sent: 0 }
+        Self {
+            draw,
+            params,
+            nodes: (0..nodes).map(node).collect(),
+            now,
+            replies: BTreeMap::new(),
+            sent: 0,
+        }
     }
 
-    /// Draws new round trips. The first nodes, a majority, get up to a tenth of the TTL; the others have no such bound.
+    /// Draws new round trips. The first nodes, a majority, get up to a tenth of the TTL; the others
+    /// have no such bound.
     fn reroute(&mut self) {
-        let (tenth, majority) = (self.params.ttl.duration().as_nanos() as u64 / 10, self.nodes.len() / 2 + 1);
+        let (tenth, majority) =
+            (self.params.ttl.duration().as_nanos() as u64 / 10, self.nodes.len() / 2 + 1);
         for (index, node) in self.nodes.iter_mut().enumerate() {
-            let (near, far) = (self.draw.spread(100_000, tenth), self.draw.spread(100_000, 20 * tenth));
+            let (near, far) =
+                (self.draw.spread(100_000, tenth), self.draw.spread(100_000, 20 * tenth));
             let links = [Link::Up(near), Link::Up(tenth), Link::Up(far), Link::Hung, Link::Down];
             node.link = self.draw.pick(if index < majority { &links[..2] } else { &links });
         }
@@ -83,16 +97,26 @@ impl Network {
     }
 
     fn occupy(&mut self, node: usize) {
-        let set =
-            Operation::Set { key: Key::new(*b"k"), owner: Owner::from_bytes([2; 16]), ttl: self.params.ttl };
+        let set = Operation::Set {
+            key: Key::new(*b"k"),
+            owner: Owner::from_bytes([2; 16]),
+            ttl: self.params.ttl,
+        };
         self.nodes[node].store.execute(&set, self.now);
     }
 
     fn acquire(&mut self) -> (Event, Lease) {
-        let slowest = self.nodes.iter().map(|node| node.estimate).max_by_key(|trip| trip.timeout()).unwrap();
+        let slowest =
+            self.nodes.iter().map(|node| node.estimate).max_by_key(|trip| trip.timeout()).unwrap();
         let (params, owner) = (self.params.adapted(slowest), Owner::from_bytes([1; 16]));
-        let mut lease =
-            Lease::acquire(params, Key::new(*b"k"), owner, Asking::Set, Options::default(), self.now);
+        let mut lease = Lease::acquire(
+            params,
+            Key::new(*b"k"),
+            owner,
+            Asking::Set,
+            Options::default(),
+            self.now,
+        );
         (self.run(&mut lease), lease)
     }
 
@@ -111,7 +135,8 @@ impl Network {
                 let Link::Up(trip) = node.link else { continue };
                 let trip = Duration::from_nanos(self.draw.between(trip * 7 / 10, trip));
                 node.last_reply = node.last_reply.max(self.now.after(trip));
-                let (reply, read) = (node.store.execute(&send.operation, self.now), node.last_reply);
+                let (reply, read) =
+                    (node.store.execute(&send.operation, self.now), node.last_reply);
                 let (creates, eligibility) = (send.operation.creates(), Eligibility::COUNTS);
                 self.sent += 1;
                 self.replies.insert(
@@ -131,8 +156,11 @@ impl Network {
                 return event;
             }
             let deadline = lease.poll_timeout().expect("an open round");
-            let reply =
-                self.replies.first_entry().filter(|next| next.key().0 <= deadline).map(|next| next.remove());
+            let reply = self
+                .replies
+                .first_entry()
+                .filter(|next| next.key().0 <= deadline)
+                .map(|next| next.remove());
             self.now = self.now.max(reply.as_ref().map_or(deadline, |reply| reply.read));
             match reply {
                 Some(reply) => lease.handle_answer(reply, self.now),
@@ -181,7 +209,10 @@ fn locks_are_acquired_and_renewed_over_slow_links() {
 #[test]
 fn fixed_timeouts_fail_on_slow_links() {
     for violation in ["refused", "lost"] {
-        assert!((0..SEEDS).any(|seed| hold_a_lock(seed, |ttl| Timeouts::fixed(ttl / 50)) == Err(violation)));
+        assert!(
+            (0..SEEDS)
+                .any(|seed| hold_a_lock(seed, |ttl| Timeouts::fixed(ttl / 50)) == Err(violation))
+        );
     }
 }
 

@@ -70,11 +70,13 @@ impl World {
             runner: task.to_string(),
             utc_offset: None,
         };
-        let outages = Wait::AtMost(Duration::from_nanos(self.draw.below(self.plan.restart_delay())));
+        let outages =
+            Wait::AtMost(Duration::from_nanos(self.draw.below(self.plan.restart_delay())));
         let backoff = Backoff::new(Duration::from_nanos(4 * self.plan.latency), self.plan.backoff);
         let retries = JobRetries::new(outages, self.client_now(self.tasks[task].client), backoff);
         let job = Job::new(&self.keys[key], b"", params);
-        self.tasks[task].job = Some(Box::new(JobRun { job, retries, key, period, lock: None, next: None }));
+        self.tasks[task].job =
+            Some(Box::new(JobRun { job, retries, key, period, lock: None, next: None }));
         self.advance_job(task, Job::handle_connected);
     }
 
@@ -143,9 +145,9 @@ impl World {
         match self.run_of(task).next.take() {
             Some(Next::Retry) => self.lock_for_job(task, false),
             Some(Next::Send(Batch { calls, until, .. })) => {
-                let calls = calls
-                    .into_iter()
-                    .map(|call| (call.nodes, Operation::Auxiliary { key: call.key, request: call.request }));
+                let calls = calls.into_iter().map(|call| {
+                    (call.nodes, Operation::Auxiliary { key: call.key, request: call.request })
+                });
                 let topic = Topic::JobBatch { task, cycle: self.tasks[task].cycle, until };
                 self.broadcast(self.tasks[task].client, calls.collect(), topic);
             }
@@ -177,7 +179,8 @@ impl World {
         match failed.failure {
             _ if failed.is_final() => self.think(task),
             Failure::Contended => {
-                let owner = (self.injected_bug == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
+                let owner =
+                    (self.injected_bug == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
                 self.advance_job(task, |job, context| job.handle_lock(owner, context));
             }
             Failure::TooYoung { until } if until != Instant::FAR_FUTURE => {
@@ -206,13 +209,13 @@ impl World {
         self.features[key].insert(Feature::Job);
         self.period_of(task).starts += 1;
         let period = *self.period_of(task);
-        // The records are not promised to survive data loss together with lost messages, and the lock of a client whose
-        // clock was paused proves nothing.
+        // The records are not promised to survive data loss together with lost messages, and the
+        // lock of a client whose clock was paused proves nothing.
         let is_excused = self.fencing.has_lost_data()
             || self.probes.has_paused_a_clock
             || self.groups.may_have_lost_records;
-        let is_due =
-            !period.is_confirmed && self.plan.max_attempts.is_none_or(|limit| period.starts <= limit);
+        let is_due = !period.is_confirmed
+            && self.plan.max_attempts.is_none_or(|limit| period.starts <= limit);
         self.demand(
             Invariant::JobStartsOnlyIfDue,
             require(is_due || is_excused, || format!("starts after {period:?}")),

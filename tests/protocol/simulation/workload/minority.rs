@@ -1,8 +1,9 @@
-//! Histories in which only a minority of the nodes fails at a time, while holders renew on schedule and rivals keep
-//! trying. No renewed lock may be lost there, unless a node of its bare quorum loses its data before the holder could heal it.
+//! Histories in which only a minority of the nodes fails at a time, while holders renew on schedule
+//! and rivals keep trying. No renewed lock may be lost there, unless a node of its bare quorum
+//! loses its data before the holder could heal it.
 //!
-//! Faults begin at least a TTL apart, and each only once the nodes of the last one vote again. So the same majority works
-//! for the last half of every validity.
+//! Faults begin at least a TTL apart, and each only once the nodes of the last one vote again. So
+//! the same majority works for the last half of every validity.
 
 use redquorum::protocol::lock::lease::Event as LeaseEvent;
 use redquorum::protocol::lock::renewal::{Due, Renewal};
@@ -24,7 +25,8 @@ const RECONNECTION: u64 = 200 * MILLI;
 /// A new client dates a restart up to a second late.
 const UPTIME_RESOLUTION: u64 = 1_100 * MILLI;
 
-/// The longest time from a grant that a node has refused to the extension that heals it, on a slow clock.
+/// The longest time from a grant that a node has refused to the extension that heals it, on a slow
+/// clock.
 const FIRST_HEAL: u64 = 205 * MILLI;
 
 impl World {
@@ -35,7 +37,8 @@ impl World {
         let mut next = self.now + ttl;
         for offset in 0..self.draw.between(1, self.plan.nodes as u64 / 2) as usize {
             let server = (first + offset) % self.plan.nodes;
-            let fault = self.draw.pick(&[Fault::Crash, Fault::Amnesia, Fault::Freeze, Fault::Refuse]);
+            let fault =
+                self.draw.pick(&[Fault::Crash, Fault::Amnesia, Fault::Freeze, Fault::Refuse]);
             let duration = self.draw.between(MILLI, 3 * ttl / 2);
             note!(self, "fault: {fault:?}, s{server}, {} ms", duration / MILLI);
             self.faults += 1;
@@ -43,7 +46,8 @@ impl World {
             match fault {
                 Fault::Freeze => {
                     self.freeze(server, duration);
-                    // It then executes old sets, and is not free until those of live rivals have expired.
+                    // It then executes old sets, and is not free until those of live rivals have
+                    // expired.
                     votes += ttl;
                 }
                 Fault::Refuse => {
@@ -55,8 +59,10 @@ impl World {
                     if fault == Fault::Amnesia {
                         self.see_lost_quorums();
                     }
-                    votes =
-                        self.servers[server].down_until + RECONNECTION + UPTIME_RESOLUTION + ttl * 102 / 100;
+                    votes = self.servers[server].down_until
+                        + RECONNECTION
+                        + UPTIME_RESOLUTION
+                        + ttl * 102 / 100;
                 }
             }
             next = next.max(votes);
@@ -69,7 +75,8 @@ impl World {
         for driver in 0..self.drivers.len() {
             if self.drivers[driver].lease.end().is_none() && !self.is_healing_overdue(driver) {
                 let owner = self.drivers[driver].owner;
-                let carriers = (0..self.plan.nodes).filter(|node| self.has_lock_of(owner, *node)).count();
+                let carriers =
+                    (0..self.plan.nodes).filter(|node| self.has_lock_of(owner, *node)).count();
                 self.drivers[driver].has_lost_its_quorum |= carriers <= self.plan.nodes / 2;
             }
         }
@@ -79,7 +86,8 @@ impl World {
     fn is_healing_overdue(&self, driver: usize) -> bool {
         let holder = &self.drivers[driver];
         let round = &holder.round;
-        let granted_by = round.started + self.plan.reply_timeout.as_nanos() as u64 + self.plan.latency;
+        let granted_by =
+            round.started + self.plan.reply_timeout.as_nanos() as u64 + self.plan.latency;
         self.plan.heals_early
             && holder.task.is_some_and(|task| self.tasks[task].state == State::Holding(driver))
             && round.kind == RoundKind::Acquire
@@ -87,11 +95,12 @@ impl World {
             && self.now > granted_by + FIRST_HEAL
     }
 
-    /// A waiter that wins on the other nodes still has its queue entry. A reservation for that entry is no grant, and expires
-    /// unclaimed. It counts only if the holder has asked for it.
+    /// A waiter that wins on the other nodes still has its queue entry. A reservation for that
+    /// entry is no grant, and expires unclaimed. It counts only if the holder has asked for it.
     fn has_lock_of(&mut self, owner: usize, node: usize) -> bool {
         let OwnerWitness { key, owner: value, has_queued_as_holder, .. } = self.owners[owner];
-        let is_stray = self.queue_record(key, node).idle_vote == Some(owner) && !has_queued_as_holder;
+        let is_stray =
+            self.queue_record(key, node).idle_vote == Some(owner) && !has_queued_as_holder;
         !is_stray && self.servers[node].carries(&self.keys[key], value, self.now)
     }
 
@@ -116,7 +125,8 @@ impl World {
         }
         let ttl = holder.lease.longest_ttl();
         let is_renewed = self.injected_bug != Some(Bug::LossReleasesKeys);
-        self.tasks[task].renewal = Some(if is_renewed { renewal } else { Renewal::checks_only(ttl) });
+        self.tasks[task].renewal =
+            Some(if is_renewed { renewal } else { Renewal::checks_only(ttl) });
         self.tasks[task].holds_until = self.now + self.draw.below(4 * self.plan.restart_delay());
         self.schedule_renewal(task, driver);
     }
@@ -157,7 +167,8 @@ impl World {
     /// Checks the event that ends a lock in such a history.
     pub fn see_survival(&mut self, driver: usize, event: LeaseEvent) {
         let owner = self.drivers[driver].owner;
-        let may_be_lost = !self.plan.only_a_minority_fails || self.drivers[driver].has_lost_its_quorum;
+        let may_be_lost =
+            !self.plan.only_a_minority_fails || self.drivers[driver].has_lost_its_quorum;
         let finding = require(may_be_lost, || format!("o{owner} is lost: {event:?}"));
         self.demand(Invariant::RenewedLockSurvives, finding);
     }

@@ -1,4 +1,5 @@
-//! The primitives in a history: its keys, what its tasks ask for, and how readers and revoked locks are observed.
+//! The primitives in a history: its keys, what its tasks ask for, and how readers and revoked locks
+//! are observed.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -21,7 +22,8 @@ use crate::simulation::checks::request_invariants;
 use crate::simulation::engine::draw::Draw;
 use crate::simulation::engine::world::World;
 
-/// What the tasks of a history mostly ask for. The rest of their requests are for one or two of the same keys.
+/// What the tasks of a history mostly ask for. The rest of their requests are for one or two of the
+/// same keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Primitive {
     Lock,
@@ -35,13 +37,22 @@ pub enum Primitive {
 impl Primitive {
     pub fn draw(draw: &mut Draw, injected_bug: Option<Bug>) -> Self {
         let semaphore = Self::Semaphore(draw.pick(&[1, 2, 2, 3, 4]));
-        let any = draw.pick(&[Self::Lock, Self::Lock, Self::Lock, Self::Multi, semaphore, Self::ReadWrite]);
+        let any = draw.pick(&[
+            Self::Lock,
+            Self::Lock,
+            Self::Lock,
+            Self::Multi,
+            semaphore,
+            Self::ReadWrite,
+        ]);
         injected_bug.map_or(any, Bug::primitive)
     }
 
-    /// The keys of the history, in the order in which requests take them. A semaphore's queue comes last.
+    /// The keys of the history, in the order in which requests take them. A semaphore's queue comes
+    /// last.
     pub fn keys(self, plain: usize) -> Vec<Key> {
-        let named = |count| (0..count).map(|key| Key::new(format!("k{key}").into_bytes())).collect();
+        let named =
+            |count| (0..count).map(|key| Key::new(format!("k{key}").into_bytes())).collect();
         match self {
             Self::Lock => named(plain),
             Self::Multi => named(3),
@@ -54,7 +65,11 @@ impl Primitive {
                     .collect()
             }
             Self::ReadWrite => {
-                vec![auxiliary_key(&Key::new(*b"k"), b"", GATE_SUFFIX), Key::new(*b"k"), Key::new(*b"k0")]
+                vec![
+                    auxiliary_key(&Key::new(*b"k"), b"", GATE_SUFFIX),
+                    Key::new(*b"k"),
+                    Key::new(*b"k0"),
+                ]
             }
         }
     }
@@ -62,7 +77,9 @@ impl Primitive {
 
 /// The exclusive operation that corresponds to a reader's operation.
 pub fn exclusive_form(operation: &Operation) -> Cow<'_, Operation> {
-    let Operation::Reader { key, owner, action } = operation else { return Cow::Borrowed(operation) };
+    let Operation::Reader { key, owner, action } = operation else {
+        return Cow::Borrowed(operation);
+    };
     let (key, owner) = (key.clone(), *owner);
     Cow::Owned(match *action {
         ReaderAction::Claim { ttl, .. } => Operation::Claim { key, owner, ttl, fence: None },
@@ -71,11 +88,14 @@ pub fn exclusive_form(operation: &Operation) -> Cow<'_, Operation> {
     })
 }
 
-/// The holder of a key as it concerns `owner`: to one of its readers, a shared key is that reader's.
+/// The holder of a key as it concerns `owner`: to one of its readers, a shared key is that
+/// reader's.
 pub fn holder_for(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> Option<Holder> {
     let holder = store.holder(key, now)?;
     Some(match store.reader_ttl(key, owner, now) {
-        Some(ttl) => Holder { value: HolderValue::Owner(owner), remaining: holder.remaining.min(Some(ttl)) },
+        Some(ttl) => {
+            Holder { value: HolderValue::Owner(owner), remaining: holder.remaining.min(Some(ttl)) }
+        }
         None => holder,
     })
 }
@@ -91,7 +111,8 @@ pub fn meets_writer(store: &mut Store, operation: &Operation, gate: &Key, now: I
 }
 
 pub fn carries(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> bool {
-    holder_for(store, key, owner, now).is_some_and(|holder| holder.value == HolderValue::Owner(owner))
+    holder_for(store, key, owner, now)
+        .is_some_and(|holder| holder.value == HolderValue::Owner(owner))
 }
 
 impl World {
@@ -109,7 +130,8 @@ impl World {
         keys.start + self.draw.below(keys.len() as u64) as usize
     }
 
-    /// What a task requests next. Plain locks bypass a primitive's ordering, so calm histories do not mix them in.
+    /// What a task requests next. Plain locks bypass a primitive's ordering, so calm histories do
+    /// not mix them in.
     pub fn draw_target(&mut self) -> Target {
         let is_plain = !self.plan.calm && !self.healed && self.draw.chance(200);
         let plain = self.draw_plain_key();
@@ -128,7 +150,9 @@ impl World {
             Primitive::Semaphore(permits) => {
                 Target::Permit(Semaphore::new(b"s", permits).expect("a few permits"))
             }
-            Primitive::ReadWrite if self.draw.chance(650) => Target::Read { key: key(1), gate: key(0) },
+            Primitive::ReadWrite if self.draw.chance(650) => {
+                Target::Read { key: key(1), gate: key(0) }
+            }
             Primitive::ReadWrite => Target::Write { key: key(1), gate: key(0) },
         }
     }
@@ -141,7 +165,10 @@ impl World {
                 (Feature::Queue, holder.waiter.is_some()),
                 (Feature::MultiKey, matches!(target, Some(Target::All(_)))),
                 (Feature::Semaphore, matches!(target, Some(Target::Permit(_)))),
-                (Feature::ReadWrite, matches!(target, Some(Target::Read { .. } | Target::Write { .. }))),
+                (
+                    Feature::ReadWrite,
+                    matches!(target, Some(Target::Read { .. } | Target::Write { .. })),
+                ),
                 (Feature::Fencing, holder.lease.fencing_token().is_some()),
                 (Feature::NodeChange, self.plan.changes_nodes()),
                 (Feature::ReplicatedGroup, self.groups.has_failed_over),
@@ -159,14 +186,16 @@ impl World {
         holders.retain(|driver| {
             let holder = &self.drivers[*driver];
             let (record, now) = (&self.owners[holder.owner], self.now);
-            let end = self.clients[holder.client].clock.when(holder.valid_until.unwrap_or_default());
+            let end =
+                self.clients[holder.client].clock.when(holder.valid_until.unwrap_or_default());
             let kept = self.servers[server].keeps_until(&self.keys[record.key], record.owner, now);
             Some(holder.owner) != subject && now < end && kept.is_some_and(|kept| kept >= end)
         });
         holders
     }
 
-    /// Checks that neither a reader nor a revocation removed a key that another valid lease relies on.
+    /// Checks that neither a reader nor a revocation removed a key that another valid lease relies
+    /// on.
     pub fn see_still_protected(&mut self, server: usize, subject: Option<usize>, before: &[usize]) {
         let after = self.protected_by(server, subject);
         let finding = require(before.iter().all(|driver| after.contains(driver)), || {
@@ -177,8 +206,11 @@ impl World {
 
     /// Checks after each event that no permit stays free while a task waits for one.
     pub fn see_free_permits(&mut self) {
-        let (Primitive::Semaphore(permits), true) = (self.plan.primitive, self.plan.calm) else { return };
-        let waits = self.tasks.iter().any(|task| task.state == State::Acquiring && task.acquiring.waits);
+        let (Primitive::Semaphore(permits), true) = (self.plan.primitive, self.plan.calm) else {
+            return;
+        };
+        let waits =
+            self.tasks.iter().any(|task| task.state == State::Acquiring && task.acquiring.waits);
         let idle_since = self.permit_idle_since.filter(|(_, grants)| *grants == self.grants());
         if let Some((since, _)) = idle_since {
             let latency = self.plan.latency * if self.healed { 4 } else { 1 };

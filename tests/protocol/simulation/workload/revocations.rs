@@ -12,10 +12,14 @@ use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
 
 impl World {
-    /// Begins to revoke the lock that was acquired last on some key. It may have ended, or be in transfer.
+    /// Begins to revoke the lock that was acquired last on some key. It may have ended, or be in
+    /// transfer.
     pub fn revoke(&mut self, client: usize) {
         let owners: Vec<_> = self.last_holders.iter().flatten().copied().collect();
-        if owners.is_empty() || self.clients[client].dead || self.clients[client].paused_until > self.now {
+        if owners.is_empty()
+            || self.clients[client].dead
+            || self.clients[client].paused_until > self.now
+        {
             return;
         }
         let owner = self.draw.pick(&owners);
@@ -24,7 +28,9 @@ impl World {
 
     pub fn revoke_inspected(&mut self, client: usize, owner: usize, replies: &[Reply]) {
         let record = &self.owners[owner];
-        if let Ok(value) = revocation::target(self.plan.quorums[client], replies, &record.owner.whole()) {
+        if let Ok(value) =
+            revocation::target(self.plan.quorums[client], replies, &record.owner.whole())
+        {
             let mut nodes = self.plan.quorums[client].all();
             if self.injected_bug == Some(Bug::OneTombstoneSuffices) {
                 nodes = nodes.take(1).collect();
@@ -52,7 +58,8 @@ impl World {
         }
     }
 
-    /// Checks a confirmed extension or resume: none that begins after a confirmed revocation succeeds.
+    /// Checks a confirmed extension or resume: none that begins after a confirmed revocation
+    /// succeeds.
     pub fn see_not_revoked(&mut self, driver: usize) {
         let holder = &self.drivers[driver];
         let revoked = self.owners[holder.owner].revoked;

@@ -1,7 +1,9 @@
-//! The work of users: acquire, hold, extend, release, and give up at any moment. After the last fault, each must get
-//! its lock.
+//! The work of users: acquire, hold, extend, release, and give up at any moment. After the last
+//! fault, each must get its lock.
 
-use redquorum::protocol::lock::lease::{Event as LeaseEvent, NotExtended, Released, TransferHealing};
+use redquorum::protocol::lock::lease::{
+    Event as LeaseEvent, NotExtended, Released, TransferHealing,
+};
 use redquorum::protocol::lock::renewal::{Due, Renewal};
 use redquorum::protocol::request::{Retries, Target};
 
@@ -72,7 +74,8 @@ pub struct Task {
     alarm: u32,
     /// Whether it has acquired and released a lock after the last fault.
     pub has_acquired: bool,
-    /// For injected bugs: the owner of the last attempt, and whether the request is learning of a failed claim.
+    /// For injected bugs: the owner of the last attempt, and whether the request is learning of a
+    /// failed claim.
     pub last_owner: Option<usize>,
     pub handles_failed_claim: bool,
 }
@@ -105,7 +108,9 @@ impl World {
             State::Acquiring => self.drop_request(task),
             State::Holding(driver) => self.act_as_holder(task, driver),
             State::Transferring { driver, deadline } => self.transfer(task, driver, deadline),
-            State::HealingForTransfer { driver, healing } => self.heal_for_transfer(task, driver, healing),
+            State::HealingForTransfer { driver, healing } => {
+                self.heal_for_transfer(task, driver, healing)
+            }
             State::Resuming(driver) => self.drop_guard(driver),
             State::RunningJob => self.job_timer(task),
             State::Releasing { driver, .. } => {
@@ -132,7 +137,9 @@ impl World {
     }
 
     fn drop_others(&mut self, task: usize) {
-        std::mem::take(&mut self.tasks[task].others).into_iter().for_each(|driver| self.drop_driver(driver));
+        std::mem::take(&mut self.tasks[task].others)
+            .into_iter()
+            .for_each(|driver| self.drop_driver(driver));
     }
 
     /// An event of a lease reaches its task.
@@ -180,7 +187,8 @@ impl World {
         }
     }
 
-    /// The holder was told of a loss. It may keep its guard, and work until any deadline that it has seen.
+    /// The holder was told of a loss. It may keep its guard, and work until any deadline that it
+    /// has seen.
     fn work_after_loss(&mut self, task: usize, driver: usize) {
         self.counters.add(Seen::WorkedAfterLoss);
         self.lost_early.push(driver);
@@ -190,8 +198,10 @@ impl World {
         }
         let actor = &mut self.tasks[task];
         (actor.extensions_left, actor.extension, actor.renewal) = (0, None, None);
-        let until =
-            self.client_when(self.tasks[task].client, self.drivers[driver].shown_until.unwrap_or_default());
+        let until = self.client_when(
+            self.tasks[task].client,
+            self.drivers[driver].shown_until.unwrap_or_default(),
+        );
         let work = until.saturating_sub(self.now) / self.draw.pick(&[1, 1, 10]);
         self.tasks[task].holds_until = self.now + work;
         self.wake_after(task, work);
@@ -202,14 +212,21 @@ impl World {
         let driver = leases.pop().expect("a lease");
         self.counters.add(Seen::Granted);
         let Driver { ref round, client, .. } = self.drivers[driver];
-        let readers =
-            self.holders.iter().filter(|holder| self.owners[self.drivers[**holder].owner].is_reader);
+        let readers = self
+            .holders
+            .iter()
+            .filter(|holder| self.owners[self.drivers[**holder].owner].is_reader);
         let seen = [
-            (Seen::HeldWithSilentNode, !(self.plan.quorums[client].all() - round.answered).is_empty()),
+            (
+                Seen::HeldWithSilentNode,
+                !(self.plan.quorums[client].all() - round.answered).is_empty(),
+            ),
             (Seen::SeveralKeysHeld, !leases.is_empty()),
             (Seen::TwoReaders, readers.count() > 1),
         ];
-        seen.into_iter().filter(|(_, happened)| *happened).for_each(|(seen, _)| self.counters.add(seen));
+        seen.into_iter()
+            .filter(|(_, happened)| *happened)
+            .for_each(|(seen, _)| self.counters.add(seen));
         // The other leases are not extended, and a lock that expires disturbs the order.
         let may_extend = !self.healed && (leases.is_empty() || !self.plan.calm);
         let renews = self.draw.chance(300) && (may_extend || self.healed);
@@ -219,7 +236,8 @@ impl World {
         let actor = &mut self.tasks[task];
         actor.extension = None;
         actor.renewal = renews.then_some(renewal);
-        (actor.state, actor.others, actor.extensions_left) = (State::Holding(driver), leases, extensions);
+        (actor.state, actor.others, actor.extensions_left) =
+            (State::Holding(driver), leases, extensions);
         if self.plan.only_a_minority_fails && !self.healed {
             return self.hold_renewed(task, driver);
         }
@@ -236,7 +254,8 @@ impl World {
         }
     }
 
-    /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder is about to release.
+    /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder
+    /// is about to release.
     fn plan_renewal(&mut self, task: usize, driver: usize, event: LeaseEvent) {
         let (random, now) = (self.draw.next() as u32, self.client_now(self.tasks[task].client));
         let Driver { lease, view, .. } = &self.drivers[driver];
@@ -262,11 +281,12 @@ impl World {
         holder.loss_reported |= holder.view.expire_by(deadline).is_some();
     }
 
-    /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or
-    /// beyond.
+    /// The time until the holder does something again. It is mostly short, and at times up to the
+    /// end of validity or beyond.
     pub fn hold_time(&mut self, task: usize, driver: usize) -> u64 {
         let holder = &self.drivers[driver];
-        let until = holder.valid_until.map_or(self.now, |until| self.client_when(holder.client, until));
+        let until =
+            holder.valid_until.map_or(self.now, |until| self.client_when(holder.client, until));
         let left = until.saturating_sub(self.now);
         let round_trip = 2 * self.plan.latency;
         if let (Some(renewal), false) = (self.tasks[task].renewal, self.healed)
@@ -283,7 +303,8 @@ impl World {
             _ if self.healed => self.draw.below(round_trip),
             0..68 => self.draw.below(2 * round_trip),
             68..80 if !self.plan.calm => self.draw.below(left + 1),
-            // A holder that lets its lock expire counts as hung. So no holder does that while the order is checked.
+            // A holder that lets its lock expire counts as hung. So no holder does that while the
+            // order is checked.
             _ if self.plan.calm => self.draw.below(left / 2 + 1),
             80..91 => left.saturating_sub(self.draw.below(round_trip)),
             _ => left + self.draw.below(left + 1),
@@ -300,16 +321,22 @@ impl World {
         if !valid && self.clients[holder.client].paused_until == self.now {
             self.counters.add(Seen::PausedBeyondValidity);
         }
-        if let Some(extension) = self.tasks[task].extension.take().filter(|extension| extension.has_failed) {
+        if let Some(extension) =
+            self.tasks[task].extension.take().filter(|extension| extension.has_failed)
+        {
             return self.retry_extension(task, driver, extension);
         }
         if self.tasks[task].extensions_left > 0 {
             self.tasks[task].extensions_left -= 1;
             return self.extend(task, driver);
         }
-        let is_plain =
-            matches!(self.tasks[task].acquiring.target, Some(Target::Lock(_))) || holder.parts.is_some();
-        if is_plain && !self.healed && !holder.loss_reported && self.draw.happens(self.plan.transfers) {
+        let is_plain = matches!(self.tasks[task].acquiring.target, Some(Target::Lock(_)))
+            || holder.parts.is_some();
+        if is_plain
+            && !self.healed
+            && !holder.loss_reported
+            && self.draw.happens(self.plan.transfers)
+        {
             return self.prepare_transfer(task, driver);
         }
         if self.draw.chance(250) && !self.healed {
@@ -323,7 +350,8 @@ impl World {
 
     pub fn release(&mut self, task: usize, driver: usize) {
         note!(self, "task {task} releases o{}", self.drivers[driver].owner);
-        let was_valid = self.drivers[driver].valid_until > Some(self.client_now(self.tasks[task].client));
+        let was_valid =
+            self.drivers[driver].valid_until > Some(self.client_now(self.tasks[task].client));
         self.tasks[task].state = State::Releasing { driver, was_valid };
         self.note_queues(driver);
         let now = self.lease_now(driver);
@@ -348,9 +376,17 @@ impl World {
 
     fn extend(&mut self, task: usize, driver: usize) {
         let ttl = self.draw.pick(&self.plan.ttls);
-        let ttl = self.tasks[task].renewal.map_or(ttl, |_| self.drivers[driver].lease.longest_ttl());
-        note!(self, "task {task} extends o{} by {} ms", self.drivers[driver].owner, ttl.as_millis());
-        if self.drivers[driver].round.kind == RoundKind::Extend && !self.drivers[driver].round.decided {
+        let ttl =
+            self.tasks[task].renewal.map_or(ttl, |_| self.drivers[driver].lease.longest_ttl());
+        note!(
+            self,
+            "task {task} extends o{} by {} ms",
+            self.drivers[driver].owner,
+            ttl.as_millis()
+        );
+        if self.drivers[driver].round.kind == RoundKind::Extend
+            && !self.drivers[driver].round.decided
+        {
             self.counters.add(Seen::ExtensionReplaced);
         }
         let record = &mut self.owners[self.drivers[driver].owner];

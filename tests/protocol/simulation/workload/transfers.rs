@@ -1,4 +1,5 @@
-//! A holder turns its lock into parts, and a task of any client resumes it, as `into_parts` and `resume` do.
+//! A holder turns its lock into parts, and a task of any client resumes it, as `into_parts` and
+//! `resume` do.
 
 use redquorum::protocol::lock::fencing::FencingToken;
 use redquorum::protocol::lock::lease::{
@@ -40,7 +41,11 @@ impl World {
             return self.make_portable(task, driver);
         }
         let now = self.lease_now(driver);
-        self.heal_for_transfer(task, driver, TransferHealing::new(&self.drivers[driver].lease, now));
+        self.heal_for_transfer(
+            task,
+            driver,
+            TransferHealing::new(&self.drivers[driver].lease, now),
+        );
     }
 
     /// Takes a step, and polls for the replies.
@@ -66,7 +71,8 @@ impl World {
         self.drain(driver);
     }
 
-    /// Tries to make the lease portable: removes its queue entry, and waits for the replies to its writes.
+    /// Tries to make the lease portable: removes its queue entry, and waits for the replies to its
+    /// writes.
     fn make_portable(&mut self, task: usize, driver: usize) {
         let timeout = self.plan.reply_timeout.as_nanos() as u64;
         self.tasks[task].state = State::Transferring { driver, deadline: self.now + timeout };
@@ -76,7 +82,8 @@ impl World {
         if nodes.is_empty() {
             return self.wake_after(task, 0);
         }
-        let request = Auxiliary::LeaveQueue { owner: lease.owner(), client: self.clients[client].id };
+        let request =
+            Auxiliary::LeaveQueue { owner: lease.owner(), client: self.clients[client].id };
         let operation = Operation::Auxiliary { key: lease.key().clone(), request };
         self.broadcast(client, vec![(nodes, operation)], Topic::QueueEntry(driver));
         self.wake_after(task, 2 * timeout);
@@ -84,7 +91,8 @@ impl World {
 
     pub fn left_queue(&mut self, driver: usize, replies: &[Reply]) {
         let Some(task) = self.drivers[driver].task else { return };
-        if !matches!(self.tasks[task].state, State::Transferring { driver: own, .. } if own == driver) {
+        if !matches!(self.tasks[task].state, State::Transferring { driver: own, .. } if own == driver)
+        {
             return;
         }
         if replies.iter().any(Reply::is_granted) {
@@ -100,14 +108,16 @@ impl World {
         if !lease.is_answered() && self.now < deadline {
             return self.wake_after(task, self.plan.latency.min(deadline - self.now));
         }
-        let validity = lease.validity().filter(|validity| validity.holds_at(self.client_now(client)));
+        let validity =
+            lease.validity().filter(|validity| validity.holds_at(self.client_now(client)));
         let Some(validity) = validity.filter(|_| !self.is_excused(client)) else {
             return self.drop_guard(driver);
         };
         let parts = Parts {
             owner,
             longest_ttl: lease.longest_ttl(),
-            is_portable: lease.is_portable() || self.injected_bug == Some(Bug::WritesInFlightIgnored),
+            is_portable: lease.is_portable()
+                || self.injected_bug == Some(Bug::WritesInFlightIgnored),
             may_be_rewritten: lease.may_be_rewritten(),
             has_uncounted_key: lease.has_uncounted_key(),
             token: lease.fencing_token(),
@@ -131,13 +141,17 @@ impl World {
 
     /// Gives the parts to an idle task, mostly soon. They are lost if there is none.
     fn send_parts(&mut self, parts: Parts) {
-        let is_idle =
-            |task: &usize| self.tasks[*task].state == State::Thinking && self.tasks[*task].parts.is_none();
+        let is_idle = |task: &usize| {
+            self.tasks[*task].state == State::Thinking && self.tasks[*task].parts.is_none()
+        };
         let idle: Vec<_> = (0..self.tasks.len()).filter(is_idle).collect();
         if !idle.is_empty() && !self.healed {
             let task = self.draw.pick(&idle);
-            let longest =
-                if self.draw.chance(800) { 4 * self.plan.latency } else { self.plan.restart_delay() };
+            let longest = if self.draw.chance(800) {
+                4 * self.plan.latency
+            } else {
+                self.plan.restart_delay()
+            };
             let delay = self.draw.below(longest);
             self.tasks[task].parts = Some(parts);
             self.wake_after(task, delay);
@@ -145,7 +159,15 @@ impl World {
     }
 
     pub fn resume(&mut self, task: usize, parts: Parts) {
-        let Parts { owner, longest_ttl, is_portable, may_be_rewritten, has_uncounted_key, token, .. } = parts;
+        let Parts {
+            owner,
+            longest_ttl,
+            is_portable,
+            may_be_rewritten,
+            has_uncounted_key,
+            token,
+            ..
+        } = parts;
         let client = self.tasks[task].client;
         let now = self.client_now(client);
         let before = match self.draw.chance(500) {
@@ -172,8 +194,14 @@ impl World {
             has_uncounted_key,
         };
         let params = self.plan.params(client, ttl);
-        let lease =
-            Lease::resume(params, self.keys[key].clone(), self.owners[owner].owner, resumed, options, now);
+        let lease = Lease::resume(
+            params,
+            self.keys[key].clone(),
+            self.owners[owner].owner,
+            resumed,
+            options,
+            now,
+        );
         self.witness_resume(client, parts, ttl);
         let driver = self.drivers.len();
         let mut holder = Driver::new(lease, client, task, owner, ttl.as_millis(), self.now);
@@ -203,7 +231,11 @@ impl World {
     pub fn resume_ended(&mut self, task: usize, driver: usize, event: LeaseEvent) {
         match (event, self.drivers[driver].parts) {
             (LeaseEvent::Held(_), Some(parts)) => {
-                self.counters.add(if parts.is_portable { Seen::Resumed } else { Seen::ResumedInDoubt });
+                self.counters.add(if parts.is_portable {
+                    Seen::Resumed
+                } else {
+                    Seen::ResumedInDoubt
+                });
                 self.features[self.owners[parts.owner].key].insert(Feature::Transfer);
                 self.begin_to_hold(task, vec![driver]);
             }
@@ -211,7 +243,10 @@ impl World {
                 self.counters.add(Seen::ResumeUnconfirmed);
                 self.leave_to_ttl(driver);
                 // It may have extended keys, by a TTL that the next holder does not know.
-                self.owners[parts.owner].nodes.iter_mut().for_each(|node| node.effective_late = true);
+                self.owners[parts.owner]
+                    .nodes
+                    .iter_mut()
+                    .for_each(|node| node.effective_late = true);
                 self.forget_lease(task);
                 if self.draw.chance(700) {
                     self.send_parts(parts);
@@ -224,14 +259,16 @@ impl World {
         }
     }
 
-    /// Checks that nobody else has held a resumed lock's key since its acquire. Call it when the lease becomes valid: a client
-    /// that is paused before it reads the event gets a guard that has expired.
+    /// Checks that nobody else has held a resumed lock's key since its acquire. Call it when the
+    /// lease becomes valid: a client that is paused before it reads the event gets a guard that has
+    /// expired.
     pub fn see_continuity(&mut self, driver: usize) {
         let Driver { owner, client, .. } = self.drivers[driver];
         let last = self.last_holders[self.owners[owner].key];
-        let finding = require(last == self.owners[owner].holder_at_grant || self.is_excused(client), || {
-            format!("o{owner} is resumed, and o{last:?} held the lock in between")
-        });
+        let finding =
+            require(last == self.owners[owner].holder_at_grant || self.is_excused(client), || {
+                format!("o{owner} is resumed, and o{last:?} held the lock in between")
+            });
         self.demand(Invariant::TransferIsContinuous, finding);
     }
 }

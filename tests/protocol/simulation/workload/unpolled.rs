@@ -1,5 +1,5 @@
-//! Waiters whose future is kept and not polled: for some time, as in a `select!` whose other arm is busy, or never
-//! again.
+//! Waiters whose future is kept and not polled: for some time, as in a `select!` whose other arm is
+//! busy, or never again.
 //!
 //! Their messages wait in their mailboxes. Their client's other waiters must still make progress.
 
@@ -28,7 +28,10 @@ impl World {
     pub fn stop_polling(&mut self) {
         let waits = |number: &usize| {
             let waiter = &self.waiters[*number];
-            !waiter.over && waiter.claim.is_none() && waiter.owner.is_some() && !self.is_unpolled(*number)
+            !waiter.over
+                && waiter.claim.is_none()
+                && waiter.owner.is_some()
+                && !self.is_unpolled(*number)
         };
         let waiting: Vec<usize> = (0..self.waiters.len()).filter(waits).collect();
         // Where others of the same client wait for the same key, it matters most.
@@ -54,8 +57,8 @@ impl World {
         self.schedule(self.now + pause, Event::RequestTimer(self.waiters[number].task));
     }
 
-    /// The future is leaked: never polled again and never dropped. Its client keeps running, so the queue treats it as
-    /// live.
+    /// The future is leaked: never polled again and never dropped. Its client keeps running, so the
+    /// queue treats it as live.
     fn leak(&mut self, number: usize) {
         note!(self, "w{number} is never polled again");
         self.counters.add(Seen::Leaked);

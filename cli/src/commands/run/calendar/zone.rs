@@ -8,13 +8,14 @@ use crate::exit::Failure;
 pub fn parse_zone(name: &str) -> Result<TimeZone, String> {
     let zone = utc(name).or_else(|| TimeZone::get(name).ok().filter(|zone| !zone.is_unknown()));
     zone.ok_or_else(|| {
-        "unknown time zone: expected a name such as Europe/Berlin or UTC; any but UTC needs the time zone database (tzdata)"
+        "unknown time zone: expected a name such as Europe/Berlin or UTC; any but UTC needs the \
+         time zone database (tzdata)"
             .to_owned()
     })
 }
 
-/// The host's time zone, or UTC if none is configured. Fails if `TZ` names an unknown zone, since falling back to UTC
-/// would give other periods than on other hosts.
+/// The host's time zone, or UTC if none is configured. Fails if `TZ` names an unknown zone, since
+/// falling back to UTC would give other periods than on other hosts.
 pub fn local_zone() -> Result<TimeZone, Failure> {
     match (TimeZone::try_system(), std::env::var_os("TZ")) {
         (Ok(zone), _) => Ok(zone),

@@ -12,11 +12,12 @@ use crate::output::metrics::Metrics;
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Writes the outcome of the run to `path`. Gives up after [`WRITE_TIMEOUT`], so that a hung disk cannot
-/// block the exit.
+/// Writes the outcome of the run to `path`. Gives up after [`WRITE_TIMEOUT`], so that a hung disk
+/// cannot block the exit.
 pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, took: Duration) {
     let code = result.as_ref().map_or_else(|failure| failure.code, |code| *code);
-    // The failure's kind decides, because the command or `--held-code` may produce the same exit code as a lost lock.
+    // The failure's kind decides, because the command or `--held-code` may produce the same exit
+    // code as a lost lock.
     let is_lost = result.as_ref().is_err_and(|failure| failure.kind.code() == exit::LOST);
     let waited = job.waited.get();
     let labels = [("key", job.args.key.clone())];

@@ -20,13 +20,16 @@ impl Job<'_> {
             let first = permits.held.first().map(|permit| &permit.lock);
             let state = first.map_or(State::Unknown, LockView::state).name();
             let holder = first.and_then(LockView::value).map(str::to_owned);
-            let text =
-                format!("waiting for a permit of \"{}\": {}{obstacle}", self.args.key, permits.summary());
+            let text = format!(
+                "waiting for a permit of \"{}\": {}{obstacle}",
+                self.args.key,
+                permits.summary()
+            );
             return self.event(waiting_event(state, holder, permits.waiters()), &text);
         }
         let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
-        // With several keys, this process may already hold some of them. The key that it is waiting for is the one with
-        // a non-empty queue.
+        // With several keys, this process may already hold some of them. The key that it is waiting
+        // for is the one with a non-empty queue.
         let views = self.args.keys().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
         let Some((key, found)) =
             views.max_by_key(|(_, view)| (view.waiters().seen > 0, view.state() != State::Free))
@@ -38,7 +41,8 @@ impl Job<'_> {
         let text = match found.details().metadata == Some(self.args.identity()) {
             true if self.period.is_some() => {
                 format!(
-                    "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is slow or missing"
+                    "job \"{key}\" has the lock, and is waiting for its start to be recorded: a \
+                     node or replica is slow or missing"
                 )
             }
             _ => format!("waiting for lock \"{key}\": {}{obstacle}", found.situation()),
@@ -46,8 +50,8 @@ impl Job<'_> {
         self.event(waiting_event(state, holder, found.waiters()), &text);
     }
 
-    /// Warns the holder of a permit if its name is also held as a plain lock. The reverse check is left to `status`,
-    /// because it would cost every run a cache miss for each possible slot.
+    /// Warns the holder of a permit if its name is also held as a plain lock. The reverse check is
+    /// left to `status`, because it would cost every run a cache miss for each possible slot.
     pub async fn warn_of_namesake(&self, redlock: &Redlock) {
         let key = &self.args.key;
         if self.args.permits.is_none() || (self.args.quiet && !self.output.json) {
@@ -63,7 +67,8 @@ fn waiting_event(state: &'static str, holder: Option<String>, waiters: Waiters) 
     Event::Waiting { state, holder, waiting: waiters.seen, may_miss_waiters: waiters.may_be_more }
 }
 
-/// A clause on why running nodes grant nothing, which the lock's own state does not show. Empty if there is no such cause.
+/// A clause on why running nodes grant nothing, which the lock's own state does not show. Empty if
+/// there is no such cause.
 fn obstacle(redlock: &Redlock) -> String {
     if redlock.has_quorum() {
         return String::new();

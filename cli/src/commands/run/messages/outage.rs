@@ -1,4 +1,5 @@
-//! The warning of a `run` that waits without a quorum. Otherwise a standby that can never take over would look healthy.
+//! The warning of a `run` that waits without a quorum. Otherwise a standby that can never take over
+//! would look healthy.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -41,7 +42,8 @@ impl Job<'_> {
     }
 }
 
-/// Each failed node with its cause, if there is no quorum. A restart delay alone is no outage, because it ends by itself.
+/// Each failed node with its cause, if there is no quorum. A restart delay alone is no outage,
+/// because it ends by itself.
 fn outage(redlock: &Redlock) -> Option<String> {
     if redlock.has_quorum() {
         return None;

@@ -1,5 +1,5 @@
-//! When to send the stop signal and SIGKILL to a command whose lock is expiring. Pure arithmetic on the boot
-//! clock.
+//! When to send the stop signal and SIGKILL to a command whose lock is expiring. Pure arithmetic on
+//! the boot clock.
 
 use std::time::Duration;
 
@@ -20,10 +20,12 @@ pub fn now() -> Moment {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// The minimum time between SIGKILL and the lock's expiry. A busy kernel may need this long to terminate a process.
+/// The minimum time between SIGKILL and the lock's expiry. A busy kernel may need this long to
+/// terminate a process.
 const MIN_MARGIN: Duration = Duration::from_millis(50);
 
-/// The shortest TTL that `run` accepts. It is twice [`MIN_MARGIN`], which leaves half of the TTL for extensions.
+/// The shortest TTL that `run` accepts. It is twice [`MIN_MARGIN`], which leaves half of the TTL
+/// for extensions.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// The lead times, before the lock expires, at which the command is signalled and killed.
@@ -31,33 +33,38 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 pub struct Deadlines {
     /// How long before the lock's expiry the stop signal is sent. Never less than `margin`.
     pub grace: Duration,
-    /// The time between the stop signal and SIGKILL when `--max-hold` is reached. The lock is still held then, so
-    /// `margin` is not subtracted.
+    /// The time between the stop signal and SIGKILL when `--max-hold` is reached. The lock is still
+    /// held then, so `margin` is not subtracted.
     max_hold_grace: Duration,
-    /// How long before the lock's expiry SIGKILL is sent. A busy kernel needs milliseconds to terminate a process, and
-    /// longer for a large one.
+    /// How long before the lock's expiry SIGKILL is sent. A busy kernel needs milliseconds to
+    /// terminate a process, and longer for a large one.
     pub margin: Duration,
 }
 
 impl Deadlines {
     /// Fails if the TTL is too short to kill a command in time, or if `grace` exceeds half of it.
     ///
-    /// The default grace is a quarter of the TTL. Renewal starts after a third of the TTL and retries every
-    /// thirtieth, so about a dozen extensions have failed by the time of the stop signal.
+    /// The default grace is a quarter of the TTL. Renewal starts after a third of the TTL and
+    /// retries every thirtieth, so about a dozen extensions have failed by the time of the stop
+    /// signal.
     pub fn new(ttl: Duration, grace: Option<Duration>) -> Result<Self, Failure> {
         if ttl < MIN_TTL {
             return Err(Failure::usage(format!(
-                "a TTL of {ttl:?} is too short: a command that has to be killed needs {MIN_MARGIN:?} to end"
+                "a TTL of {ttl:?} is too short: a command that has to be killed needs \
+                 {MIN_MARGIN:?} to end"
             ))
             .next(format!("use a TTL of {MIN_TTL:?} or more; {RAISE_TTL}")));
         }
         // There must be time for retries between the first extension and the stop signal.
         if let Some(grace) = grace.filter(|grace| *grace > ttl / 2) {
             return Err(Failure::usage(format!(
-                "a grace of {grace:?} is more than half of the TTL of {ttl:?}: a single extension that fails would stop the \
-                 command"
+                "a grace of {grace:?} is more than half of the TTL of {ttl:?}: a single extension \
+                 that fails would stop the command"
             ))
-            .next(format!("use a shorter grace, or a TTL of {:?} or more; {RAISE_TTL}", 2 * grace)));
+            .next(format!(
+                "use a shorter grace, or a TTL of {:?} or more; {RAISE_TTL}",
+                2 * grace
+            )));
         }
         let margin = (ttl / 10).clamp(MIN_MARGIN, Duration::from_millis(500));
         let max_hold_grace = grace.unwrap_or(ttl / 4);
@@ -74,13 +81,14 @@ impl Deadlines {
         self.grace - self.margin
     }
 
-    /// When to send SIGKILL after a stop signal at `signalled_at`: at the end of the grace period, but at
-    /// least `margin` before expiry.
+    /// When to send SIGKILL after a stop signal at `signalled_at`: at the end of the grace period,
+    /// but at least `margin` before expiry.
     pub fn kill_at(&self, signalled_at: Moment, valid_until: Moment) -> Moment {
         (signalled_at + self.time_to_kill()).min(valid_until.saturating_sub(self.margin))
     }
 
-    /// Like [`Self::kill_at`], for a command that reached `--max-hold` while the lock is still held.
+    /// Like [`Self::kill_at`], for a command that reached `--max-hold` while the lock is still
+    /// held.
     pub fn kill_after_max_hold_at(&self, signalled_at: Moment, valid_until: Moment) -> Moment {
         (signalled_at + self.max_hold_grace).min(valid_until.saturating_sub(self.margin))
     }
@@ -133,8 +141,8 @@ mod tests {
         assert!(failover_ends < Deadlines::new(ttl.duration(), None).unwrap().stop_at(valid_until));
     }
 
-    /// If the stop signal comes early, for example because the key was deleted, SIGKILL follows after the grace period
-    /// and not at the lock's expiry.
+    /// If the stop signal comes early, for example because the key was deleted, SIGKILL follows
+    /// after the grace period and not at the lock's expiry.
     #[test]
     fn an_early_stop_signal_advances_the_sigkill_deadline() {
         let deadlines = Deadlines::new(ms(10_000), Some(ms(2_000))).unwrap();
@@ -149,7 +157,10 @@ mod tests {
         assert!(failure.what.contains("600ms") && failure.what.contains("1s"), "{failure:?}");
         for grace in [None, Some(Duration::ZERO), Some(ms(60))] {
             let failure = Deadlines::new(ms(99), grace).unwrap_err();
-            assert!(failure.what.contains("a TTL of 99ms") && !failure.what.contains("grace"), "{failure:?}");
+            assert!(
+                failure.what.contains("a TTL of 99ms") && !failure.what.contains("grace"),
+                "{failure:?}"
+            );
         }
     }
 }

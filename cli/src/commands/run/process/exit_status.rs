@@ -21,15 +21,18 @@ impl Ended {
         }
     }
 
-    /// Whether the command has died of a signal that was no request to stop. A shell that ran it shows that only in its exit
-    /// code. Programs choose some of those codes themselves, so only those of a kill or a fault count.
+    /// Whether the command has died of a signal that was no request to stop. A shell that ran it
+    /// shows that only in its exit code. Programs choose some of those codes themselves, so only
+    /// those of a kill or a fault count.
     pub fn is_crash(self) -> bool {
         use Signal::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV};
         match self {
             Self::Code(_) => [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV]
                 .iter()
                 .any(|signal| Self::Signal(*signal as i32).code() == self.code()),
-            Self::Signal(_) => !self.signal().is_some_and(|signal| TERMINATION_SIGNALS.contains(&signal)),
+            Self::Signal(_) => {
+                !self.signal().is_some_and(|signal| TERMINATION_SIGNALS.contains(&signal))
+            }
         }
     }
 

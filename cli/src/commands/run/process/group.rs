@@ -1,11 +1,12 @@
 //! The command's process group: starting it, signalling it and killing all of its processes.
 //!
-//! On Linux `run` becomes a *subreaper* and adopts the command's orphans, so it can also find and kill
-//! processes that left the group, such as daemons. On other systems it reaches only the group.
+//! On Linux `run` becomes a *subreaper* and adopts the command's orphans, so it can also find and
+//! kill processes that left the group, such as daemons. On other systems it reaches only the group.
 //!
-//! Not every child of `run` belongs to the command: a shell that `exec`s it passes on its own children, and
-//! PID 1 of a container inherits every orphan. The command's processes are then identified by a marker in
-//! their environment or, if they have overwritten their environment, by their start time.
+//! Not every child of `run` belongs to the command: a shell that `exec`s it passes on its own
+//! children, and PID 1 of a container inherits every orphan. The command's processes are then
+//! identified by a marker in their environment or, if they have overwritten their environment, by
+//! their start time.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -25,7 +26,8 @@ use crate::config::RUN_MARKER;
 use crate::exit::Failure;
 use crate::signals::startup::signal_set;
 
-/// How long to wait for killed processes to exit. A process in uninterruptible sleep can outlast SIGKILL.
+/// How long to wait for killed processes to exit. A process in uninterruptible sleep can outlast
+/// SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A state change of the group leader, as reported by `wait`.
@@ -38,15 +40,17 @@ pub enum Change {
 /// The command and all of its descendants.
 pub struct ProcessGroup {
     leader: Pid,
-    /// The start time of the group leader, to detect PID reuse. `None` once the leader has been reaped, because any
-    /// process with its PID is then unrelated.
+    /// The start time of the group leader, to detect PID reuse. `None` once the leader has been
+    /// reaped, because any process with its PID is then unrelated.
     pub leader_start: Option<u64>,
-    /// The leader's start time, retained after it has been reaped. Older processes cannot be its descendants.
+    /// The leader's start time, retained after it has been reaped. Older processes cannot be its
+    /// descendants.
     command_start: Option<u64>,
-    /// Set permanently once the group has no processes left, because its ID may be reused from then on.
+    /// Set permanently once the group has no processes left, because its ID may be reused from then
+    /// on.
     is_empty: Cell<bool>,
-    /// The marker in the environment of the command's processes. It is set only if `run` may also have unrelated
-    /// children, and distinguishes the two.
+    /// The marker in the environment of the command's processes. It is set only if `run` may also
+    /// have unrelated children, and distinguishes the two.
     mark: Option<String>,
     /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
@@ -58,7 +62,8 @@ pub struct ProcessGroup {
     pub ended: Option<Ended>,
 }
 
-/// Makes this process adopt its orphaned descendants. Returns false if the system does not support that.
+/// Makes this process adopt its orphaned descendants. Returns false if the system does not support
+/// that.
 fn become_subreaper() -> bool {
     #[cfg(target_os = "linux")]
     return rustix::process::set_child_subreaper(Some(rustix::process::getpid())).is_ok();
@@ -67,7 +72,8 @@ fn become_subreaper() -> bool {
 }
 
 impl ProcessGroup {
-    /// Spawns the launcher in a new process group. The command itself starts with [`Launch::begin`].
+    /// Spawns the launcher in a new process group. The command itself starts with
+    /// [`Launch::begin`].
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
@@ -120,7 +126,8 @@ impl ProcessGroup {
         }
     }
 
-    /// Sends a signal to the command's own process, unless it has been reaped and its PID may have been reused.
+    /// Sends a signal to the command's own process, unless it has been reaped and its PID may have
+    /// been reused.
     pub fn signal_leader(&self, signal: Signal) {
         if self.ended.is_none() {
             let _ = kill(self.leader, signal);
@@ -129,10 +136,12 @@ impl ProcessGroup {
 
     /// Whether the group has no processes left.
     ///
-    /// This is checked as soon as the leader is reaped, and the result is latched. Otherwise an unrelated
-    /// process could reuse the PID, exit, and leave behind a group with the same ID.
+    /// This is checked as soon as the leader is reaped, and the result is latched. Otherwise an
+    /// unrelated process could reuse the PID, exit, and leave behind a group with the same ID.
     pub fn is_empty(&self) -> bool {
-        if killpg(self.leader, None) == Err(Errno::ESRCH) || is_pid_reused(self.leader, self.leader_start) {
+        if killpg(self.leader, None) == Err(Errno::ESRCH)
+            || is_pid_reused(self.leader, self.leader_start)
+        {
             self.is_empty.set(true);
         }
         self.is_empty.get()
@@ -158,7 +167,8 @@ impl ProcessGroup {
         }
     }
 
-    /// Sends the stop signal to the group, followed by SIGCONT so that suspended processes can handle it.
+    /// Sends the stop signal to the group, followed by SIGCONT so that suspended processes can
+    /// handle it.
     pub fn stop_members(&self, signal: Signal) {
         self.signal(signal);
         self.signal(Signal::SIGCONT);
@@ -213,7 +223,8 @@ impl ProcessGroup {
 
     /// Whether any process of the command is known to be still alive.
     pub fn has_survivors(&self) -> bool {
-        let group = !self.is_empty() && (killpg(self.leader, None).is_ok() || self.is_owned_by_other_user());
+        let group = !self.is_empty()
+            && (killpg(self.leader, None).is_ok() || self.is_owned_by_other_user());
         self.ended.is_none() || group || !self.adopted().is_empty()
     }
 
@@ -226,21 +237,26 @@ impl ProcessGroup {
 
     /// Whether the leader catches or blocks Ctrl-Z, and so may stop itself later.
     pub fn handles_ctrl_z(&self) -> bool {
-        ["SigCgt", "SigBlk"].iter().any(|set| signal_set(self.leader, set).contains(Signal::SIGTSTP))
+        ["SigCgt", "SigBlk"]
+            .iter()
+            .any(|set| signal_set(self.leader, set).contains(Signal::SIGTSTP))
     }
 
-    /// Whether the leader has blocked a request for the terminal that another member has caused, as runuser does.
+    /// Whether the leader has blocked a request for the terminal that another member has caused, as
+    /// runuser does.
     pub fn has_pending_terminal_request(&self) -> bool {
         signal_set(self.leader, "ShdPnd").iter().any(asks_for_terminal)
     }
 
     /// Whether every process in the group belongs to another user, so that it cannot be signalled.
     pub fn is_owned_by_other_user(&self) -> bool {
-        cfg!(target_os = "linux") && !self.is_empty() && killpg(self.leader, None) == Err(Errno::EPERM)
+        cfg!(target_os = "linux")
+            && !self.is_empty()
+            && killpg(self.leader, None) == Err(Errno::EPERM)
     }
 
-    /// Kills all of the command's processes. Returns false if some cannot be signalled or are still there
-    /// after [`KILL_TIMEOUT`].
+    /// Kills all of the command's processes. Returns false if some cannot be signalled or are still
+    /// there after [`KILL_TIMEOUT`].
     ///
     /// This blocks the thread on purpose: nothing else is more urgent.
     pub fn kill(&mut self) -> bool {
@@ -252,8 +268,8 @@ impl ProcessGroup {
         }
         loop {
             self.signal(Signal::SIGKILL);
-            // Orphans are reparented to this process and only it can reap them, so none of these PIDs can
-            // have been reused.
+            // Orphans are reparented to this process and only it can reap them, so none of these
+            // PIDs can have been reused.
             for pid in self.adopted() {
                 let _ = kill(pid, Signal::SIGKILL);
             }
@@ -291,8 +307,8 @@ impl ProcessGroup {
     }
 }
 
-/// Whether `mark` is in the environment of the process. Always false for a zombie, whose environment is
-/// empty.
+/// Whether `mark` is in the environment of the process. Always false for a zombie, whose
+/// environment is empty.
 fn has_mark(pid: Pid, mark: &str) -> bool {
     let environment = environment(pid);
     let marks = environment
@@ -301,7 +317,8 @@ fn has_mark(pid: Pid, mark: &str) -> bool {
     marks.flat_map(|marks| marks.split(|byte| *byte == b',')).any(|found| found == mark.as_bytes())
 }
 
-/// Whether the process has overwritten its whole environment, as some programs do to set their title.
+/// Whether the process has overwritten its whole environment, as some programs do to set their
+/// title.
 fn has_overwritten_environment(pid: Pid) -> bool {
     let environment = environment(pid);
     !environment.is_empty() && !environment.contains(&b'=')
@@ -312,8 +329,8 @@ fn environment(pid: Pid) -> Vec<u8> {
     std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default()
 }
 
-/// Processes that have left the command's group, and have its marker or an ancestor with it. sudo, for example, has the
-/// marker, but clears it for its child. They can only be found on Linux.
+/// Processes that have left the command's group, and have its marker or an ancestor with it. sudo,
+/// for example, has the marker, but clears it for its child. They can only be found on Linux.
 #[cfg(target_os = "linux")]
 pub struct Marked(Vec<ProcessHandle>);
 
@@ -322,7 +339,8 @@ pub struct Marked(Vec<ProcessHandle>);
 struct ProcessHandle {
     pid: Pid,
     started: Option<u64>,
-    /// Unavailable before Linux 5.3 and in some containers. The start time identifies the process then.
+    /// Unavailable before Linux 5.3 and in some containers. The start time identifies the process
+    /// then.
     pidfd: Option<std::os::fd::OwnedFd>,
 }
 
@@ -334,22 +352,26 @@ impl Marked {
         // Read once, since most processes share their ancestors.
         let parents: std::collections::BTreeMap<_, _> =
             processes().filter_map(|pid| Some((pid, parent(pid)?))).collect();
-        let lineage =
-            |pid| std::iter::successors(Some(pid), |pid| parents.get(pid).copied()).take(parents.len());
-        let has_left =
-            |pid: &Pid| lineage(*pid).any(|it| marked.contains(&it)) && getpgid(Some(*pid)) != Ok(group);
+        let lineage = |pid| {
+            std::iter::successors(Some(pid), |pid| parents.get(pid).copied()).take(parents.len())
+        };
+        let has_left = |pid: &Pid| {
+            lineage(*pid).any(|it| marked.contains(&it)) && getpgid(Some(*pid)) != Ok(group)
+        };
         let handle = |pid: Pid| {
             let handle = ProcessHandle::new(pid);
             // Check again after opening the handle, since the PID may have been reused in between.
-            (has_mark(pid, mark) || procfs::ancestors(pid).any(|it| marked.contains(&it))).then_some(handle)
+            (has_mark(pid, mark) || procfs::ancestors(pid).any(|it| marked.contains(&it)))
+                .then_some(handle)
         };
         Self(parents.keys().copied().filter(has_left).filter_map(handle).collect())
     }
 
-    /// Kills the processes that are not yet in `killed`, adds them to it, and returns whether there were any.
+    /// Kills the processes that are not yet in `killed`, adds them to it, and returns whether there
+    /// were any.
     ///
-    /// A killed process runs no more code, but stays visible until the kernel has torn it down, so it must
-    /// not be counted twice.
+    /// A killed process runs no more code, but stays visible until the kernel has torn it down, so
+    /// it must not be counted twice.
     pub fn kill(&self, killed: &mut Vec<Pid>) -> bool {
         let before = killed.len();
         for handle in &self.0 {
@@ -371,14 +393,20 @@ impl ProcessHandle {
         Self { pid, started: start_time(pid), pidfd }
     }
 
-    /// Sends SIGKILL to the process, and to its group if it leads one. Returns whether the process still existed.
+    /// Sends SIGKILL to the process, and to its group if it leads one. Returns whether the process
+    /// still existed.
     fn kill(&self) -> bool {
         let existed = match &self.pidfd {
-            Some(pidfd) => rustix::process::pidfd_send_signal(pidfd, rustix::process::Signal::KILL).is_ok(),
-            None => !is_pid_reused(self.pid, self.started) && kill(self.pid, Signal::SIGKILL).is_ok(),
+            Some(pidfd) => {
+                rustix::process::pidfd_send_signal(pidfd, rustix::process::Signal::KILL).is_ok()
+            }
+            None => {
+                !is_pid_reused(self.pid, self.started) && kill(self.pid, Signal::SIGKILL).is_ok()
+            }
         };
         if existed {
-            // No later scan would find a child without the marker that it has started since this one.
+            // No later scan would find a child without the marker that it has started since this
+            // one.
             let _ = killpg(self.pid, Signal::SIGKILL);
         }
         existed
@@ -415,7 +443,8 @@ mod tests {
         Pid::from_raw(i32::try_from(child.id()).expect("a process id"))
     }
 
-    /// Invariant: a group whose ID has been reused counts as empty, and the unrelated process gets no signal.
+    /// Invariant: a group whose ID has been reused counts as empty, and the unrelated process gets
+    /// no signal.
     #[test]
     fn reused_group_id_is_not_signalled() {
         let mut unrelated = unrelated();
@@ -437,7 +466,9 @@ mod tests {
             is_subreaper: true,
             ended,
         };
-        assert!(is_pid_reused(leader, group.leader_start) && !is_pid_reused(leader, start_time(leader)));
+        assert!(
+            is_pid_reused(leader, group.leader_start) && !is_pid_reused(leader, start_time(leader))
+        );
         assert!(!group.has_survivors());
         group.stop_members(Signal::SIGTERM);
         group.signal(Signal::SIGKILL);
@@ -452,15 +483,17 @@ mod tests {
     fn reused_pid_is_not_killed_without_a_pidfd() {
         let mut marked = unrelated();
         let pid = id(&marked);
-        let kill = |started| Marked(vec![ProcessHandle { pid, started, pidfd: None }]).kill(&mut Vec::new());
+        let kill = |started| {
+            Marked(vec![ProcessHandle { pid, started, pidfd: None }]).kill(&mut Vec::new())
+        };
         assert!(!kill(None) && !kill(Some(1)));
         assert!(matches!(marked.try_wait(), Ok(None)), "it was killed");
         assert!(kill(start_time(pid)));
         marked.wait().expect("a process");
     }
 
-    /// A marker matches only a complete entry of the comma-separated list, and a matching process is killed
-    /// once.
+    /// A marker matches only a complete entry of the comma-separated list, and a matching process
+    /// is killed once.
     #[test]
     fn environment_marker_must_match_a_whole_variable() {
         let mut marked =
@@ -475,7 +508,9 @@ mod tests {
         };
         wait_for_mark(true);
         assert!(
-            !has_mark(pid, "abc") && !has_mark(pid, "abcde") && !has_mark(Pid::from_raw(i32::MAX), "abcd")
+            !has_mark(pid, "abc")
+                && !has_mark(pid, "abcde")
+                && !has_mark(Pid::from_raw(i32::MAX), "abcd")
         );
         let mut killed = Vec::new();
         let mut kill = |mark, group| Marked::find(mark, group).kill(&mut killed);

@@ -1,11 +1,11 @@
 //! The launcher: a child process that waits for a go-ahead and then `exec`s the command.
 //!
-//! Loading a program can take seconds, for example from a sleeping disk, over a network or through a virus
-//! scanner. Spawning the launcher first gives `run` and the watchdog a PID to kill during that time, and lets
-//! renewal continue.
+//! Loading a program can take seconds, for example from a sleeping disk, over a network or through
+//! a virus scanner. Spawning the launcher first gives `run` and the watchdog a PID to kill during
+//! that time, and lets renewal continue.
 //!
-//! The launcher's stdin is a socket. The go-ahead is a message that passes the command's real stdin. The
-//! socket closes on a successful `exec`; otherwise the launcher sends back the `errno`.
+//! The launcher's stdin is a socket. The go-ahead is a message that passes the command's real
+//! stdin. The socket closes on a successful `exec`; otherwise the launcher sends back the `errno`.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
@@ -20,8 +20,8 @@ use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use rustix::cmsg_space;
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
 use crate::exit::{Failure, Kind, NOT_FOUND, NOT_RUN, SYSTEM};
@@ -37,8 +37,8 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// Spawns the launcher in a new process group. A variable whose value is `None` is removed from its
-    /// environment.
+    /// Spawns the launcher in a new process group. A variable whose value is `None` is removed from
+    /// its environment.
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
@@ -51,8 +51,8 @@ impl Launch {
         for (name, value) in environment {
             match value {
                 Some(value) => launcher.env(name, value),
-                // Remove the variable, because a value inherited from an enclosing `run` would be mistaken for this
-                // lock's.
+                // Remove the variable, because a value inherited from an enclosing `run` would be
+                // mistaken for this lock's.
                 None => launcher.env_remove(name),
             };
         }
@@ -85,8 +85,13 @@ impl Launch {
 fn not_run(program: &OsStr, error: &io::Error) -> Failure {
     let exhausted = [Errno::EAGAIN, Errno::ENOMEM, Errno::EMFILE, Errno::ENFILE];
     let (code, next) = match error.kind() {
-        io::ErrorKind::NotFound if program.to_string_lossy().contains([' ', ';', '|', '&', '>']) => {
-            (NOT_FOUND, "no shell reads the command: give each argument separately, or use -- sh -c 'LINE'")
+        io::ErrorKind::NotFound
+            if program.to_string_lossy().contains([' ', ';', '|', '&', '>']) =>
+        {
+            (
+                NOT_FOUND,
+                "no shell reads the command: give each argument separately, or use -- sh -c 'LINE'",
+            )
         }
         io::ErrorKind::NotFound => {
             (NOT_FOUND, "check its name and the PATH; a script also needs its interpreter")
@@ -96,8 +101,11 @@ fn not_run(program: &OsStr, error: &io::Error) -> Failure {
         }
         _ => (NOT_RUN, "check that it may be executed"),
     };
-    Failure::new(Kind::NotRun { code }, format!("{} cannot be run: {error}", program.to_string_lossy()))
-        .next(next)
+    Failure::new(
+        Kind::NotRun { code },
+        format!("{} cannot be run: {error}", program.to_string_lossy()),
+    )
+    .next(next)
 }
 
 /// The launcher's main function. Returns only if no go-ahead arrives or `exec` fails.
@@ -134,8 +142,8 @@ fn receive_stdin(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
 
 /// Spawns a helper in a new process group, with the signals of job control blocked.
 ///
-/// A Ctrl-Z could otherwise suspend the child after it has left this group, and before `exec`. `fg` would miss it, and
-/// `spawn` would never return.
+/// A Ctrl-Z could otherwise suspend the child after it has left this group, and before `exec`. `fg`
+/// would miss it, and `spawn` would never return.
 pub fn spawn_in_new_group(command: &mut Command) -> io::Result<Child> {
     let before = job_control_signals().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
     let child = command.process_group(0).spawn();
@@ -147,11 +155,13 @@ fn job_control_signals() -> SigSet {
     [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU].into_iter().collect()
 }
 
-/// Returns a `Command` that runs this executable again. If an upgrade has removed the file, `/proc/self/exe`
-/// still refers to it.
+/// Returns a `Command` that runs this executable again. If an upgrade has removed the file,
+/// `/proc/self/exe` still refers to it.
 pub fn self_command() -> Command {
     let paths = [std::env::current_exe().ok(), Some("/proc/self/exe".into())];
     let found = paths.into_iter().flatten().find(|path| path.exists());
     // Without /proc, fall back to argv[0].
-    Command::new(found.or_else(|| std::env::args_os().next().map(PathBuf::from)).unwrap_or_default())
+    Command::new(
+        found.or_else(|| std::env::args_os().next().map(PathBuf::from)).unwrap_or_default(),
+    )
 }

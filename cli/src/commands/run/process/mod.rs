@@ -1,6 +1,7 @@
 //! The command's processes.
 //!
-//! This folder knows how to start, signal and kill them by a deadline. It must not know locks or flags.
+//! This folder knows how to start, signal and kill them by a deadline. It must not know locks or
+//! flags.
 
 pub(super) mod deadlines;
 pub(super) mod exit_status;

@@ -1,7 +1,8 @@
 //! What `run` does about each signal, and about a command that is suspended.
 //!
-//! The aim is that the command behaves as it does without `run`. These functions only decide: they make no system calls,
-//! so the tests can try every case. The manual lists the differences that remain, under "Signals and terminals".
+//! The aim is that the command behaves as it does without `run`. These functions only decide: they
+//! make no system calls, so the tests can try every case. The manual lists the differences that
+//! remain, under "Signals and terminals".
 
 use nix::sys::signal::Signal;
 
@@ -92,11 +93,13 @@ pub struct MainExit {
 }
 
 impl MainExit {
-    /// Whether the rest of the group needs SIGTERM, because nobody else has asked it to stop, or will.
+    /// Whether the rest of the group needs SIGTERM, because nobody else has asked it to stop, or
+    /// will.
     pub fn abandons_group(self) -> bool {
         match self.recipients {
             Recipients::Main => self.is_demanded || !self.waits_for_all,
-            // A termination signal has probably reached the whole group, and a second one aborts many a cleanup.
+            // A termination signal has probably reached the whole group, and a second one aborts
+            // many a cleanup.
             Recipients::Group => self.ended.is_crash() && !self.is_demanded && !self.waits_for_all,
         }
     }
@@ -143,7 +146,8 @@ pub fn on_signal(signal: Signal, stage: Stage, setting: Setting) -> Action {
         Stage::Standby => on_signal_to_standby(signal, setting),
         _ if asks_for_terminal(signal) => on_terminal_signal(stage, setting),
         Stage::Running(recipients) => Action::Forward(recipients),
-        // Forwarding would not do: daemons have left the group, and a shell's background processes ignore SIGINT.
+        // Forwarding would not do: daemons have left the group, and a shell's background processes
+        // ignore SIGINT.
         Stage::Draining if demands_exit(signal) => Action::StopRemaining,
         Stage::Outlived | Stage::Draining => Action::Forward(Recipients::Group),
     }
@@ -154,7 +158,8 @@ fn on_signal_to_standby(signal: Signal, setting: Setting) -> Action {
         return Action::Exit;
     }
     let is_job_control = match setting.place {
-        // The signal was meant for a server, as SIGTSTP quiets Sidekiq. Nobody would resume the standby.
+        // The signal was meant for a server, as SIGTSTP quiets Sidekiq. Nobody would resume the
+        // standby.
         Place::NoTerminal => false,
         Place::Foreground => signal == Signal::SIGTSTP,
         Place::Background => signal == Signal::SIGTSTP || asks_for_terminal(signal),
@@ -162,8 +167,8 @@ fn on_signal_to_standby(signal: Signal, setting: Setting) -> Action {
     if is_job_control && setting.can_be_resumed { Action::Suspend } else { Action::Ignore }
 }
 
-/// Decides on SIGTTIN or SIGTTOU for a holder. `run` never causes these itself, so they come from the terminal only if
-/// it has peers.
+/// Decides on SIGTTIN or SIGTTOU for a holder. `run` never causes these itself, so they come from
+/// the terminal only if it has peers.
 fn on_terminal_signal(stage: Stage, setting: Setting) -> Action {
     if setting.has_peers && setting.place == Place::Foreground && setting.has_lent_terminal {
         return Action::ShareTerminal;
@@ -172,14 +177,19 @@ fn on_terminal_signal(stage: Stage, setting: Setting) -> Action {
     if setting.has_peers && setting.place == Place::Background {
         return Action::Forward(recipients);
     }
-    // Servers take these signals as commands. Their subprocesses would be suspended, and never resumed.
+    // Servers take these signals as commands. Their subprocesses would be suspended, and never
+    // resumed.
     Action::Forward(Recipients::Main)
 }
 
-/// The signal for which the command's SIGSTOP stands. A nested `run`, runuser and top handle or block the terminal's
-/// signals, and then suspend themselves with SIGSTOP. Before that, a nested `run` takes back the terminal if it has lent
-/// it.
-pub fn nested_suspension(forwarded: Option<Signal>, place: Place, command_has_terminal: bool) -> Signal {
+/// The signal for which the command's SIGSTOP stands. A nested `run`, runuser and top handle or
+/// block the terminal's signals, and then suspend themselves with SIGSTOP. Before that, a nested
+/// `run` takes back the terminal if it has lent it.
+pub fn nested_suspension(
+    forwarded: Option<Signal>,
+    place: Place,
+    command_has_terminal: bool,
+) -> Signal {
     match forwarded {
         Some(signal) => signal,
         None if place == Place::NoTerminal => Signal::SIGSTOP,
@@ -194,7 +204,8 @@ pub fn on_suspension(by: Signal, was_forwarded: bool, setting: Setting) -> React
         // Another process, such as a debugger, has suspended only the command, and will resume it.
         return Reaction::Wait;
     }
-    let needs_terminal = asks_for_terminal(by) && !was_forwarded && setting.place != Place::NoTerminal;
+    let needs_terminal =
+        asks_for_terminal(by) && !was_forwarded && setting.place != Place::NoTerminal;
     if needs_terminal && setting.place == Place::Foreground {
         return Reaction::LendTerminal;
     }
@@ -205,7 +216,8 @@ pub fn on_suspension(by: Signal, was_forwarded: bool, setting: Setting) -> React
         // Without `run`, the kernel would have discarded the signal.
         return Reaction::Resume;
     }
-    // The command would be suspended again at once. In an orphaned job, the bare command gets EIO instead.
+    // The command would be suspended again at once. In an orphaned job, the bare command gets EIO
+    // instead.
     if setting.is_orphaned { Reaction::Stop } else { Reaction::Wait }
 }
 
@@ -283,11 +295,17 @@ mod tests {
                     (SIGTTIN | SIGTTOU, Place::Foreground) if has_peers && has_lent_terminal => {
                         Action::ShareTerminal
                     }
-                    (SIGTTIN | SIGTTOU, Place::Background) if has_peers => Action::Forward(recipients),
+                    (SIGTTIN | SIGTTOU, Place::Background) if has_peers => {
+                        Action::Forward(recipients)
+                    }
                     (SIGTTIN | SIGTTOU, _) => Action::Forward(Recipients::Main),
                     _ => Action::Forward(recipients),
                 };
-                assert_eq!(on_signal(signal, Stage::Running(recipients), setting), expected, "{case:?}");
+                assert_eq!(
+                    on_signal(signal, Stage::Running(recipients), setting),
+                    expected,
+                    "{case:?}"
+                );
             }
         }
     }
@@ -331,7 +349,11 @@ mod tests {
                         (SIGTTIN | SIGTTOU, false, Place::Background) => Reaction::Stop,
                         _ => on_suspension(by, was_forwarded, other),
                     };
-                    assert_eq!(on_suspension(by, was_forwarded, orphaned), expected, "{by} {orphaned:?}");
+                    assert_eq!(
+                        on_suspension(by, was_forwarded, orphaned),
+                        expected,
+                        "{by} {orphaned:?}"
+                    );
                 }
             }
         }
@@ -342,7 +364,8 @@ mod tests {
         for setting in settings() {
             for by in [SIGTSTP, SIGTTIN, SIGTTOU, SIGSTOP] {
                 for was_forwarded in [false, true] {
-                    let expected = match (by, was_forwarded, setting.place, setting.can_be_resumed) {
+                    let expected = match (by, was_forwarded, setting.place, setting.can_be_resumed)
+                    {
                         (SIGSTOP, ..) => Reaction::Wait,
                         (SIGTTIN | SIGTTOU, false, Place::Foreground, _) => Reaction::LendTerminal,
                         (SIGTTIN | SIGTTOU, false, Place::Background, false) => Reaction::Wait,

@@ -2,14 +2,16 @@
 
 use nix::unistd::{Pid, getpgid};
 
-/// Whether `pid` has been reused by an unrelated process. `started` is the original process's start time, or `None` if
-/// that process has been reaped. The kernel does not reuse a PID while a process group with that ID exists.
+/// Whether `pid` has been reused by an unrelated process. `started` is the original process's start
+/// time, or `None` if that process has been reaped. The kernel does not reuse a PID while a process
+/// group with that ID exists.
 pub fn is_pid_reused(pid: Pid, started: Option<u64>) -> bool {
     let now = start_time(pid);
     now.is_some() && now != started
 }
 
-/// The start time of a process in clock ticks since boot. `None` if the process or `/proc` does not exist.
+/// The start time of a process in clock ticks since boot. `None` if the process or `/proc` does not
+/// exist.
 pub fn start_time(pid: Pid) -> Option<u64> {
     stat(pid, 19)?.parse().ok()
 }
@@ -47,8 +49,8 @@ pub fn ancestors(pid: Pid) -> impl Iterator<Item = Pid> {
     std::iter::successors(parent(pid), |pid| parent(*pid))
 }
 
-/// Returns a field of `/proc/<pid>/stat`, counting from the one after the process name. The name may itself
-/// contain spaces and parentheses, so parsing starts at the last `)`.
+/// Returns a field of `/proc/<pid>/stat`, counting from the one after the process name. The name
+/// may itself contain spaces and parentheses, so parsing starts at the last `)`.
 fn stat(pid: Pid, index: usize) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = stat.rsplit_once(')')?;

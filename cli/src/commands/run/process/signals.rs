@@ -32,8 +32,8 @@ pub const HANDLED: [Signal; 11] = [
 /// A stream of SIGCHLD and the handled signals.
 pub struct Signals {
     incoming: mpsc::UnboundedReceiver<Signal>,
-    /// The number of the last termination signal. The signal handler stores it directly, because the stream of signals
-    /// may deliver the command's SIGCHLD first.
+    /// The number of the last termination signal. The signal handler stores it directly, because
+    /// the stream of signals may deliver the command's SIGCHLD first.
     stop: Arc<AtomicUsize>,
 }
 
@@ -52,7 +52,9 @@ impl Signals {
             }
             let mut stream = signal(SignalKind::from_raw(kind as i32))?;
             let sender = sender.clone();
-            tokio::spawn(async move { while stream.recv().await.is_some() && sender.send(kind).is_ok() {} });
+            tokio::spawn(async move {
+                while stream.recv().await.is_some() && sender.send(kind).is_ok() {}
+            });
         }
         startup::unblock();
         Ok(Self { incoming, stop })
@@ -76,11 +78,16 @@ impl Signals {
         }
     }
 
-    /// Waits for a termination signal while no command is running. Job control may suspend this process meanwhile.
+    /// Waits for a termination signal while no command is running. Job control may suspend this
+    /// process meanwhile.
     pub async fn next_termination(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
-            match policy::on_signal(signal, Stage::Standby, standby_setting(Terminal::open().as_ref())) {
+            match policy::on_signal(
+                signal,
+                Stage::Standby,
+                standby_setting(Terminal::open().as_ref()),
+            ) {
                 Action::Exit => return signal,
                 Action::Suspend => suspend_self(false),
                 _ => {}
@@ -89,12 +96,14 @@ impl Signals {
     }
 }
 
-/// Keeps the command from inheriting an ignored SIGTTIN in the foreground, as inside `$(…)`. It would not be suspended
-/// for reading from the terminal, which is how `run` learns of that, and its reads would fail. Lending the terminal in
-/// advance would instead take it from the rest of a pipeline, which cannot ask for it back. For the same reason SIGTTOU
-/// stays ignored: the command can then write and change settings without the terminal being lent.
+/// Keeps the command from inheriting an ignored SIGTTIN in the foreground, as inside `$(…)`. It
+/// would not be suspended for reading from the terminal, which is how `run` learns of that, and its
+/// reads would fail. Lending the terminal in advance would instead take it from the rest of a
+/// pipeline, which cannot ask for it back. For the same reason SIGTTOU stays ignored: the command
+/// can then write and change settings without the terminal being lent.
 ///
-/// `exec` resets a handler to the default action. This handler does nothing, so `run` still ignores the signal.
+/// `exec` resets a handler to the default action. This handler does nothing, so `run` still ignores
+/// the signal.
 fn let_command_ask_for_terminal(ignored: &SigSet) -> std::io::Result<()> {
     if ignored.contains(Signal::SIGTTIN)
         && Terminal::open().is_some_and(|terminal| terminal.place() == Place::Foreground)

@@ -1,9 +1,9 @@
 //! Foreground process group handling.
 //!
-//! The command runs in its own process group, and only the foreground group can read from the terminal and
-//! receive Ctrl-C. The command is put in the foreground at once if `run` is the terminal's only user. In a
-//! pipeline that would take the terminal from the other programs, `run`'s *peers*, so there it goes to whichever group
-//! was last suspended for using it.
+//! The command runs in its own process group, and only the foreground group can read from the
+//! terminal and receive Ctrl-C. The command is put in the foreground at once if `run` is the
+//! terminal's only user. In a pipeline that would take the terminal from the other programs,
+//! `run`'s *peers*, so there it goes to whichever group was last suspended for using it.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -22,7 +22,8 @@ pub struct Terminal {
     /// The settings to restore when the command gives up the terminal.
     saved_settings: Option<Termios>,
     loan: Loan,
-    /// Whether a peer and the command may both have changed the settings. They are then no longer saved for restoring.
+    /// Whether a peer and the command may both have changed the settings. They are then no longer
+    /// saved for restoring.
     is_shared: bool,
 }
 
@@ -41,7 +42,8 @@ impl Terminal {
         Some(Self { tty, saved_settings: None, loan: Loan::Never, is_shared: false })
     }
 
-    /// Puts `group` in the foreground if both stdin and stdout are terminals, that is, outside a pipeline.
+    /// Puts `group` in the foreground if both stdin and stdout are terminals, that is, outside a
+    /// pipeline.
     pub fn lend_unless_piped(&mut self, group: Pid) {
         if io::stdin().is_terminal() && io::stdout().is_terminal() {
             self.lend(group);
@@ -50,7 +52,8 @@ impl Terminal {
         self.is_shared = startup::ignored().contains(Signal::SIGTTOU);
     }
 
-    /// Puts `group` in the foreground, unless the job is in the background. Returns whether it is there now.
+    /// Puts `group` in the foreground, unless the job is in the background. Returns whether it is
+    /// there now.
     pub fn lend(&mut self, group: Pid) -> bool {
         if self.place() == Place::Background {
             return false;
@@ -65,8 +68,8 @@ impl Terminal {
         is_lent
     }
 
-    /// Makes `run`'s group the foreground again and restores the terminal's settings. Returns false if the command did
-    /// not have the terminal.
+    /// Makes `run`'s group the foreground again and restores the terminal's settings. Returns false
+    /// if the command did not have the terminal.
     pub fn take_back(&mut self) -> bool {
         let was_lent = self.is_lent();
         if self.loan == Loan::Open {
@@ -81,15 +84,16 @@ impl Terminal {
         was_lent
     }
 
-    /// Like [`Self::take_back`], but leaves the settings alone: the command may be reading a password without echo.
+    /// Like [`Self::take_back`], but leaves the settings alone: the command may be reading a
+    /// password without echo.
     pub fn share(&mut self) {
         self.is_shared = true;
         self.saved_settings = None;
         self.take_back();
     }
 
-    /// Whether the command has the terminal. The shell takes it away if it finds the job suspended, or once the script
-    /// that started `run` has ended.
+    /// Whether the command has the terminal. The shell takes it away if it finds the job suspended,
+    /// or once the script that started `run` has ended.
     pub fn is_lent(&self) -> bool {
         self.loan == Loan::Open && !self.foreground().is_some_and(is_outside_job)
     }
@@ -130,12 +134,14 @@ pub fn setting(terminal: Option<&Terminal>) -> Setting {
     }
 }
 
-/// Like [`setting`], without what only a scan of all processes can show. No decision of a standby depends on that.
+/// Like [`setting`], without what only a scan of all processes can show. No decision of a standby
+/// depends on that.
 pub fn standby_setting(terminal: Option<&Terminal>) -> Setting {
     let place = terminal.map_or(Place::NoTerminal, Terminal::place);
     let has_controller = controller().is_some_and(is_in_own_session);
     // Inside `$(…)`, the shell ignores SIGTSTP and is itself part of this process group.
-    let is_in_substitution = place == Place::Foreground && startup::ignored().contains(Signal::SIGTSTP);
+    let is_in_substitution =
+        place == Place::Foreground && startup::ignored().contains(Signal::SIGTSTP);
     Setting {
         place,
         can_be_resumed: has_controller && !is_in_substitution,
@@ -145,13 +151,14 @@ pub fn standby_setting(terminal: Option<&Terminal>) -> Setting {
     }
 }
 
-/// Resumes any peer that was suspended for using the terminal while the command had it. Returns whether SIGCONT was
-/// sent, which this process then receives too.
+/// Resumes any peer that was suspended for using the terminal while the command had it. Returns
+/// whether SIGCONT was sent, which this process then receives too.
 pub fn resume_peers() -> bool {
     has_peers(&members()) && killpg(getpgrp(), Signal::SIGCONT).is_ok()
 }
 
-/// Suspends this process, or its whole process group if `whole_job` is set, as Ctrl-Z would. Returns once it is resumed.
+/// Suspends this process, or its whole process group if `whole_job` is set, as Ctrl-Z would.
+/// Returns once it is resumed.
 pub fn suspend_self(whole_job: bool) {
     let target = if whole_job { Pid::from_raw(0) } else { Pid::this() };
     let _ = kill(target, Signal::SIGSTOP);
@@ -167,11 +174,12 @@ fn has_peers(members: &[Pid]) -> bool {
     members != [Pid::this()]
 }
 
-/// Whether this process group is known to be orphaned, as POSIX defines it: no member is the child of a shell in its
-/// session.
+/// Whether this process group is known to be orphaned, as POSIX defines it: no member is the child
+/// of a shell in its session.
 fn is_orphaned(members: &[Pid]) -> bool {
     // A parent outside the PID namespace appears as 0.
-    let may_be_shell = |pid: Pid| pid.as_raw() == 0 || is_in_own_session(pid) && !is_in_own_group(pid);
+    let may_be_shell =
+        |pid: Pid| pid.as_raw() == 0 || is_in_own_session(pid) && !is_in_own_group(pid);
     !members.is_empty() && !members.iter().filter_map(|pid| parent(*pid)).any(may_be_shell)
 }
 

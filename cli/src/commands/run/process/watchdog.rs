@@ -1,8 +1,8 @@
 //! A separate process that kills the command if `run` cannot, because it was killed or paused.
 //!
-//! `run` sends the kill deadline through a pipe, which closes when `run` dies. The watchdog waits for the
-//! deadline or for end of file. A parent-death signal would need unsafe code, and would not cover a paused
-//! parent.
+//! `run` sends the kill deadline through a pipe, which closes when `run` dies. The watchdog waits
+//! for the deadline or for end of file. A parent-death signal would need unsafe code, and would not
+//! cover a paused parent.
 
 use crate::output::json::Event;
 use std::io::Write;
@@ -37,28 +37,31 @@ pub const NAME: &str = "guardian";
 /// The watchdog's nice value, which gives it priority over ordinary processes.
 const NICE_VALUE: i32 = -15;
 
-/// Upper bound on one sleep, because the `poll` timeout does not advance while the machine is suspended.
+/// Upper bound on one sleep, because the `poll` timeout does not advance while the machine is
+/// suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// How long to keep killing processes that left the group, which may fork before they die.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The watchdog scans for processes that left the command's group at least this long before the kill deadline.
+/// The watchdog scans for processes that left the command's group at least this long before the
+/// kill deadline.
 const MIN_SCAN_LEAD_TIME: Duration = Duration::from_millis(50);
 
 /// Identifies the command to the watchdog, and says how to stop it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Target {
     pub group: i32,
-    /// The group leader's start time. `None` once the leader has been reaped and its PID may be reused.
+    /// The group leader's start time. `None` once the leader has been reaped and its PID may be
+    /// reused.
     #[serde(rename = "began")]
     pub leader_start: Option<u64>,
     /// The marker in the command's environment, used to find processes that left the group.
     pub mark: String,
     /// The signal for a graceful stop.
     pub signal: i32,
-    /// Whether only the group leader gets that signal. An older `run` omits this if an upgrade has replaced its
-    /// executable.
+    /// Whether only the group leader gets that signal. An older `run` omits this if an upgrade has
+    /// replaced its executable.
     #[serde(default)]
     pub signals_leader_only: bool,
     /// The time between that signal and SIGKILL.
@@ -105,18 +108,27 @@ impl Watchdog {
         self.control = None;
     }
 
-    /// When the watchdog killed the command, if it did. Call this only after the command has exited.
+    /// When the watchdog killed the command, if it did. Call this only after the command has
+    /// exited.
     pub fn killed_at(&mut self) -> Option<Moment> {
         let reports = self.reports.take()?;
         let mut bytes = [0; 64];
-        let ready = poll(&mut [PollFd::new(&reports, PollFlags::IN)], Some(&timespec(EXIT_TIMEOUT)));
-        let length = if matches!(ready, Ok(1..)) { rustix::io::read(&reports, &mut bytes).ok()? } else { 0 };
+        let ready =
+            poll(&mut [PollFd::new(&reports, PollFlags::IN)], Some(&timespec(EXIT_TIMEOUT)));
+        let length = if matches!(ready, Ok(1..)) {
+            rustix::io::read(&reports, &mut bytes).ok()?
+        } else {
+            0
+        };
         let report = std::str::from_utf8(bytes.get(..length)?).ok()?;
         report.strip_prefix("killed ")?.trim_end().parse().ok().map(Duration::from_nanos)
     }
 
     fn send(&mut self, message: String) {
-        let sent = self.control.as_mut().map(|control| control.write_all(format!("{message}\n").as_bytes()));
+        let sent = self
+            .control
+            .as_mut()
+            .map(|control| control.write_all(format!("{message}\n").as_bytes()));
         if !matches!(sent, Some(Ok(()))) {
             self.control = None;
         }
@@ -127,8 +139,8 @@ impl Drop for Watchdog {
     fn drop(&mut self) {
         // Closing the pipe makes the watchdog kill any remaining processes, unless it was disarmed.
         self.control = None;
-        // Reap the watchdog here, which takes about a millisecond. If it were orphaned, PID 1 of a container might
-        // never reap it.
+        // Reap the watchdog here, which takes about a millisecond. If it were orphaned, PID 1 of a
+        // container might never reap it.
         let started = Instant::now();
         while matches!(self.process.try_wait(), Ok(None)) && started.elapsed() < EXIT_TIMEOUT {
             std::thread::sleep(Duration::from_micros(250));
@@ -145,13 +157,14 @@ struct State {
 }
 
 impl State {
-    /// Applies one line. Unknown messages and malformed deadlines are ignored, and an invalid target clears
-    /// the target.
+    /// Applies one line. Unknown messages and malformed deadlines are ignored, and an invalid
+    /// target clears the target.
     fn apply(&mut self, line: &str) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("guard", target) => {
                 // Signalling group 0 or 1 would hit the watchdog's own group or every process.
-                self.target = serde_json::from_str(target).ok().filter(|target: &Target| target.group > 1);
+                self.target =
+                    serde_json::from_str(target).ok().filter(|target: &Target| target.group > 1);
             }
             ("until", moment) => {
                 self.deadline = moment.parse().ok().map(Duration::from_nanos).or(self.deadline);
@@ -164,11 +177,11 @@ impl State {
 
 /// The watchdog's main function. Runs until it is disarmed, the deadline passes or the pipe closes.
 pub fn run() -> u8 {
-    // Block all signals. One that is sent by process name, as with `pkill redquorum`, is meant for `run`, and must not
-    // kill the watchdog.
+    // Block all signals. One that is sent by process name, as with `pkill redquorum`, is meant for
+    // `run`, and must not kill the watchdog.
     let _ = SigSet::all().thread_block();
-    // The watchdog mostly sleeps, but must run promptly at the deadline even on a busy machine. Raising the
-    // priority needs privileges, so failure is ignored.
+    // The watchdog mostly sleeps, but must run promptly at the deadline even on a busy machine.
+    // Raising the priority needs privileges, so failure is ignored.
     let _ = rustix::process::setpriority_process(None, NICE_VALUE);
     let mut state = State::default();
     let mut scan = None;
@@ -179,7 +192,8 @@ pub fn run() -> u8 {
             && now() >= deadline
         {
             if let Some(last_kill) = target.kill(scan.take()) {
-                // Tell `run` when the command was killed, so that it can report this when it resumes.
+                // Tell `run` when the command was killed, so that it can report this when it
+                // resumes.
                 let _ = writeln!(std::io::stdout(), "killed {}", last_kill.as_nanos());
                 let text = "redquorum was paused, and its watchdog killed the command";
                 target.report(&Event::GuardianKilled, text);
@@ -195,7 +209,8 @@ pub fn run() -> u8 {
             }
             timeout = timeout.min(if scan.is_some() { left } else { left - lead_time });
         }
-        let ready = poll(&mut [PollFd::new(&std::io::stdin(), PollFlags::IN)], Some(&timespec(timeout)));
+        let ready =
+            poll(&mut [PollFd::new(&std::io::stdin(), PollFlags::IN)], Some(&timespec(timeout)));
         if !matches!(ready, Ok(1..)) {
             continue;
         }
@@ -204,7 +219,8 @@ pub fn run() -> u8 {
         if length == 0 {
             break;
         }
-        // A new message has probably moved the deadline, so discard the early scan and start another one later.
+        // A new message has probably moved the deadline, so discard the early scan and start
+        // another one later.
         scan = None;
         for byte in bytes.iter().take(length) {
             match byte {
@@ -223,8 +239,8 @@ pub fn run() -> u8 {
 }
 
 impl Target {
-    /// Stops the command after `run` has died and no longer renews the lock: the stop signal first, then
-    /// SIGKILL.
+    /// Stops the command after `run` has died and no longer renews the lock: the stop signal first,
+    /// then SIGKILL.
     fn stop_orphan(&self, deadline: Option<Moment>) {
         let scan = self.scan();
         let grace_end = now() + self.grace;
@@ -244,8 +260,8 @@ impl Target {
         self.kill(Some(scan));
     }
 
-    /// Starts a scan for processes that left the group. It runs on its own thread, so that a slow `/proc` on
-    /// a busy system cannot delay killing the group.
+    /// Starts a scan for processes that left the group. It runs on its own thread, so that a slow
+    /// `/proc` on a busy system cannot delay killing the group.
     fn scan(&self) -> Receiver<Marked> {
         let (found, scan) = mpsc::channel();
         let mark = self.mark.clone();
@@ -255,8 +271,8 @@ impl Target {
         scan
     }
 
-    /// Kills the group and the processes that left it. Returns the time of the last kill, or `None` if
-    /// nothing was running.
+    /// Kills the group and the processes that left it. Returns the time of the last kill, or `None`
+    /// if nothing was running.
     fn kill(&self, scan: Option<Receiver<Marked>>) -> Option<Moment> {
         let mut killed = Vec::new();
         let mut last_kill = self.signal(Signal::SIGKILL).then(now);
@@ -266,14 +282,16 @@ impl Target {
         }
         // Repeat the scan, since a process may have forked before it was killed.
         let started = Instant::now();
-        while Marked::find(&self.mark, self.group()).kill(&mut killed) && started.elapsed() < KILL_TIMEOUT {
+        while Marked::find(&self.mark, self.group()).kill(&mut killed)
+            && started.elapsed() < KILL_TIMEOUT
+        {
             last_kill = Some(now());
         }
         last_kill
     }
 
-    /// Signals the group, or only probes it if `signal` is `None`. Returns false if the group is empty or its
-    /// ID has been reused.
+    /// Signals the group, or only probes it if `signal` is `None`. Returns false if the group is
+    /// empty or its ID has been reused.
     fn signal(&self, signal: impl Into<Option<Signal>>) -> bool {
         !is_pid_reused(self.group(), self.leader_start) && killpg(self.group(), signal).is_ok()
     }
@@ -282,7 +300,8 @@ impl Target {
         Pid::from_raw(self.group)
     }
 
-    /// Reports an event without blocking: stderr is shared with `run`, and may be a pipe that nobody reads.
+    /// Reports an event without blocking: stderr is shared with `run`, and may be a pipe that
+    /// nobody reads.
     fn report(&self, event: &Event, text: &str) {
         match &self.key {
             Some(key) => stderr::event(event, Some(key), text),
@@ -297,7 +316,8 @@ fn timespec(time: Duration) -> Timespec {
 
 pub fn no_watchdog_message(error: &std::io::Error) -> String {
     format!(
-        "there is no watchdog ({error}): if this process is killed, its command continues without the lock"
+        "there is no watchdog ({error}): if this process is killed, its command continues without \
+         the lock"
     )
 }
 

@@ -172,7 +172,8 @@ fn identify(pids: &[Pid]) -> Vec<Process> {
 /// A colon and the names, to end a sentence. Empty if the system shows no processes.
 fn list(processes: &[Process]) -> String {
     let named = processes.iter().take(MAX_NAMED_PROCESSES);
-    let mut names: Vec<_> = named.map(|Process { pid, name }| format!("{name} (pid {pid})")).collect();
+    let mut names: Vec<_> =
+        named.map(|Process { pid, name }| format!("{name} (pid {pid})")).collect();
     if processes.len() > names.len() {
         names.push(format!("and {} more", processes.len() - names.len()));
     }

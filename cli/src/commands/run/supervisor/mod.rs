@@ -1,7 +1,8 @@
 //! Supervises a running command until it exits or the lock ends.
 //!
-//! The stop signal and SIGKILL are scheduled from the last known validity on the local clock, so they do not
-//! depend on reaching any node. That validity is a lower bound: a later extension can only lengthen it.
+//! The stop signal and SIGKILL are scheduled from the last known validity on the local clock, so
+//! they do not depend on reaching any node. That validity is a lower bound: a later extension can
+//! only lengthen it.
 
 mod leftovers;
 mod signals;
@@ -29,31 +30,36 @@ use crate::output::advice::RAISE_TTL;
 use crate::output::format::{millis, time};
 use crate::signals::ctrl_c;
 
-/// Minimum interval between watchdog starts, so that one that keeps dying does not cause a busy loop.
+/// Minimum interval between watchdog starts, so that one that keeps dying does not cause a busy
+/// loop.
 const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 
 /// How often the command's descendants are checked if their end may cause no SIGCHLD.
 const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The upper limit of the default grace period after the nodes have lost the key. Another client with the default
-/// restart delay may acquire the lock one default TTL after such a loss, however long this client's TTL is. Two seconds of
-/// that are for noticing the loss and killing the command.
+/// The upper limit of the default grace period after the nodes have lost the key. Another client
+/// with the default restart delay may acquire the lock one default TTL after such a loss, however
+/// long this client's TTL is. Two seconds of that are for noticing the loss and killing the
+/// command.
 const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Duration::from_secs(2));
 
 /// Advice shown after a lost lock, one for each cause.
 fn outage_advice() -> String {
-    format!("check the nodes with `redquorum doctor`. A longer --ttl survives longer outages; {RAISE_TTL}")
+    format!(
+        "check the nodes with `redquorum doctor`. A longer --ttl survives longer outages; \
+         {RAISE_TTL}"
+    )
 }
 
-pub const FAILOVER_ADVICE: &str = "check what the command did; a failover loses the locks that the old primary grants \
-                                   last, unless its writes are paused first";
-const TAKEOVER_ADVICE: &str =
-    "find out who revoked, deleted or overwrote the key; all clients need the same nodes and prefix";
-const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes lost their memory; `redquorum doctor` \
-                                checks each of them";
+pub const FAILOVER_ADVICE: &str = "check what the command did; a failover loses the locks that \
+                                   the old primary grants last, unless its writes are paused first";
+const TAKEOVER_ADVICE: &str = "find out who revoked, deleted or overwrote the key; all clients \
+                               need the same nodes and prefix";
+const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes lost their memory; \
+                                  `redquorum doctor` checks each of them";
 
-const MAX_HOLD_ADVICE: &str =
-    "check for remote work, as of psql or ssh: it can outlive the command, and the lock no longer covers it";
+const MAX_HOLD_ADVICE: &str = "check for remote work, as of psql or ssh: it can outlive the \
+                               command, and the lock no longer covers it";
 
 const NO_TERMINAL: &str =
     "the command needs the terminal, but its job has lost its shell, so no `fg` can reach it";
@@ -63,7 +69,8 @@ const NO_TERMINAL_ADVICE: &str = "run it in the foreground, or give it its input
 pub enum End {
     /// The command exited while the lock was held.
     Finished,
-    /// The command was stopped. If the lock was still held, `result` is the text for a scheduled job's history.
+    /// The command was stopped. If the lock was still held, `result` is the text for a scheduled
+    /// job's history.
     Stopped { failure: Failure, result: Option<&'static str> },
     /// The command had to be stopped, but survived SIGKILL.
     StillRunning(Failure),
@@ -73,7 +80,8 @@ pub enum End {
 pub struct Supervisor<'a> {
     job: &'a Job<'a>,
     lock: &'a Lock,
-    /// The command's details for the watchdog, kept so that they can be sent again to a replacement watchdog.
+    /// The command's details for the watchdog, kept so that they can be sent again to a replacement
+    /// watchdog.
     target: Target,
     group: &'a mut ProcessGroup,
     watchdog: &'a mut Option<Watchdog>,
@@ -88,8 +96,8 @@ pub struct Supervisor<'a> {
     job_control: JobControl,
     stopping: Option<Stopping>,
     leftovers: Leftovers,
-    /// Whether the command got a signal that cannot mean a reload. With `--wait-for-all` a daemon may be the job itself,
-    /// and only such a signal stops it.
+    /// Whether the command got a signal that cannot mean a reload. With `--wait-for-all` a daemon
+    /// may be the job itself, and only such a signal stops it.
     is_exit_demanded: bool,
 }
 
@@ -154,7 +162,10 @@ impl<'a> Supervisor<'a> {
             watchdog,
             terminal,
             valid_until: Duration::ZERO,
-            max_hold_at: job.args.max_hold.map_or(Duration::MAX, |max_hold| began.saturating_add(max_hold)),
+            max_hold_at: job
+                .args
+                .max_hold
+                .map_or(Duration::MAX, |max_hold| began.saturating_add(max_hold)),
             restart_watchdog_at: None,
             watchdog_started_at: began,
             job_control: JobControl::default(),
@@ -168,8 +179,8 @@ impl<'a> Supervisor<'a> {
 
     /// Starts the command and supervises it to the end.
     pub async fn run(mut self, launch: &Launch, signals: &mut Signals) -> End {
-        // Do not start the command if its stop signal is already due. This process may have been paused since it
-        // acquired the lock.
+        // Do not start the command if its stop signal is already due. This process may have been
+        // paused since it acquired the lock.
         if self.job.deadlines.stop_at(self.valid_until) <= now() {
             return self.abort_launch();
         }
@@ -212,7 +223,8 @@ impl<'a> Supervisor<'a> {
             watchdog.disarm();
         }
         let what = format!(
-            "lock \"{}\" ended, or was about to, before the command could begin. The command did not run",
+            "lock \"{}\" ended, or was about to, before the command could begin. The command did \
+             not run",
             self.job.args.key
         );
         let failure = Failure::new(Kind::Lost, what)
@@ -222,8 +234,8 @@ impl<'a> Supervisor<'a> {
 
     /// Picks up any extension of the lock and moves the watchdog's deadline accordingly.
     ///
-    /// The clock is read before the remaining validity. The opposite order would overestimate the expiry by
-    /// the time between the two reads.
+    /// The clock is read before the remaining validity. The opposite order would overestimate the
+    /// expiry by the time between the two reads.
     fn refresh_validity(&mut self) {
         let before = now();
         let valid_until = before + self.lock.remaining();
@@ -251,7 +263,8 @@ impl<'a> Supervisor<'a> {
     }
 
     fn handle_deadline(&mut self) -> Option<End> {
-        // Check for a missed watchdog deadline first, because refreshing the validity would move that deadline.
+        // Check for a missed watchdog deadline first, because refreshing the validity would move
+        // that deadline.
         if let Some(end) = self.kill_if_overdue() {
             return Some(end);
         }
@@ -298,10 +311,11 @@ impl<'a> Supervisor<'a> {
 
     fn handle_loss(&mut self, reason: Lost) -> Option<End> {
         match reason {
-            // The lock expired while this process or the machine was paused, so there is no time for a
-            // graceful stop.
+            // The lock expired while this process or the machine was paused, so there is no time
+            // for a graceful stop.
             Lost::Expired | Lost::MaxHoldReached => {
-                self.stopping.get_or_insert(Stopping { cause: StopReason::Paused, kill_at: Duration::ZERO });
+                self.stopping
+                    .get_or_insert(Stopping { cause: StopReason::Paused, kill_at: Duration::ZERO });
                 Some(self.kill())
             }
             _ => {
@@ -341,16 +355,22 @@ impl<'a> Supervisor<'a> {
         };
         let kill_at = kill_at.min(now.saturating_add(limit));
         // A second request must not postpone a SIGKILL that is already scheduled.
-        let kill_at = self.stopping.as_ref().map_or(kill_at, |stopping| stopping.kill_at.min(kill_at));
+        let kill_at =
+            self.stopping.as_ref().map_or(kill_at, |stopping| stopping.kill_at.min(kill_at));
         let reason = match &cause {
             StopReason::Lock { reason, .. } => format!("the lock is being lost: {reason}"),
             StopReason::NoTerminal => NO_TERMINAL.to_owned(),
-            _ => format!("the command has run for {}, the most that --max-hold allows", self.max_hold_text()),
+            _ => format!(
+                "the command has run for {}, the most that --max-hold allows",
+                self.max_hold_text()
+            ),
         };
         let kill_in = kill_at.saturating_sub(now);
         let text = match kill_in.is_zero() {
             true => format!("{reason}. The command is killed"),
-            false => format!("{reason}. The command gets {signal}, and SIGKILL in {}", time(kill_in)),
+            false => {
+                format!("{reason}. The command gets {signal}, and SIGKILL in {}", time(kill_in))
+            }
         };
         let event = Event::Stopping {
             reason: cause.name(),
@@ -367,17 +387,19 @@ impl<'a> Supervisor<'a> {
         self.job.args.max_hold.map_or_else(String::new, time)
     }
 
-    /// Handles the command's exit. If this process was paused, the watchdog may have killed the command.
+    /// Handles the command's exit. If this process was paused, the watchdog may have killed the
+    /// command.
     fn handle_exit(&mut self) -> End {
         self.kill_if_overdue().unwrap_or_else(|| self.end())
     }
 
     /// Ends the run if this process was paused past the watchdog's deadline.
     ///
-    /// The watchdog has then killed the command, though some descendants may have survived. An extension that
-    /// is confirmed afterwards cannot undo that.
+    /// The watchdog has then killed the command, though some descendants may have survived. An
+    /// extension that is confirmed afterwards cannot undo that.
     fn kill_if_overdue(&mut self) -> Option<End> {
-        if self.stopping.is_some() || now() < self.job.deadlines.watchdog_deadline(self.valid_until) {
+        if self.stopping.is_some() || now() < self.job.deadlines.watchdog_deadline(self.valid_until)
+        {
             return None;
         }
         self.stopping = Some(Stopping { cause: StopReason::Paused, kill_at: Duration::ZERO });
@@ -391,7 +413,8 @@ impl<'a> Supervisor<'a> {
         let text = match self.group.is_owned_by_other_user() {
             true => "the command runs as another user, and this one may not stop it",
             false => {
-                "a process has outlasted SIGKILL: perhaps it hangs in the kernel, or belongs to another user"
+                "a process has outlasted SIGKILL: perhaps it hangs in the kernel, or belongs to \
+                 another user"
             }
         };
         self.job.event(Event::Hanging, text);
@@ -401,7 +424,9 @@ impl<'a> Supervisor<'a> {
     /// The key with the least validity left.
     fn lost_key(&self) -> &'a str {
         let Job { args, config, .. } = self.job;
-        args.keys().min_by_key(|key| self.lock.named(&config.prefix, key).remaining()).unwrap_or(&args.key)
+        args.keys()
+            .min_by_key(|key| self.lock.named(&config.prefix, key).remaining())
+            .unwrap_or(&args.key)
     }
 
     /// Builds the outcome for a command that survived SIGKILL.
@@ -416,12 +441,17 @@ impl<'a> Supervisor<'a> {
                 (exit::TIMED_OUT, format!("the command has run for {}", self.max_hold_text()))
             }
             StopReason::NoTerminal => (exit::SYSTEM, NO_TERMINAL.to_owned()),
-            StopReason::Lock { reason, .. } => (exit::LOST, format!("lock \"{key}\" was lost: {reason}")),
-            StopReason::Paused => (exit::LOST, format!("lock \"{key}\" was lost: this process was paused")),
+            StopReason::Lock { reason, .. } => {
+                (exit::LOST, format!("lock \"{key}\" was lost: {reason}"))
+            }
+            StopReason::Paused => {
+                (exit::LOST, format!("lock \"{key}\" was lost: this process was paused"))
+            }
         };
         let what = format!("{cause}. The command could not be stopped, and is still running");
         End::StillRunning(Failure::new(Kind::StillRunning { code }, what).next(
-            "stop it yourself before the TTL ends; to run a command as another user, run redquorum as that user",
+            "stop it yourself before the TTL ends; to run a command as another user, run \
+             redquorum as that user",
         ))
     }
 
@@ -432,8 +462,11 @@ impl<'a> Supervisor<'a> {
         let Some(Stopping { cause, .. }) = self.stopping.take() else { return End::Finished };
         let now = now();
         // After a pause, only the watchdog knows when the command was killed.
-        let killed =
-            self.watchdog.as_mut().filter(|_| cause == StopReason::Paused).and_then(Watchdog::killed_at);
+        let killed = self
+            .watchdog
+            .as_mut()
+            .filter(|_| cause == StopReason::Paused)
+            .and_then(Watchdog::killed_at);
         let ended_at = killed.unwrap_or(now);
         let left = self.valid_until.saturating_sub(ended_at);
         let late = ended_at.saturating_sub(self.valid_until);
@@ -459,7 +492,8 @@ impl<'a> Supervisor<'a> {
                 Failure::new(Kind::MaxHold, what).next(MAX_HOLD_ADVICE)
             }
             StopReason::NoTerminal => {
-                let what = "the command was stopped, since it would have waited for the terminal for ever";
+                let what =
+                    "the command was stopped, since it would have waited for the terminal for ever";
                 Failure::new(Kind::NoTerminal, what).next(NO_TERMINAL_ADVICE)
             }
             StopReason::Lock { reason, next } => {
@@ -475,12 +509,14 @@ impl<'a> Supervisor<'a> {
                     None => format!("The command ended {when}"),
                 };
                 let what = format!(
-                    "lock \"{key}\" was lost: this process was paused and could not extend it. {who}"
+                    "lock \"{key}\" was lost: this process was paused and could not extend it. \
+                     {who}"
                 );
                 let next = match late.is_zero() {
                     true => "find out who stopped this process, or suspended the machine",
                     false => {
-                        "nothing stopped the command in time, as when the whole machine is paused: another client may have held the lock meanwhile; use --fenced"
+                        "nothing stopped the command in time, as when the whole machine is paused: \
+                         another client may have held the lock meanwhile; use --fenced"
                     }
                 };
                 Failure::new(Kind::Lost, what).next(next)
@@ -507,8 +543,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Handles the exit of the group leader. The watchdog is told, because the leader's PID may be reused once the
-    /// group is empty.
+    /// Handles the exit of the group leader. The watchdog is told, because the leader's PID may be
+    /// reused once the group is empty.
     fn handle_leader_exit(&mut self, ended: Ended) {
         self.is_exit_demanded |= ended.signal().is_some_and(demands_exit);
         self.stop_abandoned_group(ended);
@@ -522,8 +558,8 @@ impl<'a> Supervisor<'a> {
         if had_terminal && let Some(signal) = ended.signal() {
             ctrl_c::record_command_signal(signal);
         }
-        // Take the terminal back once the group is empty. Processes outside the group cannot read from it anyway, and
-        // Ctrl-C must be able to interrupt the wait for them.
+        // Take the terminal back once the group is empty. Processes outside the group cannot read
+        // from it anyway, and Ctrl-C must be able to interrupt the wait for them.
         if self.group.is_empty() {
             self.take_terminal_back();
         }

@@ -6,11 +6,14 @@ use nix::sys::signal::Signal;
 
 use super::{StopReason, Supervisor};
 use crate::commands::run::process::deadlines::{Moment, now};
-use crate::commands::run::process::policy::{self, Action, Drain, Reaction, Recipients, Stage, demands_exit};
+use crate::commands::run::process::policy::{
+    self, Action, Drain, Reaction, Recipients, Stage, demands_exit,
+};
 use crate::commands::run::process::terminal::{Terminal, resume_peers, setting, suspend_self};
 use crate::signals::startup::TERMINATION_SIGNALS;
 
-/// If the command is suspended by a signal this soon after `run` has forwarded it, that is taken to be the cause.
+/// If the command is suspended by a signal this soon after `run` has forwarded it, that is taken to
+/// be the cause.
 const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 
 /// What the supervisor remembers of job control.
@@ -77,13 +80,15 @@ impl Supervisor<'_> {
             return self.group.signal_leader(signal);
         }
         self.group.signal(signal);
-        // With `--wait-for-all`, a termination signal must also reach the daemons that are being waited for.
+        // With `--wait-for-all`, a termination signal must also reach the daemons that are being
+        // waited for.
         if self.job.args.wait_for_all && TERMINATION_SIGNALS.contains(&signal) {
             self.group.signal_daemons(signal);
         }
     }
 
-    /// Ends the command's use of the terminal. A pager may have been suspended for using it a moment ago.
+    /// Ends the command's use of the terminal. A pager may have been suspended for using it a
+    /// moment ago.
     pub(super) fn take_terminal_back(&mut self) {
         if self.terminal.as_mut().is_some_and(Terminal::take_back) {
             self.job_control.skips_sigcont |= resume_peers();
@@ -92,10 +97,12 @@ impl Supervisor<'_> {
 
     /// Handles a command that was suspended. The lock's deadlines still apply to it.
     pub(super) fn handle_suspension(&mut self, mut by: Signal) {
-        let recent = self.job_control.forwarded.take().filter(|(_, at)| now() <= *at + SUSPEND_WINDOW);
+        let recent =
+            self.job_control.forwarded.take().filter(|(_, at)| now() <= *at + SUSPEND_WINDOW);
         let forwarded = recent.map(|(signal, _)| signal);
         let setting = setting(self.terminal.as_ref());
-        let has_terminal = self.terminal.as_ref().and_then(Terminal::foreground) == Some(self.group.id());
+        let has_terminal =
+            self.terminal.as_ref().and_then(Terminal::foreground) == Some(self.group.id());
         let may_follow_job_control = || {
             forwarded.is_some()
                 || (has_terminal && self.group.handles_ctrl_z())
@@ -123,8 +130,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Suspends this process along with the command, so that the shell regains the terminal. The lock is not
-    /// renewed meanwhile, and the watchdog kills the command before the lock expires.
+    /// Suspends this process along with the command, so that the shell regains the terminal. The
+    /// lock is not renewed meanwhile, and the watchdog kills the command before the lock expires.
     fn pause(&mut self, whole_job: bool) {
         let had_terminal = self.terminal.as_mut().is_some_and(Terminal::take_back);
         suspend_self(whole_job);

@@ -20,7 +20,9 @@ use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::Demotion;
-use crate::protocol::nodes::restart::{Eligibility, Evidence, MarkerPolicy, Memory, RestartDelay, Role};
+use crate::protocol::nodes::restart::{
+    Eligibility, Evidence, MarkerPolicy, Memory, RestartDelay, Role,
+};
 use crate::registry::{ListsInUse, NodeTable, Remembered, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
@@ -55,8 +57,9 @@ impl Findings {
         delay: Option<RestartDelay>,
         clock: Clock,
     ) -> Self {
-        let Remembered { memory, run_id } =
-            node_table.remembered(node).unwrap_or(Remembered { memory: Memory::new(delay), run_id: None });
+        let Remembered { memory, run_id } = node_table
+            .remembered(node)
+            .unwrap_or(Remembered { memory: Memory::new(delay), run_id: None });
         Self {
             node,
             node_table,
@@ -78,8 +81,9 @@ impl Findings {
     /// Applies the address's replication settings. Called once, before the first probe.
     pub(crate) fn set_topology(&mut self, topology: &Topology) {
         let is_group = topology.is_group();
-        self.node_table
-            .update_group(self.node, |group| (group.is_group, group.confirm) = (is_group, topology.confirm));
+        self.node_table.update_group(self.node, |group| {
+            (group.is_group, group.confirm) = (is_group, topology.confirm)
+        });
         if is_group {
             self.memory.expect_failovers();
         } else if topology.confirm.is_some() {
@@ -102,8 +106,8 @@ impl Findings {
             doubts: self.node_table.doubts(self.node),
             replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
             canary: Canary::of(settings),
-            // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH` may have removed
-            // it.
+            // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH`
+            // may have removed it.
             checks_canary: whole || (self.has_delay && self.may_leave_canary()),
             tries_write: (whole || needs_trial).then(|| settings.prefix.clone()),
         }
@@ -116,8 +120,9 @@ impl Findings {
         if let Some(time) = probe.time {
             self.node_table.note_time(self.node, time, probe.received);
         }
-        // The probe's timestamps must match the clock that `memory` uses. If the client's clock was corrected for a
-        // pause after they were taken, apply the probe first and the correction second.
+        // The probe's timestamps must match the clock that `memory` uses. If the client's clock was
+        // corrected for a pause after they were taken, apply the probe first and the correction
+        // second.
         if probe.put_forward == self.clock.times_put_forward() {
             self.sync_clock();
         }
@@ -126,12 +131,17 @@ impl Findings {
         if let Some(jump) = self.memory.jump() {
             self.node_table.jumped(self.node, jump, |by| {
                 self.clock.put_forward(by);
-                tracing::warn!(?by, "the clock of this client stood still: its locks end that much earlier");
+                tracing::warn!(
+                    ?by,
+                    "the clock of this client stood still: its locks end that much earlier"
+                );
             });
         }
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
-        if self.is_successor(probe) || matches!(cause, Some(Evidence::Replaced | Evidence::RoleChanged)) {
+        if self.is_successor(probe)
+            || matches!(cause, Some(Evidence::Replaced | Evidence::RoleChanged))
+        {
             self.server_info.took_over = Some(probe.received);
             self.node_table.update_group(self.node, |group| group.first_confirmed = None);
         }
@@ -143,14 +153,19 @@ impl Findings {
         self.node_table.probed(self.node, probe.doubts, began);
 
         let has_jumped = cause == Some(Evidence::ClockSet) && self.memory.jump().is_some();
-        let earlier = std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
+        let earlier =
+            std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
         if self.has_delay && !self.is_replica() {
             self.hazards.marker(probe);
         }
         self.hazards.version(&probe.info);
         self.hazards.eviction(self.server_info.active_eviction());
-        self.log.vote(self.memory.eligibility(), cause.filter(|_| !has_jumped).or(earlier), probe.received);
+        self.log.vote(
+            self.memory.eligibility(),
+            cause.filter(|_| !has_jumped).or(earlier),
+            probe.received,
+        );
     }
 
     pub(crate) fn handle_count(&mut self, count: &Count) {
@@ -168,11 +183,14 @@ impl Findings {
         self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.node_table.note(self.node, self.server_info.clone());
-        self.node_table
-            .remember(self.node, Remembered { memory: self.memory, run_id: self.server_info.run_id.clone() });
+        self.node_table.remember(
+            self.node,
+            Remembered { memory: self.memory, run_id: self.server_info.run_id.clone() },
+        );
     }
 
-    /// Passes the node lists that clients have recorded on this node, and the node's name, to `lists_in_use`.
+    /// Passes the node lists that clients have recorded on this node, and the node's name, to
+    /// `lists_in_use`.
     pub(crate) fn share_lists(&self, probe: &mut Probe, lists_in_use: &ListsInUse) {
         let name = self.server_info.marker.as_deref().map(NodeName::of);
         lists_in_use.saw(self.node, name, probe.lists.take(), probe.received);
@@ -195,7 +213,8 @@ impl Findings {
     /// Whether the node's votes are suspended until it is probed again.
     pub(crate) fn is_out_of_date(&self) -> bool {
         self.has_delay
-            && self.node_table.server_eligibility(self.node, self.clock.now()) == Eligibility::UNSEEN
+            && self.node_table.server_eligibility(self.node, self.clock.now())
+                == Eligibility::UNSEEN
     }
 
     /// Whether the next probe should come early, to get another reading of the node's clock.
@@ -212,8 +231,8 @@ impl Findings {
         self.server_info.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
     }
 
-    /// The run ID under which the probe counter is incremented. `None` if no counter is kept, which is the case on a
-    /// replica or without a restart delay.
+    /// The run ID under which the probe counter is incremented. `None` if no counter is kept, which
+    /// is the case on a replica or without a restart delay.
     pub(crate) fn run_to_count(&self) -> Option<Arc<str>> {
         self.server_info.run_id.clone().filter(|_| self.has_delay && !self.is_replica())
     }
@@ -222,7 +241,8 @@ impl Findings {
         self.server_info.role == Some(Role::Replica)
     }
 
-    /// Whether to reconnect in search of a primary. A group's address never stays connected to a replica.
+    /// Whether to reconnect in search of a primary. A group's address never stays connected to a
+    /// replica.
     pub(super) fn must_leave_replica(&self, topology: &Topology) -> bool {
         self.is_demoted || (self.is_replica() && topology.is_group())
     }

@@ -15,7 +15,8 @@ use crate::registry::Scripts;
 /// The evidence that a server accepts or refuses locks.
 #[derive(Default)]
 pub(super) struct Refusals {
-    /// Whether the last probe incremented the probe counter. The next increment then makes a trial write unnecessary.
+    /// Whether the last probe incremented the probe counter. The next increment then makes a trial
+    /// write unnecessary.
     is_counting: bool,
     unknown_errors: UnknownErrors,
     /// The server's error, while it refuses writes.
@@ -38,7 +39,8 @@ impl Refusals {
 }
 
 impl Findings {
-    /// Publishes whether the server refuses writes. Call it after the probe that shows the server's role.
+    /// Publishes whether the server refuses writes. Call it after the probe that shows the server's
+    /// role.
     pub(crate) fn handle_writes(&mut self, writes: &Writes, address: &Address) {
         let now = self.clock.now();
         let known = &mut self.refusals;
@@ -89,7 +91,8 @@ impl Findings {
         }
     }
 
-    /// Publishes a lack of scripts, and whether it rules out all locks. An open connection can lose that permission.
+    /// Publishes a lack of scripts, and whether it rules out all locks. An open connection can lose
+    /// that permission.
     pub(crate) fn handle_script_refusal(&mut self, capabilities: Capabilities) {
         let refusal = capabilities.refuses_all_locks();
         if self.refusals.scripts != refusal {

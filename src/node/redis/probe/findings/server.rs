@@ -54,12 +54,16 @@ impl Findings {
         };
     }
 
-    /// Whether the server continues the previous one's replication history, and ran beside it. A primary that has
-    /// restarted from a snapshot does only the former.
+    /// Whether the server continues the previous one's replication history, and ran beside it. A
+    /// primary that has restarted from a snapshot does only the former.
     pub(super) fn is_successor(&self, probe: &Probe) -> bool {
-        let Some((uptime, (_, read))) = probe.info.uptime.zip(self.server_info.uptime) else { return false };
+        let Some((uptime, (_, read))) = probe.info.uptime.zip(self.server_info.uptime) else {
+            return false;
+        };
         let ran_beside = uptime > probe.received.since(read) + UPTIME_ROUNDING;
-        ran_beside && probe.info.former.is_some() && probe.info.former == self.server_info.replication
+        ran_beside
+            && probe.info.former.is_some()
+            && probe.info.former == self.server_info.replication
     }
 
     /// Whether the run ID has changed, which can happen without a reconnection behind a proxy.
@@ -71,16 +75,23 @@ impl Findings {
     pub(super) fn reading(&self, probe: &Probe) -> Reading {
         let id = |text: &Arc<str>| Id::of(text.as_bytes());
         let info = &probe.info;
-        // A periodic probe does not read the persistence settings. So if it finds a new server process, that process is
-        // not known to be durable. Without a run ID, only the uptime can reveal a restart.
-        let run = Run { id: info.run_id.as_ref().map(id), uptime: info.uptime, durable: info.is_durable() };
+        // A periodic probe does not read the persistence settings. So if it finds a new server
+        // process, that process is not known to be durable. Without a run ID, only the uptime can
+        // reveal a restart.
+        let run = Run {
+            id: info.run_id.as_ref().map(id),
+            uptime: info.uptime,
+            durable: info.is_durable(),
+        };
         Reading {
             time: probe.time,
             replication: info.replication.as_ref().map(id),
             role: info.role,
             marker: marker::seen(&probe.marker),
-            run: (probe.whole || self.is_another_run(probe) || (run.id.is_none() && run.uptime.is_some()))
-                .then_some(run),
+            run: (probe.whole
+                || self.is_another_run(probe)
+                || (run.id.is_none() && run.uptime.is_some()))
+            .then_some(run),
             former: info.former.as_ref().map(id),
             probe_count: probe.probe_count,
             has_served: probe.has_served,

@@ -13,15 +13,24 @@ use crate::registry::warnings::Warnings;
 
 fn probe(run: &str, role: &str, marker: &str) -> Probe {
     let mut info = Info::default();
-    info.read(&redis::Value::SimpleString(format!("run_id:{run}\r\nrole:{role}\r\nconnected_slaves:0")));
-    Probe { whole: true, info, marker: MarkerValue::Found(marker.as_bytes().into()), ..Probe::default() }
+    info.read(&redis::Value::SimpleString(format!(
+        "run_id:{run}\r\nrole:{role}\r\nconnected_slaves:0"
+    )));
+    Probe {
+        whole: true,
+        info,
+        marker: MarkerValue::Found(marker.as_bytes().into()),
+        ..Probe::default()
+    }
 }
 
 /// Changing the node list or password does not restore the vote of a node that may have lost a
 /// lock, or of an address with several servers behind it.
 #[test]
 fn vote_eligibility_survives_a_reconfiguration() {
-    let at = |seconds| Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(seconds));
+    let at = |seconds| {
+        Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(seconds))
+    };
     let probed = |run: &str, seconds, ahead| {
         let mut probe = probe(run, "master", "x:0");
         let uptime = format!("uptime_in_seconds:{}", 1_000_000 + seconds);
@@ -60,8 +69,9 @@ fn a_persistent_error_is_logged_once() {
     let (warnings, _listening) = Warnings::listen();
     let node_table = NodeTable::new(Quorum::of(3).unwrap());
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let findings =
-        |index| Findings::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
+    let findings = |index| {
+        Findings::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone())
+    };
     let mut nodes = [findings(0), findings(1), findings(2)];
     let probes = [probe("a", "master", "x"), probe("a", "master", "x"), probe("b", "slave", "y")];
     for _ in 0..3 {
@@ -73,19 +83,25 @@ fn a_persistent_error_is_logged_once() {
     let table = NodeTable::new(Quorum::of(1).unwrap());
     let mut several = Findings::new(NodeId::new(0), "node".into(), table, delay, clock.clone());
     for (second, run) in ["a", "b", "a", "b", "a", "b"].into_iter().enumerate() {
-        let at = Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(second as u64));
+        let at = Instant::from_nanos(1_000_000_000_000)
+            .after(std::time::Duration::from_secs(second as u64));
         let mut probe = probe(run, "master", run);
-        probe.info.read(&redis::Value::SimpleString(format!("uptime_in_seconds:{}", 1_000 + second)));
+        probe
+            .info
+            .read(&redis::Value::SimpleString(format!("uptime_in_seconds:{}", 1_000 + second)));
         several.handle_probe(&Probe { sent: at, received: at, ..probe });
     }
-    for what in
-        ["two addresses lead to one server", "this node is a replica", "several servers answer in turn"]
-    {
+    for what in [
+        "two addresses lead to one server",
+        "this node is a replica",
+        "several servers answer in turn",
+    ] {
         assert_eq!(warnings.count(what), 1, "{what}");
     }
 }
 
-/// A node that stays without a marker is logged once. A node whose marker is about to be written is not logged.
+/// A node that stays without a marker is logged once. A node whose marker is about to be written is
+/// not logged.
 #[test]
 fn a_node_without_a_marker_is_reported() {
     let (warnings, _listening) = Warnings::listen();
@@ -103,14 +119,15 @@ fn a_node_without_a_marker_is_reported() {
     }
 }
 
-/// The canary script is not loaded on a replica. After its promotion, the replica still has its old primary's
-/// marker and needs a new one.
+/// The canary script is not loaded on a replica. After its promotion, the replica still has its old
+/// primary's marker and needs a new one.
 #[test]
 fn a_promoted_replica_needs_a_new_marker() {
     let node_table = NodeTable::new(Quorum::of(3).unwrap());
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let findings =
-        |index| Findings::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
+    let findings = |index| {
+        Findings::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone())
+    };
     let mut primary = findings(0);
     let mut replica = findings(1);
     assert_eq!(primary.name(), None);
@@ -157,7 +174,10 @@ fn with_info(mut probe: Probe, text: &str) -> Probe {
 #[test]
 fn a_periodic_probe_notices_another_server_process() {
     let mut findings = delayed();
-    findings.handle_probe(&with_info(probe("a", "master", "x:0"), "uptime_in_seconds:500\nmaster_replid:1"));
+    findings.handle_probe(&with_info(
+        probe("a", "master", "x:0"),
+        "uptime_in_seconds:500\nmaster_replid:1",
+    ));
     assert_eq!((findings.run_to_count(), findings.uptime().as_secs()), (Some("a".into()), 500));
 
     let replaced = with_info(probe("b", "master", "x:0"), "uptime_in_seconds:1");
@@ -214,9 +234,11 @@ fn a_primary_that_reports_its_role_but_not_its_replicas_is_reported() {
 #[test]
 fn only_a_step_of_the_nodes_clock_asks_for_an_early_probe() {
     let mut findings = delayed();
-    for (second, node_second, expected) in [(0, 1_000, false), (5, 1_005, false), (10, 1_070, true)] {
+    for (second, node_second, expected) in [(0, 1_000, false), (5, 1_005, false), (10, 1_070, true)]
+    {
         let at = at(1_000_000 + 1_000 * second);
-        let probe = with_info(probe("a", "master", "x:0"), &format!("uptime_in_seconds:{node_second}"));
+        let probe =
+            with_info(probe("a", "master", "x:0"), &format!("uptime_in_seconds:{node_second}"));
         findings.handle_probe(&Probe {
             sent: at,
             received: at,
@@ -243,7 +265,8 @@ fn an_invalidated_marker_needs_a_probe_that_was_sent_afterwards() {
     }
 }
 
-/// Another client has already replaced the marker, which is then the evidence that the probe reports.
+/// Another client has already replaced the marker, which is then the evidence that the probe
+/// reports.
 #[test]
 fn a_promoted_replica_is_told_from_a_restarted_primary() {
     let probed = |run, millis, info: &str| Probe {
@@ -254,11 +277,16 @@ fn a_promoted_replica_is_told_from_a_restarted_primary() {
     for (former, uptime, expected) in [("old", 7, true), ("old", 6, false), ("other", 500, false)] {
         let mut findings = delayed();
         findings.handle_probe(&probed("a", 900_000, "master_replid:old\r\nuptime_in_seconds:800"));
-        let info = format!("master_replid:new\r\nmaster_replid2:{former}\r\nuptime_in_seconds:{uptime}");
+        let info =
+            format!("master_replid:new\r\nmaster_replid2:{former}\r\nuptime_in_seconds:{uptime}");
 
         findings.handle_probe(&probed("b", 905_000, &info));
 
-        assert_eq!(findings.server_info.took_over, expected.then_some(at(905_000)), "{former} {uptime}");
+        assert_eq!(
+            findings.server_info.took_over,
+            expected.then_some(at(905_000)),
+            "{former} {uptime}"
+        );
     }
 }
 
@@ -267,7 +295,8 @@ fn a_full_probe_replaces_the_servers_settings_and_keeps_what_the_client_has_lear
     let mut findings = delayed();
     assert!(!findings.has_marker());
     findings.handle_probe(&probe("a", "master", "x:0"));
-    findings.handle_capabilities(Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() });
+    findings
+        .handle_capabilities(Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() });
     for count in [5, 3] {
         findings.handle_count(&Count { count: Some(count), received: at(1), ..Count::default() });
     }
@@ -298,7 +327,8 @@ fn a_periodic_probe_describes_the_server_process_only_if_it_may_have_changed() {
     ] {
         let mut findings = delayed();
         findings.handle_probe(&probe(known, "master", "x:0"));
-        let probe = Probe { whole, ..with_info(probe(found, "master", "x:0"), "uptime_in_seconds:9") };
+        let probe =
+            Probe { whole, ..with_info(probe(found, "master", "x:0"), "uptime_in_seconds:9") };
         assert_eq!(findings.reading(&probe).run.is_some(), expected, "{known} {found} {whole}");
     }
 }
@@ -306,9 +336,11 @@ fn a_periodic_probe_describes_the_server_process_only_if_it_may_have_changed() {
 #[test]
 fn the_counted_run_is_the_last_that_a_primary_reported() {
     let mut findings = delayed();
-    for (run, role, whole, expected) in
-        [("a", "master", true, Some("a")), ("", "master", false, Some("a")), ("a", "slave", false, None)]
-    {
+    for (run, role, whole, expected) in [
+        ("a", "master", true, Some("a")),
+        ("", "master", false, Some("a")),
+        ("a", "slave", false, None),
+    ] {
         findings.handle_probe(&Probe { whole, ..probe(run, role, "x:0") });
         assert_eq!(findings.run_to_count().as_deref(), expected);
     }
@@ -318,7 +350,8 @@ fn the_counted_run_is_the_last_that_a_primary_reported() {
 fn a_reading_has_all_evidence_of_a_rollback_or_promotion() {
     let probe = with_info(probe("a", "master", "x:0"), "master_replid:new\nmaster_replid2:old");
 
-    let reading = delayed().reading(&Probe { probe_count: Some(4), has_served: Some(false), ..probe });
+    let reading =
+        delayed().reading(&Probe { probe_count: Some(4), has_served: Some(false), ..probe });
 
     assert_eq!([reading.replication, reading.former], [b"new", b"old"].map(|id| Some(Id::of(id))));
     assert_eq!((reading.probe_count, reading.has_served), (Some(4), Some(false)));
@@ -327,9 +360,14 @@ fn a_reading_has_all_evidence_of_a_rollback_or_promotion() {
 #[test]
 fn a_canary_without_a_marker_shows_that_a_server_is_not_new() {
     for (has_canary, age) in [(false, ms(500)), (true, Duration::ZERO)] {
-        let mut findings = Findings { node_table: NodeTable::new(Quorum::of(1).unwrap()), ..delayed() };
+        let mut findings =
+            Findings { node_table: NodeTable::new(Quorum::of(1).unwrap()), ..delayed() };
         let probe = probe("a", "master", "");
-        findings.handle_probe(&Probe { marker: MarkerValue::Absent, has_canary: Some(has_canary), ..probe });
+        findings.handle_probe(&Probe {
+            marker: MarkerValue::Absent,
+            has_canary: Some(has_canary),
+            ..probe
+        });
         assert_eq!(findings.node_table.adopt(findings.node, false, at(0)).age(ms(500)), Some(age));
     }
 }
@@ -341,14 +379,17 @@ fn an_address_with_confirm_needs_confirmation_and_no_warning_about_replicas() {
     findings.set_topology(Address::parse("redis://192.0.2.1?confirm=1").unwrap().topology());
 
     findings.handle_probe(&probe("a", "", "x:0"));
-    findings
-        .handle_probe(&with_info(probe("a", "master", "x:0"), "slave0:ip=b,port=1,state=online,offset=7"));
+    findings.handle_probe(&with_info(
+        probe("a", "master", "x:0"),
+        "slave0:ip=b,port=1,state=online,offset=7",
+    ));
 
     assert!(findings.node_table.needs_confirmation(findings.node));
     assert_eq!(warnings.count("replicas"), 0);
 }
 
-/// A probe of an old server, whose clock shows `node_second` at the client's `second`. It takes 100 ms.
+/// A probe of an old server, whose clock shows `node_second` at the client's `second`. It takes
+/// 100 ms.
 fn timed(run: &str, second: u64, node_second: u64) -> Probe {
     let sent = at(1_000_000 + 1_000 * second);
     let probe = with_info(probe(run, "master", &format!("{run}:0")), "uptime_in_seconds:900");
@@ -372,11 +413,15 @@ fn a_step_of_the_nodes_clock_is_logged_at_once_only_if_it_is_backward() {
 #[test]
 fn a_pause_of_the_client_costs_no_node_its_vote_whenever_it_reports_the_jump() {
     let first = delayed();
-    let other =
-        |node| Findings { node: NodeId::new(node), node_table: first.node_table.clone(), ..delayed() };
+    let other = |node| Findings {
+        node: NodeId::new(node),
+        node_table: first.node_table.clone(),
+        ..delayed()
+    };
     let mut nodes = [(other(0), "a"), (other(1), "b"), (other(2), "c")];
     nodes.iter_mut().for_each(|(findings, run)| findings.handle_probe(&timed(run, 0, 1_000)));
-    let votes = |findings: &Findings| findings.memory.eligibility().objection(at(1_066_000)).is_none();
+    let votes =
+        |findings: &Findings| findings.memory.eligibility().objection(at(1_066_000)).is_none();
 
     for (findings, run) in &mut nodes {
         findings.handle_probe(&timed(run, 5, 1_065));
@@ -393,8 +438,11 @@ fn a_pause_postpones_the_vote_of_a_node_that_has_not_reported_it_by_its_uncertai
     let mut silent = delayed();
     silent.handle_probe(&timed("a", 0, 1_000));
     for (node, run) in [(1, "b"), (2, "c")] {
-        let mut findings =
-            Findings { node: NodeId::new(node), node_table: silent.node_table.clone(), ..delayed() };
+        let mut findings = Findings {
+            node: NodeId::new(node),
+            node_table: silent.node_table.clone(),
+            ..delayed()
+        };
         findings.handle_probe(&timed(run, 0, 1_000));
         findings.handle_probe(&timed(run, 5, 1_065));
     }
@@ -432,8 +480,13 @@ fn eviction_is_logged_only_once_there_is_a_memory_limit() {
 fn each_eviction_policy_is_logged_once() {
     let (warnings, _listening) = Warnings::listen();
     let mut findings = delayed();
-    for (policy, count) in [("noeviction", 0), ("allkeys-lru", 1), ("allkeys-lru", 1), ("volatile-ttl", 2)] {
-        findings.handle_probe(&with_info(probe("a", "master", "x:0"), &format!("maxmemory_policy:{policy}")));
+    for (policy, count) in
+        [("noeviction", 0), ("allkeys-lru", 1), ("allkeys-lru", 1), ("volatile-ttl", 2)]
+    {
+        findings.handle_probe(&with_info(
+            probe("a", "master", "x:0"),
+            &format!("maxmemory_policy:{policy}"),
+        ));
         assert_eq!(warnings.count("may evict"), count, "{policy}");
     }
 }

@@ -74,7 +74,8 @@ struct Due {
     probe: TokioInstant,
     marker: TokioInstant,
     permissions: TokioInstant,
-    /// When to check next whether old connections are closed, and the delay before the check after that.
+    /// When to check next whether old connections are closed, and the delay before the check after
+    /// that.
     old_connections: (TokioInstant, Duration),
 }
 
@@ -87,14 +88,15 @@ pub(crate) struct Prober<'a> {
     tracked: bool,
     job: Option<BoxFuture<'a, RedisResult<Done>>>,
     due: Due,
-    /// When the last probe began, by tokio's clock and by the client's clock. Only the latter advances during system
-    /// suspend.
+    /// When the last probe began, by tokio's clock and by the client's clock. Only the latter
+    /// advances during system suspend.
     last: (TokioInstant, Instant),
     /// Whether no request has been sent since the last probe.
     is_idle: bool,
     /// Whether the next probe must include a trial write.
     wants_trial: bool,
-    /// The client counts its requests to probe all nodes. This is the count that this prober last acted on.
+    /// The client counts its requests to probe all nodes. This is the count that this prober last
+    /// acted on.
     generation: u64,
     /// The client's clock and the wall clock, in microseconds, when they were last compared.
     clocks: (Instant, u64),
@@ -111,7 +113,8 @@ impl<'a> Prober<'a> {
         let now = TokioInstant::now();
         let clock = &settings.clock;
         let next = now + settings.connection.probe_interval;
-        // The handshake, or the previous connection, may have seen the node's clock jump, or a replica.
+        // The handshake, or the previous connection, may have seen the node's clock jump, or a
+        // replica.
         let probe = next_probe(findings, next, now);
         Self {
             settings,
@@ -120,7 +123,12 @@ impl<'a> Prober<'a> {
             connection,
             tracked,
             job: None,
-            due: Due { probe, marker: now, permissions: next, old_connections: (now, OLD_CONNECTION_PAUSE) },
+            due: Due {
+                probe,
+                marker: now,
+                permissions: next,
+                old_connections: (now, OLD_CONNECTION_PAUSE),
+            },
             last: (now, clock.now()),
             is_idle: true,
             wants_trial: false,
@@ -134,7 +142,9 @@ impl<'a> Prober<'a> {
         let settings = self.settings;
         let Some(run) = self.findings.run_to_count() else { return };
         self.begin(|connection| async move {
-            Ok(Done::Counted(Some(counter::increment(&connection, settings, run, true).boxed().await?)))
+            Ok(Done::Counted(Some(
+                counter::increment(&connection, settings, run, true).boxed().await?,
+            )))
         });
     }
 
@@ -143,7 +153,8 @@ impl<'a> Prober<'a> {
         self.probe_by(self.last.0 + MIN_PROBE_INTERVAL);
     }
 
-    /// Like [`probe_soon`](Self::probe_soon), after a reply that suggests a change in whether the node accepts locks.
+    /// Like [`probe_soon`](Self::probe_soon), after a reply that suggests a change in whether the
+    /// node accepts locks.
     pub(crate) fn try_write_soon(&mut self) {
         self.wants_trial = true;
         self.probe_soon();
@@ -153,8 +164,8 @@ impl<'a> Prober<'a> {
         self.findings.handle_lock_replies(replies);
     }
 
-    /// Call this before sending requests. If the last probe is too old for the node's votes to count, it starts a new
-    /// probe ahead of those requests.
+    /// Call this before sending requests. If the last probe is too old for the node's votes to
+    /// count, it starts a new probe ahead of those requests.
     pub(crate) fn before_requests(&mut self) {
         if self.findings.is_out_of_date() {
             // Discard a probe that began before the client was paused, because its result would be
@@ -188,8 +199,8 @@ impl<'a> Prober<'a> {
     pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
         self.findings.handle_script_refusal(capabilities);
-        // A wall-clock jump may mean that the client's clock was paused, for example in a suspended VM. Probe the
-        // node's clock to find out.
+        // A wall-clock jump may mean that the client's clock was paused, for example in a suspended
+        // VM. Probe the node's clock to find out.
         let clocks = (settings.clock.now(), settings.clock.wall_micros());
         if have_diverged(std::mem::replace(&mut self.clocks, clocks), clocks) {
             self.probe_soon();
@@ -206,7 +217,9 @@ impl<'a> Prober<'a> {
                     .await
                     .map(Done::CopiedMarkerDeleted)
             });
-        } else if let Some(id) = self.old_connections.next().filter(|_| self.due.old_connections.0 <= now) {
+        } else if let Some(id) =
+            self.old_connections.next().filter(|_| self.due.old_connections.0 <= now)
+        {
             let pause = self.due.old_connections.1;
             self.due.old_connections = (now + pause, (2 * pause).min(PROBE_INTERVAL));
             self.begin(|connection| async move {
@@ -228,14 +241,18 @@ impl<'a> Prober<'a> {
         while let Poll::Ready(result) = self.job.as_mut()?.as_mut().poll(cx) {
             self.job = None;
             let event = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
-                // A redirect means that the marker's hash slot has moved since the handshake. Reconnect, since DNS or a
-                // proxy may lead to the slot's new owner.
+                // A redirect means that the marker's hash slot has moved since the handshake.
+                // Reconnect, since DNS or a proxy may lead to the slot's new owner.
                 match error.code() {
                     Some("MOVED") => {
-                        return Some(ProbeEvent::Reconnect(Elsewhere("another cluster node owns the slot")));
+                        return Some(ProbeEvent::Reconnect(Elsewhere(
+                            "another cluster node owns the slot",
+                        )));
                     }
                     Some("CLUSTERDOWN") if self.settings.address.topology().is_cluster() => {
-                        return Some(ProbeEvent::Reconnect(Anywhere("this cluster node is cut off")));
+                        return Some(ProbeEvent::Reconnect(Anywhere(
+                            "this cluster node is cut off",
+                        )));
                     }
                     _ => {}
                 }
@@ -273,8 +290,8 @@ impl<'a> Prober<'a> {
                 self.findings.handle_count(&count);
                 self.findings.handle_writes(&count.writes, address);
             }
-            // The copied marker is deleted. Probe again, which finds either no marker or one that another client has
-            // just written.
+            // The copied marker is deleted. Probe again, which finds either no marker or one that
+            // another client has just written.
             Done::CopiedMarkerDeleted(true) => {
                 self.due.marker = now;
                 self.probe_by(now);
@@ -285,9 +302,14 @@ impl<'a> Prober<'a> {
             }
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
-                return self.old_connections.handle_closed(id).then_some(ProbeEvent::OldConnectionsClosed);
+                return self
+                    .old_connections
+                    .handle_closed(id)
+                    .then_some(ProbeEvent::OldConnectionsClosed);
             }
-            Done::OldConnection(_, None) => self.due.old_connections.0 += Duration::from_secs(86_400),
+            Done::OldConnection(_, None) => {
+                self.due.old_connections.0 += Duration::from_secs(86_400)
+            }
             Done::CopiedMarkerDeleted(false)
             | Done::ScriptsAllowed(false)
             | Done::OldConnection(_, Some(false)) => {}
@@ -295,8 +317,8 @@ impl<'a> Prober<'a> {
         None
     }
 
-    /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe counter, the node
-    /// lists and the canary script.
+    /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe
+    /// counter, the node lists and the canary script.
     fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
         self.due.probe = next_probe(self.findings, self.due.probe, now);
         self.mark_if_due(now);
@@ -306,7 +328,8 @@ impl<'a> Prober<'a> {
         let settings = self.settings;
         let run = self.findings.run_to_count();
         let change = settings.lists_in_use.change(settings.node, settings.clock.now());
-        let mut writes = change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
+        let mut writes =
+            change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
         if probe.has_canary == Some(false) && self.findings.may_leave_canary() {
             writes.push(Canary::of(settings).load());
         }
@@ -332,7 +355,9 @@ impl<'a> Prober<'a> {
                 plan.tries_write = Some(settings.prefix.clone());
             }
             self.begin(|connection| async move {
-                Ok(Done::Probed(Box::new(reading::read(&connection, &settings.clock, &plan).boxed().await?)))
+                Ok(Done::Probed(Box::new(
+                    reading::read(&connection, &settings.clock, &plan).boxed().await?,
+                )))
             });
         }
     }
@@ -347,7 +372,9 @@ impl<'a> Prober<'a> {
         let Some(age) = adoption.age(self.findings.uptime()) else { return };
         let plan = self.findings.plan(settings, false, self.tracked);
         self.begin(|connection| async move {
-            Ok(Done::Probed(Box::new(marker::set(&connection, &settings.clock, &plan, age).boxed().await?)))
+            Ok(Done::Probed(Box::new(
+                marker::set(&connection, &settings.clock, &plan, age).boxed().await?,
+            )))
         });
     }
 

@@ -24,10 +24,15 @@ impl Node {
             delay: Some(RestartDelay::new(ttl(10_000), Default::default())),
             ..settings(address)
         };
-        Self { findings: findings(&settings, 0), settings, old_connections: OldConnections::default() }
+        Self {
+            findings: findings(&settings, 0),
+            settings,
+            old_connections: OldConnections::default(),
+        }
     }
 
-    /// A prober for a healthy primary, except for the commands that start like an entry of `replies`.
+    /// A prober for a healthy primary, except for the commands that start like an entry of
+    /// `replies`.
     async fn prober(&mut self, replies: &'static [(&str, &str)]) -> (Prober<'_>, Received) {
         let (connection, received) = connected(move |command| {
             let usual = [("INFO", "+run_id:a"), ("TIME", "*2\r\n:1000\r\n:0"), ("HINCRBY", ":1")];
@@ -36,7 +41,13 @@ impl Node {
         })
         .await;
         (
-            Prober::new(&self.settings, &mut self.findings, &mut self.old_connections, connection, false),
+            Prober::new(
+                &self.settings,
+                &mut self.findings,
+                &mut self.old_connections,
+                connection,
+                false,
+            ),
             received,
         )
     }
@@ -122,12 +133,15 @@ async fn a_probe_in_flight_is_replaced_once_its_result_would_be_too_old() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_write_or_deletion_of_the_marker_is_repeated_once_a_second() {
     let mut unmarked = Node::new("redis://192.0.2.1");
-    unmarked
-        .findings
-        .handle_probe(&Probe { has_canary: Some(true), ..probe("a", "master", MarkerValue::Absent) });
+    unmarked.findings.handle_probe(&Probe {
+        has_canary: Some(true),
+        ..probe("a", "master", MarkerValue::Absent)
+    });
     let mut promoted = Node::new("redis://192.0.2.1");
     findings(&promoted.settings, 1).handle_probe(&probe("b", "master", marker()));
-    ["slave", "master"].iter().for_each(|role| promoted.findings.handle_probe(&probe("a", role, marker())));
+    ["slave", "master"]
+        .iter()
+        .for_each(|role| promoted.findings.handle_probe(&probe("a", role, marker())));
 
     for (mut node, command) in [(unmarked, "SET"), (promoted, "EVAL")] {
         let (mut prober, received) =
@@ -166,8 +180,10 @@ async fn missing_permissions_for_scripts_are_checked_once_in_a_probe_interval() 
     tick_after(&mut prober, PROBE_INTERVAL).await;
     for expected in [true, false] {
         received.lock().unwrap().clear();
-        prober
-            .tick(TokioInstant::now(), Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() });
+        prober.tick(
+            TokioInstant::now(),
+            Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() },
+        );
         finish(&mut prober).await;
         assert_eq!(count(&received, "EVAL") > 0, expected);
     }
@@ -186,7 +202,11 @@ async fn a_probe_asks_for_a_new_connection_only_if_that_may_reach_the_primary() 
     ] {
         let mut node = Node::new(address);
         let findings = tick_after(&mut node.prober(reply).await.0, PROBE_INTERVAL).await;
-        assert_eq!(matches!(findings[..], [ProbeEvent::Reconnect(_)]), expected, "{address} {reply:?}");
+        assert_eq!(
+            matches!(findings[..], [ProbeEvent::Reconnect(_)]),
+            expected,
+            "{address} {reply:?}"
+        );
     }
 }
 
@@ -212,7 +232,9 @@ async fn a_probe_shares_the_node_lists_that_it_has_read() {
 
 #[test]
 fn a_wall_clock_jump_triggers_a_probe() {
-    let at = |millis: u64, wall: u64| (Instant::default().after(Duration::from_millis(millis)), wall * 1_000);
+    let at = |millis: u64, wall: u64| {
+        (Instant::default().after(Duration::from_millis(millis)), wall * 1_000)
+    };
     for (before, now, expected) in [
         (at(0, 5_000), at(250, 5_250), false),
         (at(0, 5_000), at(250, 6_250), false),

@@ -25,8 +25,8 @@ fn fenced_set(key: Key) -> Operation {
     Operation::SetFenced { key, owner: owner(1), ttl: ttl(1_000), candidate: 1, retention }
 }
 
-/// Sends the operation for three keys at once, in two rounds. Returns the commands that covered all keys. The server
-/// answers those with `error`, and grants everything else.
+/// Sends the operation for three keys at once, in two rounds. Returns the commands that covered all
+/// keys. The server answers those with `error`, and grants everything else.
 async fn batches(
     capabilities: Capabilities,
     operation: fn(Key) -> Operation,

@@ -74,8 +74,8 @@ fn extend(node: &Node, mailbox: &Arc<Mailbox>, seconds: u64) {
     send(node, mailbox, operation);
 }
 
-/// Without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer
-/// one is not confirmed.
+/// Without scripts, an extension that was never answered may still shorten a later one. So on the
+/// next connection a longer one is not confirmed.
 #[tokio::test(start_paused = true)]
 async fn a_longer_extension_is_not_confirmed_after_an_unanswered_shorter_one() {
     let mut fixture = Fixture::new();
@@ -83,8 +83,10 @@ async fn a_longer_extension_is_not_confirmed_after_an_unanswered_shorter_one() {
     let mailbox = fixture.mailbox.clone();
     let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
     let (first, mut server) = link().await;
-    let first =
-        Link { negotiated: Negotiated { capabilities: without_scripts(), ..Negotiated::default() }, ..first };
+    let first = Link {
+        negotiated: Negotiated { capabilities: without_scripts(), ..Negotiated::default() },
+        ..first
+    };
     let session = Session::new(inbox, first, history, settings);
     extend(&node, &mailbox, 10);
     let ends = async {
@@ -147,7 +149,9 @@ async fn a_malformed_reply_makes_all_outcomes_unknown() {
     let session = Session::new(inbox, link, history, settings);
     set(node, mailbox).and(set(node, mailbox)).unwrap();
 
-    assert!(matches!(session.run(shutdown).await, Ended::GivenUp(why) if why.contains("out of sync")));
+    assert!(
+        matches!(session.run(shutdown).await, Ended::GivenUp(why) if why.contains("out of sync"))
+    );
 
     let unknown: Vec<_> =
         mailbox.take().iter().map(|answer| matches!(answer.reply, Reply::Unknown(_))).collect();

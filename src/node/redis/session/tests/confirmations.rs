@@ -8,8 +8,8 @@ use crate::protocol::nodes::group::{ACK_TIMEOUT, CONFIRMATION_VALIDITY, Confirma
 use crate::protocol::nodes::restart::Eligibility;
 use crate::registry::warnings::Warnings;
 
-/// Runs a busy session with `confirm=1` on a primary with this many replicas, which stop acknowledging after a second.
-/// Returns the node's eligibility after each of these pauses.
+/// Runs a busy session with `confirm=1` on a primary with this many replicas, which stop
+/// acknowledging after a second. Returns the node's eligibility after each of these pauses.
 async fn eligibility_after(replicas: usize, pauses: &[Duration]) -> Vec<Eligibility> {
     let mut fixture = Fixture::new();
     fixture.settings.address = Address::parse("redis://192.0.2.1?confirm=1").unwrap();
@@ -26,7 +26,9 @@ async fn eligibility_after(replicas: usize, pauses: &[Duration]) -> Vec<Eligibil
     let mut record = "$-1\r\n".to_owned();
     let bulk = |text: &str| bulk(text) + "\r\n";
     tokio::spawn(serve(server, move |command| match command.split(' ').collect::<Vec<_>>()[..] {
-        ["WAIT", ..] => format!(":{}\r\n", if started.elapsed() < ms(1_000) { replicas } else { 0 }),
+        ["WAIT", ..] => {
+            format!(":{}\r\n", if started.elapsed() < ms(1_000) { replicas } else { 0 })
+        }
         ["INFO", "replication"] => bulk(&info),
         ["TIME"] => format!("*2\r\n:{}\r\n:0\r\n", 1_000 + started.elapsed().as_secs()),
         ["GET", _] => record.clone(),
@@ -60,7 +62,10 @@ async fn a_failed_confirmation_takes_effect_only_when_the_last_one_ends() {
 
     let seen = eligibility_after(2, &[CONFIRMATION_VALIDITY - ms(500), ms(1_000)]).await;
 
-    assert!(matches!(seen[..], [Eligibility::Confirmed { .. }, Eligibility::Unconfirmed]), "{seen:?}");
+    assert!(
+        matches!(seen[..], [Eligibility::Confirmed { .. }, Eligibility::Unconfirmed]),
+        "{seen:?}"
+    );
     assert_eq!(warnings.count("primary is not confirmed"), 1);
 }
 
@@ -74,7 +79,8 @@ async fn more_replicas_than_confirm_covers_are_reported_once() {
     }
 }
 
-/// G4. A confirmation that was read between a pause of the client and its correction already includes the pause.
+/// G4. A confirmation that was read between a pause of the client and its correction already
+/// includes the pause.
 #[tokio::test]
 async fn a_clock_correction_does_not_shorten_the_wait_for_a_new_primary() {
     let mut settings = Fixture::new().settings;
@@ -83,7 +89,8 @@ async fn a_clock_correction_does_not_shorten_the_wait_for_a_new_primary() {
     node_table.set_eligibility(*node, Eligibility::COUNTS);
     let read = clock.now();
     let after = |seconds| read.after(Duration::from_secs(seconds));
-    let confirmation = Confirmation { until: after(3), grants_from: after(1), extends_from: after(0) };
+    let confirmation =
+        Confirmation { until: after(3), grants_from: after(1), extends_from: after(0) };
     let (mut link, _server) = link().await;
     let confirming = Confirming::new(&link.connected.connection, &settings, 1);
     link.negotiated.confirmation = Some((confirming, Ok(confirmation)));
@@ -99,7 +106,8 @@ async fn a_clock_correction_does_not_shorten_the_wait_for_a_new_primary() {
     assert_eq!(node_table.eligibility(*node, after(3)), Eligibility::Unconfirmed);
 }
 
-/// A primary with one replica. It answers the first command that starts like an entry of `errors` with that error.
+/// A primary with one replica. It answers the first command that starts like an entry of `errors`
+/// with that error.
 async fn primary(errors: &[(&'static str, &'static str)]) -> (MultiplexedConnection, Received) {
     let mut errors = errors.to_vec();
     let mut record = "$-1".to_owned();
@@ -138,13 +146,15 @@ async fn an_error_decides_whether_a_confirmation_is_repeated_and_how_it_fails() 
         (&[("GET", "BUSY a script")], Some(Kind::Temporary)),
     ] {
         let (connection, received) = primary(errors).await;
-        let verdict = Confirming::new(&connection, &settings, 1).run(&settings, &settings.address).await;
+        let verdict =
+            Confirming::new(&connection, &settings, 1).run(&settings, &settings.address).await;
         assert_eq!(verdict.unwrap().err().map(|refusal| refusal.kind), expected, "{errors:?}");
         assert_ne!(count(&received, "WAIT 1 100"), 0, "half the connect timeout");
     }
 }
 
-/// A confirmation on a server that gives this reply to `PING`, and to the write. The others are those of a primary.
+/// A confirmation on a server that gives this reply to `PING`, and to the write. The others are
+/// those of a primary.
 async fn confirm_with(ping: &'static str, write: &'static str) -> redis::RedisResult<Option<Kind>> {
     let settings = settings("redis://192.0.2.1?confirm=1");
     let (mut link, server) = link().await;
@@ -190,7 +200,8 @@ async fn confirmed(settings: &Settings, errors: &[(&'static str, &'static str)])
     let (mut link, _) = link().await;
     let until = settings.clock.now().after(CONFIRMATION_VALIDITY);
     let confirming = Confirming::new(&primary(errors).await.0, settings, 1);
-    link.negotiated.confirmation = Some((confirming, Ok(Confirmation { until, ..Confirmation::default() })));
+    link.negotiated.confirmation =
+        Some((confirming, Ok(Confirmation { until, ..Confirmation::default() })));
     link
 }
 
@@ -254,7 +265,9 @@ async fn a_reply_behind_a_confirmation_counts_as_delay_but_not_as_a_round_trip()
         tokio::time::sleep(ms(300)).await;
         serve(server, |command| match command.split(' ').next() {
             Some("WAIT") => ":0\r\n".to_owned(),
-            Some("INFO") => bulk("role:master\nmaster_replid:a\nsync_full:1\nsync_partial_ok:0") + "\r\n",
+            Some("INFO") => {
+                bulk("role:master\nmaster_replid:a\nsync_full:1\nsync_partial_ok:0") + "\r\n"
+            }
             _ => "+OK\r\n".to_owned(),
         })
         .await
@@ -285,5 +298,9 @@ async fn the_wait_for_replicas_is_no_stall() {
         () = settings.node_table.stall_noted() => {}
     }
 
-    assert!(started.elapsed() > crate::protocol::nodes::group::ACK_TIMEOUT, "{:?}", started.elapsed());
+    assert!(
+        started.elapsed() > crate::protocol::nodes::group::ACK_TIMEOUT,
+        "{:?}",
+        started.elapsed()
+    );
 }

@@ -46,7 +46,8 @@ async fn unresponsive_nodes_are_marked_as_suspect() {
     }
 }
 
-/// A frozen process reads no replies, so that time is not the node's silence. A node that hangs is still found out.
+/// A frozen process reads no replies, so that time is not the node's silence. A node that hangs is
+/// still found out.
 #[tokio::test(start_paused = true)]
 async fn pauses_of_the_client_do_not_count_as_silence() {
     let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut Fixture::new();

@@ -80,7 +80,14 @@ fn send(node: &Node, mailbox: &Arc<Mailbox>, operation: Operation) {
     let cleanup = operation.owner().filter(|_| operation.releases()).map(|owner| {
         let ttl = Ttl::unchecked(Duration::from_secs(1));
         let doubt = Doubt::known(Instant::default(), ttl);
-        Box::new(Cleanup::new(NodeId::new(0), operation.key().clone(), owner, doubt, ttl, Default::default()))
+        Box::new(Cleanup::new(
+            NodeId::new(0),
+            operation.key().clone(),
+            owner,
+            doubt,
+            ttl,
+            Default::default(),
+        ))
     });
     node.send(Outgoing {
         operation,
@@ -93,7 +100,12 @@ fn send(node: &Node, mailbox: &Arc<Mailbox>, operation: Operation) {
 }
 
 /// Sends an operation, and takes its call from the inbox as a session would.
-async fn accept(node: &Node, inbox: &mut Inbox, mailbox: &Arc<Mailbox>, operation: Operation) -> Call {
+async fn accept(
+    node: &Node,
+    inbox: &mut Inbox,
+    mailbox: &Arc<Mailbox>,
+    operation: Operation,
+) -> Call {
     send(node, mailbox, operation);
     inbox.call().await.unwrap()
 }
@@ -123,7 +135,12 @@ async fn link() -> (Link, DuplexStream) {
 
 /// The capabilities of a server that forbids scripts but has `SET IFEQ`.
 fn without_scripts() -> Capabilities {
-    Capabilities { no_scripts: Some("EVAL"), set_ifeq: true, set_get: true, ..Capabilities::default() }
+    Capabilities {
+        no_scripts: Some("EVAL"),
+        set_ifeq: true,
+        set_get: true,
+        ..Capabilities::default()
+    }
 }
 
 /// Runs a session that is idle for `idle` and then sets a key. Panics if the session ends.

@@ -3,7 +3,8 @@
 use super::*;
 use crate::protocol::lock::message::Unknown;
 
-/// Sets a key in each of several writes. Returns the results, and why the session has ended, if it has.
+/// Sets a key in each of several writes. Returns the results, and why the session has ended, if it
+/// has.
 async fn set_in_turn(
     writes: usize,
     reply: impl FnMut(&str) -> String + Send + 'static,
@@ -29,7 +30,8 @@ async fn set_in_turn(
 #[tokio::test(start_paused = true)]
 async fn the_next_write_reveals_an_omitted_reply() {
     let mut replies = ["", "+OK\r\n"].into_iter();
-    let reply = move |command: &str| echo(command).unwrap_or_else(|| replies.next().unwrap().into());
+    let reply =
+        move |command: &str| echo(command).unwrap_or_else(|| replies.next().unwrap().into());
 
     let (replies, ended) = set_in_turn(2, reply).await;
 
@@ -48,7 +50,9 @@ async fn a_refused_ping_costs_only_the_calls_of_its_write() {
 
     let (replies, ended) = set_in_turn(2, reply).await;
 
-    let [Reply::Unknown(Unknown::Error(why)), Reply::Granted] = &replies[..] else { panic!("{replies:?}") };
+    let [Reply::Unknown(Unknown::Error(why)), Reply::Granted] = &replies[..] else {
+        panic!("{replies:?}")
+    };
     assert_eq!(why.fault(), NodeFault::Busy);
     assert!(ended.is_none());
 }

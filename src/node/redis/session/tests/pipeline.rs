@@ -33,7 +33,8 @@ impl<'a> Run<'a> {
         self.pipeline.push(accept(self.node, self.inbox, self.mailbox, operation).await);
     }
 
-    /// Writes these operations together, and returns the commands that were written since the last call.
+    /// Writes these operations together, and returns the commands that were written since the last
+    /// call.
     async fn send(&mut self, operations: impl IntoIterator<Item = Operation>) -> Vec<String> {
         for operation in operations {
             self.push(operation).await;
@@ -48,7 +49,8 @@ impl<'a> Run<'a> {
     }
 
     fn is_in_sync_after(&mut self, replies: &[&str]) -> bool {
-        let parse = |text: &&str| redis::parse_redis_value(format!("{text}\r\n").as_bytes()).unwrap();
+        let parse =
+            |text: &&str| redis::parse_redis_value(format!("{text}\r\n").as_bytes()).unwrap();
         let replies: Vec<Value> = replies.iter().map(parse).collect();
         self.pipeline.handle_replies(replies, self.address).is_ok()
     }
@@ -87,7 +89,8 @@ fn batching() -> Capabilities {
 #[tokio::test]
 async fn sets_share_a_command_once_it_is_tested_and_are_repeated_singly_if_it_sets_nothing() {
     let mut fixture = Fixture::new();
-    let mut run = Run::new(&mut fixture, Capabilities { multi_set: true, ..Capabilities::default() }).await;
+    let mut run =
+        Run::new(&mut fixture, Capabilities { multi_set: true, ..Capabilities::default() }).await;
     assert_eq!(names(&run.send([set('a')]).await), ["SET"]);
     run.reply(&["+OK"]);
     assert_eq!(names(&run.written().await), ["MSETEX"]);
@@ -107,7 +110,10 @@ async fn a_call_overtakes_a_batch_only_if_it_is_for_another_key() {
     for (name, expected) in [('a', ["EVAL", "SET"]), ('d', ["SET", "EVAL"])] {
         let mut fixture = Fixture::new();
         let mut run = Run::new(&mut fixture, batching()).await;
-        assert_eq!(names(&run.send([release('a'), release('b'), release('c'), set(name)]).await), expected);
+        assert_eq!(
+            names(&run.send([release('a'), release('b'), release('c'), set(name)]).await),
+            expected
+        );
     }
 }
 
@@ -143,7 +149,8 @@ async fn a_failed_check_removes_its_capability_and_discards_the_replies_that_rel
     let delete = Some(NativeDelete::Delex);
     for (checks, works) in [(["$1\r\nx", "-BUSY a script"], true), (["$-1", "-NOPERM no"], false)] {
         let mut fixture = Fixture::new();
-        let mut run = Run::new(&mut fixture, Capabilities { set_get: true, delete, ..batching() }).await;
+        let mut run =
+            Run::new(&mut fixture, Capabilities { set_get: true, delete, ..batching() }).await;
         run.pipeline.push_checks();
         run.send([set('a')]).await;
         run.reply(&checks);
@@ -157,7 +164,8 @@ async fn a_failed_check_removes_its_capability_and_discards_the_replies_that_rel
 
 #[tokio::test]
 async fn a_reply_of_the_wrong_type_shows_that_the_connection_is_out_of_sync() {
-    let housekeeping: fn(&mut Pipeline<'_>) = |pipeline| pipeline.push_housekeeping(command!("EXPIRE"));
+    let housekeeping: fn(&mut Pipeline<'_>) =
+        |pipeline| pipeline.push_housekeeping(command!("EXPIRE"));
     for (push, right, wrong) in
         [(housekeeping, ":1", "+OK"), (|pipeline| pipeline.push_read_lists(0), "*0", ":1")]
     {
@@ -225,7 +233,12 @@ async fn a_heal_that_finds_its_own_key_overwrites_it_with_a_whole_ttl() {
     let mut fixture = Fixture::new();
     let mut run = Run::new(&mut fixture, without_scripts()).await;
     let heal = Outgoing {
-        operation: Operation::Claim { key: key('a'), owner: owner(1), ttl: ttl(2_000), fence: None },
+        operation: Operation::Claim {
+            key: key('a'),
+            owner: owner(1),
+            ttl: ttl(2_000),
+            fence: None,
+        },
         overwrite_ttl: Some(ttl(9_000)),
         cleanup: None,
         mailbox: run.mailbox.clone(),
@@ -247,7 +260,8 @@ async fn a_claim_that_creates_the_key_is_granted_despite_an_unanswered_extension
     let mut fixture = Fixture::new();
     let mut run = Run::new(&mut fixture, without_scripts()).await;
     run.pipeline.late.add_unanswered(&extension('a'));
-    run.send([Operation::Claim { key: key('a'), owner: owner(1), ttl: ttl(9_000), fence: None }]).await;
+    run.send([Operation::Claim { key: key('a'), owner: owner(1), ttl: ttl(9_000), fence: None }])
+        .await;
     assert_eq!(run.reply(&["$-1"]), [Reply::Granted]);
 }
 
@@ -273,7 +287,8 @@ async fn a_reply_that_suggests_a_change_of_role_or_a_full_server_asks_for_a_prob
 async fn only_a_set_with_get_fetches_the_holder() {
     for set_get in [false, true] {
         let mut fixture = Fixture::new();
-        let mut run = Run::new(&mut fixture, Capabilities { set_get, ..Capabilities::default() }).await;
+        let mut run =
+            Run::new(&mut fixture, Capabilities { set_get, ..Capabilities::default() }).await;
         run.send([set('a')]).await;
         assert_eq!(run.pipeline.fetches_holder(), set_get);
     }

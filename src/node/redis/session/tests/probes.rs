@@ -15,8 +15,8 @@ fn delayed() -> Fixture {
     fixture
 }
 
-/// Runs a session until `event` ends, and returns the commands with their times. The server's clock jumps a minute
-/// ahead at `step`.
+/// Runs a session until `event` ends, and returns the commands with their times. The server's clock
+/// jumps a minute ahead at `step`.
 async fn commands_during(
     fixture: &mut Fixture,
     tracked: bool,
@@ -63,7 +63,8 @@ async fn an_invalidation_or_a_request_causes_a_probe_at_once() {
 
         let commands = commands_during(&mut fixture, true, Duration::MAX, event).await;
 
-        // An invalidation is still unchecked while the first probe is in flight, which can schedule a second.
+        // An invalidation is still unchecked while the first probe is in flight, which can schedule
+        // a second.
         let probes = probes(&commands);
         assert!(probes.first() == Some(&ms(1_100)) && probes.len() <= 2, "{probes:?}");
     }
@@ -72,7 +73,8 @@ async fn an_invalidation_or_a_request_causes_a_probe_at_once() {
 /// By then the other nodes have shown whether the client's own clock was paused.
 #[tokio::test(start_paused = true)]
 async fn a_jump_of_the_nodes_clock_is_probed_again_once_it_has_settled() {
-    let commands = commands_during(&mut delayed(), true, ms(7_000), tokio::time::sleep(ms(14_000))).await;
+    let commands =
+        commands_during(&mut delayed(), true, ms(7_000), tokio::time::sleep(ms(14_000))).await;
 
     let settled = 2 * PROBE_INTERVAL + CLOCK_SETTLES;
     let probes = probes(&commands);
@@ -90,7 +92,8 @@ async fn a_jump_seen_before_the_session_began_is_probed_again_once_it_has_settle
     commands_during(&mut earlier, true, ms(7_000), tokio::time::sleep(ms(10_500))).await;
     let mut fixture = Fixture { history: earlier.history, ..delayed() };
 
-    let commands = commands_during(&mut fixture, true, Duration::ZERO, tokio::time::sleep(ms(5_500))).await;
+    let commands =
+        commands_during(&mut fixture, true, Duration::ZERO, tokio::time::sleep(ms(5_500))).await;
 
     let probes = probes(&commands);
     assert!((CLOCK_SETTLES..CLOCK_SETTLES + ms(300)).contains(&probes[0]), "{probes:?}");
@@ -104,15 +107,16 @@ async fn the_marker_is_tracked_only_for_a_restart_delay_and_on_a_server_that_all
         [(delayed(), true, true), (delayed(), false, false), (queued, true, false)]
     {
         let commands =
-            commands_during(&mut fixture, tracked, Duration::MAX, tokio::time::sleep(ms(5_500))).await;
+            commands_during(&mut fixture, tracked, Duration::MAX, tokio::time::sleep(ms(5_500)))
+                .await;
 
         assert_eq!(probes(&commands).len(), 1);
         assert_eq!(commands.iter().any(|(_, command)| command == "CLIENT CACHING YES"), expected);
     }
 }
 
-/// Runs a session until 3.5 s after its first probe, on a server that echoes the password in `INFO` and refuses to write
-/// a marker. Also returns the number of refused writes.
+/// Runs a session until 3.5 s after its first probe, on a server that echoes the password in `INFO`
+/// and refuses to write a marker. Also returns the number of refused writes.
 async fn probe_a_full_server() -> (Fixture, u64) {
     let mut fixture = Fixture::new();
     fixture.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
@@ -127,7 +131,10 @@ async fn probe_a_full_server() -> (Fixture, u64) {
             "TIME" => "*2\r\n$2\r\n10\r\n$1\r\n5",
             "GET" => "$-1",
             "SET" => {
-                counted.fetch_add(u64::from(command.starts_with("SET redquorum:node")), Ordering::Relaxed);
+                counted.fetch_add(
+                    u64::from(command.starts_with("SET redquorum:node")),
+                    Ordering::Relaxed,
+                );
                 "-OOM no"
             }
             _ => "*0",
@@ -169,7 +176,8 @@ async fn commands_after(mut fixture: Fixture, idle: Duration) -> Vec<String> {
     commands.try_iter().collect()
 }
 
-/// With a long probe interval an idle client sends nothing, and a probe goes ahead of its next request.
+/// With a long probe interval an idle client sends nothing, and a probe goes ahead of its next
+/// request.
 #[tokio::test(start_paused = true)]
 async fn an_idle_client_sends_nothing_between_probes() {
     let mut fixture = Fixture::new();
@@ -177,6 +185,9 @@ async fn an_idle_client_sends_nothing_between_probes() {
 
     let commands = commands_after(fixture, Duration::from_secs(290)).await;
 
-    assert_eq!(commands[..4], ["INFO replication", "TIME", "INFO server", "SET redquorum:none  XX"]);
+    assert_eq!(
+        commands[..4],
+        ["INFO replication", "TIME", "INFO server", "SET redquorum:none  XX"]
+    );
     assert!(commands[4].starts_with("PING ") && commands[5].starts_with("SET k"), "{commands:?}");
 }

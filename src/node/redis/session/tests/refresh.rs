@@ -15,7 +15,8 @@ async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
         let (link, server) = link().await;
         tokio::spawn(serve(server, |_| "+PONG\r\n".into()));
         let addresses = vec![(address, 6379).into()];
-        // This host resolves without the resolver's thread, for which the paused clock would not wait.
+        // This host resolves without the resolver's thread, for which the paused clock would not
+        // wait.
         let name = Endpoint::new("127.0.0.1", 6379).unwrap();
         let peer = Some(Peer { name, addresses, unanswered: None });
         let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
@@ -37,7 +38,8 @@ async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
     }
 }
 
-/// An open connection authenticates again when the provider's credentials change, and only if they pass a trial.
+/// An open connection authenticates again when the provider's credentials change, and only if they
+/// pass a trial.
 #[tokio::test]
 async fn changed_credentials_are_sent() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -5,7 +5,8 @@ use crate::protocol::lock::message::{Auxiliary, Data};
 use crate::protocol::nodes::group::ACK_TIMEOUT;
 use crate::protocol::nodes::restart::Eligibility;
 
-/// The reply for a record of `value`, from a primary that stores "stored" and has `replicas`, of which two acknowledge.
+/// The reply for a record of `value`, from a primary that stores "stored" and has `replicas`, of
+/// which two acknowledge.
 async fn awaited(value: &str, replicas: usize, is_confirmed: bool) -> Reply {
     let Fixture { node, inbox, settings, mailbox, .. } = &mut Fixture::new();
     settings.address = Address::parse("redis://192.0.2.1?confirm=1").unwrap();
@@ -13,21 +14,24 @@ async fn awaited(value: &str, replicas: usize, is_confirmed: bool) -> Reply {
     if !is_confirmed {
         settings.node_table.set_confirmation(settings.node, Default::default());
     }
-    let listed = (0..replicas).map(|n| format!("slave{n}:ip=192.0.2.2,port=1,state=online,offset=7,lag=0\n"));
+    let listed = (0..replicas)
+        .map(|n| format!("slave{n}:ip=192.0.2.2,port=1,state=online,offset=7,lag=0\n"));
     let info = bulk(&String::from_iter(listed));
-    let (connection, received) = connected(move |command| match command.split(' ').next().unwrap() {
-        "GETRANGE" => bulk("stored"),
-        "WAIT" => ":2".into(),
-        _ if command == "INFO stats" => bulk("sync_full:1\nsync_partial_ok:0"),
-        _ => info.clone(),
-    })
-    .await;
+    let (connection, received) =
+        connected(move |command| match command.split(' ').next().unwrap() {
+            "GETRANGE" => bulk("stored"),
+            "WAIT" => ":2".into(),
+            _ if command == "INFO stats" => bulk("sync_full:1\nsync_partial_ok:0"),
+            _ => info.clone(),
+        })
+        .await;
     let (mut link, _server) = link().await;
     link.connected.connection = connection;
     inbox.open(NodeName::of(b"name"), false);
     let key = Key::new(*b"k");
     let request = Auxiliary::AwaitReplicas { value: value.as_bytes().into() };
-    let call = accept(node, inbox, mailbox, Operation::Auxiliary { key: key.clone(), request }).await;
+    let call =
+        accept(node, inbox, mailbox, Operation::Auxiliary { key: key.clone(), request }).await;
     let other = accept(node, inbox, &Mailbox::new(), Operation::Inspect { key }).await;
     assert!(Replicator::serves(&call) && !Replicator::serves(&other));
     let mut replicator = Replicator::new(settings).unwrap();

@@ -43,8 +43,8 @@ fn fences(sends: &[ToSend]) -> Vec<Option<Fence>> {
     sends.iter().map(fence).collect()
 }
 
-/// Usually all nodes return the proposed token. The acquire then ends after one round, without waiting for the third
-/// node.
+/// Usually all nodes return the proposed token. The acquire then ends after one round, without
+/// waiting for the third node.
 #[test]
 fn equal_fencing_counters_need_only_one_round() {
     let mut lease = fenced(3);
@@ -61,19 +61,23 @@ fn equal_fencing_counters_need_only_one_round() {
     assert!(drain(&mut lease, at(11)).is_empty());
 }
 
-/// If the client's and the nodes' clocks are close, the first attempt uses plain commands instead of the claim script.
+/// If the client's and the nodes' clocks are close, the first attempt uses plain commands instead
+/// of the claim script.
 #[test]
 fn the_first_fenced_attempt_needs_no_script_if_clocks_agree() {
-    for (near, asking, name) in
-        [(true, Asking::Set, "fenced set"), (true, Asking::Claim, "claim"), (false, Asking::Set, "claim")]
-    {
+    for (near, asking, name) in [
+        (true, Asking::Set, "fenced set"),
+        (true, Asking::Claim, "claim"),
+        (false, Asking::Set, "claim"),
+    ] {
         let mut lease =
             Lease::acquire(params(1), key(), OWNER, asking, Options { near, ..advancing() }, at(0));
         assert_eq!(names(&drain(&mut lease, at(0))), [(0, name)], "{asking:?}, near: {near}");
     }
 }
 
-/// In the round that raises the counters, only an eligible node votes, even if that node granted the lock before.
+/// In the round that raises the counters, only an eligible node votes, even if that node granted
+/// the lock before.
 #[test]
 fn raising_the_counter_on_an_ineligible_node_is_not_a_vote() {
     let mut lease = claimed([100, 120, 100]);
@@ -82,23 +86,22 @@ fn raising_the_counter_on_an_ineligible_node_is_not_a_vote() {
     let node = raise.node;
     let call = raise.call;
     let reply = number(120);
-    let answer = Answer { node, call, connection: C1, creates: false, reply, eligibility, read: at(11) };
+    let answer =
+        Answer { node, call, connection: C1, creates: false, reply, eligibility, read: at(11) };
     assert_eq!(lease.weighed(&answer), Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) }));
 }
 
-/// If the counters differ, a second round raises them on all nodes. The lock is held once Q nodes have the highest
-/// value, and its validity counts from before the first round.
+/// If the counters differ, a second round raises them on all nodes. The lock is held once Q nodes
+/// have the highest value, and its validity counts from before the first round.
 #[test]
 fn differing_counters_are_raised_in_a_second_round() {
     let mut lease = claimed([100, 120, 100]);
     assert_eq!((lease.poll_event(), lease.fencing_token()), (None, None));
     let raises = drain(&mut lease, at(10));
     assert_eq!(names(&raises), [(0, "raise"), (1, "raise"), (2, "raise")]);
-    assert!(
-        raises
-            .iter()
-            .all(|send| matches!(send.operation, Operation::Raise { carry: c, .. } if c == carry(120)))
-    );
+    assert!(raises.iter().all(
+        |send| matches!(send.operation, Operation::Raise { carry: c, .. } if c == carry(120))
+    ));
 
     answer(&mut lease, &raises[0], Reply::Granted, at(20));
     assert_eq!(lease.poll_event(), None);
@@ -109,8 +112,8 @@ fn differing_counters_are_raised_in_a_second_round() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(120)));
 }
 
-/// Raising the counter is a vote only on a node that granted the claim. On other nodes the key may be a queue
-/// reservation, which expires long before the validity ends.
+/// Raising the counter is a vote only on a node that granted the claim. On other nodes the key may
+/// be a queue reservation, which expires long before the validity ends.
 #[test]
 fn only_nodes_that_granted_the_lock_vote_in_the_second_round() {
     let mut lease = fenced(3);
@@ -128,8 +131,8 @@ fn only_nodes_that_granted_the_lock_vote_in_the_second_round() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 }
 
-/// A node that no longer has this owner's key does not vote in the second round, whatever its counter. Without a
-/// quorum, the attempt is undone.
+/// A node that no longer has this owner's key does not vote in the second round, whatever its
+/// counter. Without a quorum, the attempt is undone.
 #[test]
 fn nodes_that_lost_the_key_do_not_vote_in_the_second_round() {
     let mut lease = claimed([100, 120, 100]);
@@ -185,8 +188,7 @@ fn extending_or_restoring_a_key_sends_the_fencing_token() {
 
     lease.extend(ttl(10_000), at(100));
     let extensions = drain(&mut lease, at(100));
-    let carried =
-        |send: &ToSend| matches!(send.operation, Operation::Extend { carry: c, .. } if c == Some(carry(120)));
+    let carried = |send: &ToSend| matches!(send.operation, Operation::Extend { carry: c, .. } if c == Some(carry(120)));
     assert!(extensions.iter().all(carried));
     answer(&mut lease, &extensions[0], Reply::Absent, at(101));
     answer(&mut lease, &extensions[1], Reply::Granted, at(101));
@@ -212,7 +214,9 @@ fn resumed_lease_keeps_its_token() {
     let options = Options { fence: Some(Fence::Carry(carry(120))), ..Options::default() };
     let mut lease = Lease::resume(params(3), key(), OWNER, resumed, options, at(0));
     let sends = drain(&mut lease, at(0));
-    assert!(sends.iter().all(|send| matches!(send.operation, Operation::Extend { carry: Some(_), .. })));
+    assert!(
+        sends.iter().all(|send| matches!(send.operation, Operation::Extend { carry: Some(_), .. }))
+    );
     answer_all(&mut lease, &sends, &Reply::Granted, at(1));
 
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
@@ -230,8 +234,8 @@ fn exhausted_fencing_counters_are_not_reported_as_contention() {
     assert!(lease.round().tokens_exhausted());
 }
 
-/// A node that is not eligible to vote may have the highest counter. The other nodes' counters are then raised to that
-/// value, but the node itself votes in neither round.
+/// A node that is not eligible to vote may have the highest counter. The other nodes' counters are
+/// then raised to that value, but the node itself votes in neither round.
 #[test]
 fn an_ineligible_nodes_higher_counter_becomes_the_token() {
     let mut lease = fenced(3);
@@ -251,12 +255,15 @@ fn an_ineligible_nodes_higher_counter_becomes_the_token() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(900)));
 }
 
-/// Rule 1: the validity of a fenced lock counts from the start of the acquire, whatever the clock's origin.
+/// Rule 1: the validity of a fenced lock counts from the start of the acquire, whatever the clock's
+/// origin.
 #[test]
 fn fenced_validity_counts_from_the_start_of_the_acquire() {
     let mut lease = Lease::acquire(params(3), key(), OWNER, Asking::Set, advancing(), at(1_000));
     round_trip(&mut lease, at(1_000), &number(100), at(1_010));
-    assert!(matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(10_898)));
+    assert!(
+        matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(10_898))
+    );
 }
 
 /// A fenced lease for which counters up to 1,000 are plausible.
@@ -266,7 +273,8 @@ fn careful(nodes: usize) -> Lease {
 
 const FAR: u64 = 8_000_000_000_000_000;
 
-/// If only one node reports an implausibly high fencing counter, its grant does not count and the token is unaffected.
+/// If only one node reports an implausibly high fencing counter, its grant does not count and the
+/// token is unaffected.
 #[test]
 fn a_grant_with_an_implausibly_high_counter_is_not_counted() {
     let mut lease = careful(5);
@@ -281,8 +289,8 @@ fn a_grant_with_an_implausibly_high_counter_is_not_counted() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(100)));
 }
 
-/// If two nodes report implausibly high fencing counters, the lower of the two is accepted. The clocks that made them
-/// look implausible may be what is wrong.
+/// If two nodes report implausibly high fencing counters, the lower of the two is accepted. The
+/// clocks that made them look implausible may be what is wrong.
 #[test]
 fn an_implausibly_high_counter_is_accepted_if_two_nodes_report_it() {
     let mut lease = careful(3);
@@ -297,14 +305,19 @@ fn an_implausibly_high_counter_is_accepted_if_two_nodes_report_it() {
         for (node, given) in order.into_iter().chain([(2, 100)]) {
             answer(&mut lease, &sends[node], number(given), at(10));
         }
-        assert_eq!((lease.poll_event(), lease.round().granted().len()), (None, 2), "the highest is alone");
+        assert_eq!(
+            (lease.poll_event(), lease.round().granted().len()),
+            (None, 2),
+            "the highest is alone"
+        );
         answer(&mut lease, &sends[3], number(100), at(10));
         assert_eq!(lease.carry(), Some(carry(5_000)));
         assert_eq!(names(&drain(&mut lease, at(10))).len(), 5, "raised");
     }
 }
 
-/// A node whose refusal has become final can no longer corroborate a counter, so the claim ends before its timeout.
+/// A node whose refusal has become final can no longer corroborate a counter, so the claim ends
+/// before its timeout.
 #[test]
 fn a_claim_with_an_implausibly_high_counter_fails_once_its_retries_are_over() {
     let mut lease = careful(3);
@@ -324,11 +337,12 @@ fn a_claim_with_an_implausibly_high_counter_fails_once_its_retries_are_over() {
     assert_eq!(now, at(30), "three round trips");
 }
 
-/// The attempt fails on timeout, or once no node is left that could corroborate an implausible counter. The report
-/// names the cause.
+/// The attempt fails on timeout, or once no node is left that could corroborate an implausible
+/// counter. The report names the cause.
 #[test]
 fn an_implausibly_high_counter_on_one_node_can_fail_the_attempt() {
-    let told = |lease: &Lease| lease.round().vote(NodeId::new(0)).and_then(|vote| vote.reply.cloned());
+    let told =
+        |lease: &Lease| lease.round().vote(NodeId::new(0)).and_then(|vote| vote.reply.cloned());
     let implausible = Some(Reply::Uncounted(Uncounted::Implausible));
     for late in [false, true] {
         let mut lease = careful(3);
@@ -346,7 +360,10 @@ fn an_implausibly_high_counter_on_one_node_can_fail_the_attempt() {
         assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
         assert_eq!(told(&lease), implausible);
         let undone = drain(&mut lease, at(13));
-        assert!(undone.iter().any(|send| send.node == NodeId::new(0)), "what was set there is undone");
+        assert!(
+            undone.iter().any(|send| send.node == NodeId::new(0)),
+            "what was set there is undone"
+        );
     }
 }
 
@@ -360,7 +377,8 @@ fn any_counter_is_accepted_if_there_is_only_one_node() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(FAR)));
 }
 
-/// A node that is not eligible to vote can still corroborate a counter. Its own counter is checked like any other.
+/// A node that is not eligible to vote can still corroborate a counter. Its own counter is checked
+/// like any other.
 #[test]
 fn an_ineligible_nodes_counter_takes_part_in_the_plausibility_check() {
     let young = Eligibility::CountsFrom(at(60_000));

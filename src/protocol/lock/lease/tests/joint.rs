@@ -16,7 +16,8 @@ fn acquire(options: Options) -> (Lease, Vec<ToSend>) {
     (lease, sends)
 }
 
-/// A node in both lists is asked once, and the lock is held when each list has a majority of grants.
+/// A node in both lists is asked once, and the lock is held when each list has a majority of
+/// grants.
 #[test]
 fn a_lock_is_held_with_a_majority_of_each_node_list() {
     let (mut lease, sends) = acquire(Options::default());
@@ -29,7 +30,8 @@ fn a_lock_is_held_with_a_majority_of_each_node_list() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 }
 
-/// A majority of only one list is not enough, and the attempt fails once either list is out of reach.
+/// A majority of only one list is not enough, and the attempt fails once either list is out of
+/// reach.
 #[test]
 fn an_acquire_fails_if_either_node_list_has_no_majority() {
     let (mut lease, sends) = acquire(Options::default());
@@ -41,8 +43,8 @@ fn an_acquire_fails_if_either_node_list_has_no_majority() {
     assert_eq!(drain(&mut lease, at(2)).len(), 5, "undone on all of them");
 }
 
-/// The lock is lost if a majority of one list no longer has the owner: a client that knows only that list may hold the
-/// lock.
+/// The lock is lost if a majority of one list no longer has the owner: a client that knows only
+/// that list may hold the lock.
 #[test]
 fn losing_the_majority_of_either_node_list_loses_the_lock() {
     let (mut lease, sends) = acquire(Options::default());
@@ -65,7 +67,11 @@ fn a_fencing_token_is_stored_on_a_majority_of_each_node_list() {
     for (node, number) in [(0, 12), (1, 12), (2, 10), (3, 10)] {
         answer(&mut lease, &sends[node], Reply::Fenced(FencingToken::new(number)), at(1));
     }
-    assert_eq!((lease.poll_event(), lease.fencing_token()), (None, None), "the next list stands at 10");
+    assert_eq!(
+        (lease.poll_event(), lease.fencing_token()),
+        (None, None),
+        "the next list stands at 10"
+    );
     let raises = drain(&mut lease, at(2));
     answer_all(&mut lease, &raises, &Reply::Granted, at(3));
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));

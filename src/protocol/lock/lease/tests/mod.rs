@@ -53,11 +53,20 @@ fn answer(lease: &mut Lease, send: &ToSend, reply: Reply, now: Instant) {
 }
 
 /// Delivers a reply from a node with this vote eligibility.
-fn weighed_answer(lease: &mut Lease, send: &ToSend, reply: Reply, eligibility: Eligibility, now: Instant) {
+fn weighed_answer(
+    lease: &mut Lease,
+    send: &ToSend,
+    reply: Reply,
+    eligibility: Eligibility,
+    now: Instant,
+) {
     let node = send.node;
     let call = send.call;
     let creates = send.operation.creates();
-    lease.handle_answer(Answer { node, call, connection: C1, creates, reply, eligibility, read: now }, now);
+    lease.handle_answer(
+        Answer { node, call, connection: C1, creates, reply, eligibility, read: now },
+        now,
+    );
 }
 
 fn answer_all(lease: &mut Lease, sends: &[ToSend], reply: &Reply, now: Instant) {
@@ -96,7 +105,8 @@ fn names(sends: &[ToSend]) -> Vec<(usize, &'static str)> {
     sends.iter().map(|send| (send.node.index(), send.operation.name())).collect()
 }
 
-/// Rules 1 and 6: the lock is held at the Q-th grant, and its validity counts from the start of the round.
+/// Rules 1 and 6: the lock is held at the Q-th grant, and its validity counts from the start of the
+/// round.
 #[test]
 fn the_lock_is_held_as_soon_as_a_quorum_has_granted() {
     let mut lease = lease(5);
@@ -122,11 +132,14 @@ fn a_quorum_that_leaves_too_little_validity_fails_and_is_undone() {
 
     let remaining = Duration::from_millis(898);
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Exhausted { remaining })));
-    assert_eq!(names(&drain(&mut lease, at(9_000))), [(0, "release"), (1, "release"), (2, "release")]);
+    assert_eq!(
+        names(&drain(&mut lease, at(9_000))),
+        [(0, "release"), (1, "release"), (2, "release")]
+    );
 }
 
-/// A `max_hold` that is barely above the minimum validity must not make the acquire fail for having too little validity
-/// left.
+/// A `max_hold` that is barely above the minimum validity must not make the acquire fail for having
+/// too little validity left.
 #[test]
 fn a_short_max_hold_does_not_fail_the_minimum_validity_check() {
     let max_hold = params(3).min_validity + Duration::from_millis(5);
@@ -137,8 +150,8 @@ fn a_short_max_hold_does_not_fail_the_minimum_validity_check() {
     );
 }
 
-/// Rule 3: the undo goes to every node that was written to, including silent and refusing ones. It carries a cleanup
-/// wherever the key may exist.
+/// Rule 3: the undo goes to every node that was written to, including silent and refusing ones. It
+/// carries a cleanup wherever the key may exist.
 #[test]
 fn a_failed_acquire_is_released_on_every_node_it_was_sent_to() {
     let mut lease = lease(5);
@@ -202,7 +215,8 @@ fn an_extension_never_shortens_the_validity() {
     assert_eq!(validity.until(), at(9_898), "a shorter extension leaves the longer validity");
 }
 
-/// Rule 7. One long extension must not lengthen all later ones, or a crashed holder would block the lock for longer.
+/// Rule 7. One long extension must not lengthen all later ones, or a crashed holder would block the
+/// lock for longer.
 #[test]
 fn a_node_without_scripts_is_always_sent_a_whole_ttl() {
     let mut lease = held_lease(3);
@@ -224,8 +238,8 @@ fn a_node_without_scripts_is_always_sent_a_whole_ttl() {
     }
 }
 
-/// Rule 7: extending or restoring a key requests at least the remaining validity, and no more than the longest TTL so
-/// far.
+/// Rule 7: extending or restoring a key requests at least the remaining validity, and no more than
+/// the longest TTL so far.
 #[test]
 fn extensions_request_at_least_the_remaining_validity() {
     let life = |send: &ToSend| match send.operation {
@@ -257,10 +271,14 @@ fn extensions_request_at_least_the_remaining_validity() {
     }
 
     lease.extend(ttl(10_000), at(52_000));
-    assert!(drain(&mut lease, at(52_000)).iter().all(|send| life(send) == ttl(10_000)), "little is left");
+    assert!(
+        drain(&mut lease, at(52_000)).iter().all(|send| life(send) == ttl(10_000)),
+        "little is left"
+    );
 }
 
-/// Rule 7: once a quorum has confirmed, the key is restored on a node that lost it, even if that node replies late.
+/// Rule 7: once a quorum has confirmed, the key is restored on a node that lost it, even if that
+/// node replies late.
 #[test]
 fn missing_keys_are_restored_after_a_quorum_confirms_the_extension() {
     let (mut lease, sends) = extending(5, at(100));
@@ -279,7 +297,8 @@ fn missing_keys_are_restored_after_a_quorum_confirms_the_extension() {
     assert!(lease.poll_send().is_none(), "no healing after release");
 }
 
-/// Rule 7: a failed extension keeps the old validity, as long as a quorum may still have this owner's key.
+/// Rule 7: a failed extension keeps the old validity, as long as a quorum may still have this
+/// owner's key.
 #[test]
 fn unconfirmed_extension_keeps_the_old_validity() {
     let (mut lease, sends) = extending(3, at(100));
@@ -293,7 +312,8 @@ fn unconfirmed_extension_keeps_the_old_validity() {
     assert!(matches!(lease.poll_event(), Some(Event::Extended(v)) if v.until() == at(301 + 9_898)));
 }
 
-/// Rule 7: if the Q-th reply comes after the old deadline, the lease ends. Its keys stay until it is released.
+/// Rule 7: if the Q-th reply comes after the old deadline, the lease ends. Its keys stay until it
+/// is released.
 #[test]
 fn extension_confirmed_too_late_is_a_loss() {
     let (mut lease, sends) = extending(3, at(9_897));
@@ -303,7 +323,10 @@ fn extension_confirmed_too_late_is_a_loss() {
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Expired)));
     assert!(lease.validity().is_none() && lease.poll_send().is_none());
     lease.abandon(at(9_898));
-    assert_eq!(names(&drain(&mut lease, at(9_898))), [(0, "release"), (1, "release"), (2, "release")]);
+    assert_eq!(
+        names(&drain(&mut lease, at(9_898))),
+        [(0, "release"), (1, "release"), (2, "release")]
+    );
 }
 
 /// Rule 7: a lease is never extended after its validity has ended, or after its release.
@@ -356,8 +379,8 @@ fn a_release_reports_confirmed_expired_taken_over_or_unconfirmed() {
     }
 }
 
-/// Two nodes delete the key, two do not have it, and one is slow. That is a failure only if the lock had expired: a
-/// node that was away during the extensions has lost its key.
+/// Two nodes delete the key, two do not have it, and one is slow. That is a failure only if the
+/// lock had expired: a node that was away during the extensions has lost its key.
 #[test]
 fn absent_replies_confirm_a_release_only_while_the_lock_is_valid() {
     for (last_two, released_at, expected) in [
@@ -376,7 +399,11 @@ fn absent_replies_confirm_a_release_only_while_the_lock_is_valid() {
         answer_all(&mut lease, &releases[3..], &Reply::Absent, at(released_at + 1));
         lease.handle_timeout(at(released_at + 200));
 
-        assert_eq!(lease.poll_event(), Some(Event::Released(expected)), "{last_two:?} {released_at}");
+        assert_eq!(
+            lease.poll_event(),
+            Some(Event::Released(expected)),
+            "{last_two:?} {released_at}"
+        );
     }
 }
 
@@ -408,8 +435,8 @@ fn calls_to_unknown_nodes_are_ignored() {
     assert_eq!(lease.poll_timeout(), Some(at(200)));
 }
 
-/// Rule 7: a lock is reported as "taken over" if most of the nodes without this owner have another owner, and otherwise
-/// as "forgotten".
+/// Rule 7: a lock is reported as "taken over" if most of the nodes without this owner have another
+/// owner, and otherwise as "forgotten".
 #[test]
 fn a_loss_distinguishes_a_takeover_from_missing_keys() {
     for (replies, end) in [
@@ -428,8 +455,8 @@ fn a_loss_distinguishes_a_takeover_from_missing_keys() {
     }
 }
 
-/// Replies that arrive after an extension has failed still end the lease, once a majority reports that the key is gone
-/// or has another owner.
+/// Replies that arrive after an extension has failed still end the lease, once a majority reports
+/// that the key is gone or has another owner.
 #[test]
 fn replies_after_a_failed_extension_can_still_prove_a_loss() {
     let (mut lease, sends) = extending(5, at(100));
@@ -444,7 +471,8 @@ fn replies_after_a_failed_extension_can_still_prove_a_loss() {
     assert!(lease.keeps_keys() && lease.poll_send().is_none());
 }
 
-/// `max_hold` caps the validity whatever extensions confirm, and is reported as the reason for the end.
+/// `max_hold` caps the validity whatever extensions confirm, and is reported as the reason for the
+/// end.
 #[test]
 fn max_hold_caps_the_validity_of_acquires_and_extensions() {
     let max_hold = Some(Duration::from_secs(12));
@@ -480,7 +508,8 @@ fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
     (lease, sends)
 }
 
-/// Rule 7: a resumed lease is held once Q nodes confirm it before its original deadline. It then restores missing keys.
+/// Rule 7: a resumed lease is held once Q nodes confirm it before its original deadline. It then
+/// restores missing keys.
 #[test]
 fn resumed_lease_is_held_when_confirmed() {
     let (mut lease, sends) = resumed(at(1_000), at(500));
@@ -492,11 +521,15 @@ fn resumed_lease_is_held_when_confirmed() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(v)) if v.until() == at(500 + 9_898)));
     assert_eq!(names(&drain(&mut lease, at(502))), [(0, "claim")]);
     lease.release(at(600));
-    assert_eq!(drain(&mut lease, at(600)).len(), 3, "released everywhere, even without a command from here");
+    assert_eq!(
+        drain(&mut lease, at(600)).len(),
+        3,
+        "released everywhere, even without a command from here"
+    );
 }
 
-/// Rule 7: a resume fails if it is confirmed too late, if the nodes no longer have the owner, or if too few reply. The
-/// failure releases nothing.
+/// Rule 7: a resume fails if it is confirmed too late, if the nodes no longer have the owner, or if
+/// too few reply. The failure releases nothing.
 #[test]
 fn a_late_rejected_or_unconfirmed_resume_fails() {
     let (mut lease, sends) = resumed(at(1_000), at(900));
@@ -518,8 +551,8 @@ fn a_late_rejected_or_unconfirmed_resume_fails() {
     assert!(lease.poll_send().is_none(), "transferred, it is nobody's to release here");
 }
 
-/// A client with two node lists cannot resume a lock that was acquired on only one of them. It must not report the lock
-/// as lost either, because a client with that one list can still resume it.
+/// A client with two node lists cannot resume a lock that was acquired on only one of them. It must
+/// not report the lock as lost either, because a client with that one list can still resume it.
 #[test]
 fn a_resume_with_an_extra_node_list_fails_as_unavailable_instead_of_lost() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
@@ -533,12 +566,18 @@ fn a_resume_with_an_extra_node_list_fails_as_unavailable_instead_of_lost() {
     };
     let mut lease = Lease::resume(params, key(), OWNER, resumed, Options::default(), at(0));
     for send in drain(&mut lease, at(0)) {
-        answer(&mut lease, &send, if send.node.index() < 3 { Reply::Granted } else { Reply::Absent }, at(1));
+        answer(
+            &mut lease,
+            &send,
+            if send.node.index() < 3 { Reply::Granted } else { Reply::Absent },
+            at(1),
+        );
     }
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
 }
 
-/// A lease knows whether one of its writes is still in flight. A transfer to another process depends on that.
+/// A lease knows whether one of its writes is still in flight. A transfer to another process
+/// depends on that.
 #[test]
 fn a_lease_reports_whether_a_set_is_unanswered() {
     let mut lease = lease(3);
@@ -550,7 +589,8 @@ fn a_lease_reports_whether_a_set_is_unanswered() {
     assert!(held_lease(3).is_answered());
 }
 
-/// Grants from nodes in their restart delay do not count, and are undone. The failure says when a quorum can vote.
+/// Grants from nodes in their restart delay do not count, and are undone. The failure says when a
+/// quorum can vote.
 #[test]
 fn grants_in_the_restart_delay_do_not_count_and_are_undone() {
     let mut lease = lease(3);
@@ -579,18 +619,25 @@ fn nodes_in_the_restart_delay_confirm_extensions() {
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));
 }
 
-/// A server that is listed as two nodes confirms an extension only once, and a replica not at all. Otherwise another
-/// client could hold the lock on the remaining nodes. The failed extension keeps the old validity.
+/// A server that is listed as two nodes confirms an extension only once, and a replica not at all.
+/// Otherwise another client could hold the lock on the remaining nodes. The failed extension keeps
+/// the old validity.
 #[test]
 fn extensions_count_each_server_once() {
-    for eligibility in [Eligibility::SameAs(NodeId::new(0)), Eligibility::Replica, Eligibility::Several] {
+    for eligibility in
+        [Eligibility::SameAs(NodeId::new(0)), Eligibility::Replica, Eligibility::Several]
+    {
         let (mut lease, sends) = extending(3, at(2));
         answer(&mut lease, &sends[0], Reply::Granted, at(3));
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(3));
         assert_eq!(lease.poll_event(), None, "{eligibility:?}");
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(4));
 
-        assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)), "{eligibility:?}");
+        assert_eq!(
+            lease.poll_event(),
+            Some(Event::NotExtended(NotExtended::Unconfirmed)),
+            "{eligibility:?}"
+        );
         assert_eq!(lease.validity().map(Validity::until), Some(at(9_898)));
 
         let resumed = Resumed {
@@ -605,7 +652,11 @@ fn extensions_count_each_server_once() {
         answer(&mut lease, &sends[0], Reply::Granted, at(3));
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(3));
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(4));
-        assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)), "{eligibility:?}");
+        assert_eq!(
+            lease.poll_event(),
+            Some(Event::Failed(Failure::Unavailable)),
+            "{eligibility:?}"
+        );
         assert!(drain(&mut lease, at(4)).is_empty(), "the lock is as before");
     }
 }
@@ -633,7 +684,8 @@ fn an_undo_waits_for_a_node_that_restored_the_key_without_a_vote() {
     assert!(lease.is_undone());
 }
 
-/// A held lease on three nodes whose first set on the third is unanswered, and which has since healed that node.
+/// A held lease on three nodes whose first set on the third is unanswered, and which has since
+/// healed that node.
 fn healed_with_a_set_in_flight() -> Lease {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
@@ -647,7 +699,8 @@ fn healed_with_a_set_in_flight() -> Lease {
     lease
 }
 
-/// Rule 7: the node may have lost the restored key, and another client's vote, before the late set wrote the key again.
+/// Rule 7: the node may have lost the restored key, and another client's vote, before the late set
+/// wrote the key again.
 #[test]
 fn a_node_with_a_set_in_flight_confirms_no_extension_in_its_restart_delay() {
     let young = Eligibility::CountsFrom(at(5_000));
@@ -662,8 +715,8 @@ fn a_node_with_a_set_in_flight_confirms_no_extension_in_its_restart_delay() {
     assert!(lease.has_uncounted_key(), "nor after a transfer");
 }
 
-/// Rule 4: deleting a healed key says nothing about the set that is still in flight, however often the lock is
-/// transferred. Deleting a key that only that set can have written settles it.
+/// Rule 4: deleting a healed key says nothing about the set that is still in flight, however often
+/// the lock is transferred. Deleting a key that only that set can have written settles it.
 #[test]
 fn deleting_a_healed_key_settles_no_set_of_an_earlier_process() {
     let mut unhealed = lease(3);
@@ -714,8 +767,9 @@ fn a_key_set_during_the_restart_delay_is_no_vote_after_a_resume() {
     }
 }
 
-/// A node that lost this lock's key may also have lost a grant that another client is still counting. So even after the
-/// key is restored, the node confirms extensions only once its restart delay has passed.
+/// A node that lost this lock's key may also have lost a grant that another client is still
+/// counting. So even after the key is restored, the node confirms extensions only once its restart
+/// delay has passed.
 #[test]
 fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
     let young = Eligibility::CountsFrom(at(5_000));
@@ -732,8 +786,8 @@ fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
         let sends = drain(&mut lease, at(now));
         answer(&mut lease, &sends[0], Reply::Granted, at(now));
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(now));
-        // After 5 s the node's probe is overdue. It still confirms extensions, because its vote has already counted
-        // once.
+        // After 5 s the node's probe is overdue. It still confirms extensions, because its vote has
+        // already counted once.
         let eligibility = if now > 5_000 { Eligibility::UNSEEN } else { young };
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(now));
         let extended = matches!(lease.poll_event(), Some(Event::Extended(_)));
@@ -741,7 +795,8 @@ fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
     }
 }
 
-/// A reply to a release counts even if the node is not eligible to vote. A late grant from that node does not count.
+/// A reply to a release counts even if the node is not eligible to vote. A late grant from that
+/// node does not count.
 #[test]
 fn an_ineligible_node_can_confirm_a_release_but_not_grant_a_lock() {
     let young = Eligibility::CountsFrom(at(5_000));
@@ -778,16 +833,19 @@ fn a_lock_is_lost_once_no_quorum_can_have_its_key() {
 
 /// A failure is classified by the first rule that applies:
 ///
-/// `TooYoung` if the nodes in their restart delay would complete a quorum. Then `Contended` if the nodes with another
-/// holder would complete one. Then `TooYoung` if some node is in its restart delay while other replies are pending.
-/// Otherwise `Unavailable`.
+/// `TooYoung` if the nodes in their restart delay would complete a quorum. Then `Contended` if the
+/// nodes with another holder would complete one. Then `TooYoung` if some node is in its restart
+/// delay while other replies are pending. Otherwise `Unavailable`.
 #[test]
 fn failures_are_classified_by_cause() {
     let granted = Reply::Granted;
     let unknown = Reply::Unknown(Unknown::ConnectionLost("gone".into()));
     let young = |until: u64| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
     let cases: [(&[Reply], Failure); 5] = [
-        (&[granted.clone(), young(70), young(90), unknown.clone()], Failure::TooYoung { until: at(70) }),
+        (
+            &[granted.clone(), young(70), young(90), unknown.clone()],
+            Failure::TooYoung { until: at(70) },
+        ),
         (&[held(), held(), young(70), granted.clone(), held()], Failure::Contended),
         (&[unknown.clone(), young(70), unknown.clone()], Failure::TooYoung { until: at(70) }),
         (&[unknown.clone(), unknown.clone(), unknown.clone()], Failure::Unavailable),
@@ -801,8 +859,8 @@ fn failures_are_classified_by_cause() {
         assert_eq!(lease.poll_event(), Some(Event::Failed(expected)), "{replies:?}");
     }
 
-    // After the timeout no reply is pending. The one node in its restart delay could not complete a quorum, so the
-    // failure is an outage.
+    // After the timeout no reply is pending. The one node in its restart delay could not complete a
+    // quorum, so the failure is an outage.
     let mut lease = lease(5);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], young(70), at(1));
@@ -810,13 +868,14 @@ fn failures_are_classified_by_cause() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
 }
 
-/// Exactly the minimum validity suffices. With a millisecond less the acquire fails, and reports the remaining
-/// validity.
+/// Exactly the minimum validity suffices. With a millisecond less the acquire fails, and reports
+/// the remaining validity.
 #[test]
 fn an_acquire_succeeds_with_exactly_the_minimum_validity() {
     for (answered, left) in [(8_898, 1_000), (8_899, 999)] {
         let params = Params { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..params(1) };
-        let mut lease = Lease::acquire(params, key(), OWNER, Asking::Set, Options::default(), at(0));
+        let mut lease =
+            Lease::acquire(params, key(), OWNER, Asking::Set, Options::default(), at(0));
         let sends = drain(&mut lease, at(0));
         answer(&mut lease, &sends[0], Reply::Granted, at(answered));
         let remaining = Duration::from_millis(left);
@@ -824,13 +883,16 @@ fn an_acquire_succeeds_with_exactly_the_minimum_validity() {
             Some(Event::Held(validity)) => {
                 assert_eq!((left, validity.remaining(at(answered))), (1_000, remaining))
             }
-            event => assert_eq!((left, event), (999, Some(Event::Failed(Failure::Exhausted { remaining })))),
+            event => assert_eq!(
+                (left, event),
+                (999, Some(Event::Failed(Failure::Exhausted { remaining })))
+            ),
         }
     }
 }
 
-/// Releasing a lease that sent nothing completes immediately. Releasing a held lease attaches a cleanup to each node's
-/// call.
+/// Releasing a lease that sent nothing completes immediately. Releasing a held lease attaches a
+/// cleanup to each node's call.
 #[test]
 fn a_release_completes_at_once_if_no_set_was_sent() {
     let mut unsent = lease(3);
@@ -847,8 +909,8 @@ fn a_release_completes_at_once_if_no_set_was_sent() {
     }
 }
 
-/// After a confirmed extension, a late reply triggers a write only if it reports the key missing. After an unconfirmed
-/// extension, one late "absent" reply does not prove that the lock is lost.
+/// After a confirmed extension, a late reply triggers a write only if it reports the key missing.
+/// After an unconfirmed extension, one late "absent" reply does not prove that the lock is lost.
 #[test]
 fn one_late_absent_reply_triggers_a_restore_but_does_not_end_the_lock() {
     let (mut lease, sends) = extending(5, at(2));

@@ -20,7 +20,10 @@ fn a_reader_uses_reader_commands_and_yields_to_writers_only_while_acquiring() {
     assert!(extensions[0].operation.extends());
     answer(&mut lease, &extensions[0], Reply::Absent, at(3));
     answer_all(&mut lease, &extensions[1..], &Reply::Granted, at(3));
-    assert_eq!(drain(&mut lease, at(3))[0].operation, command(ReaderAction::Claim { ttl, gate: None }));
+    assert_eq!(
+        drain(&mut lease, at(3))[0].operation,
+        command(ReaderAction::Claim { ttl, gate: None })
+    );
 
     lease.release(at(4));
     let release = command(ReaderAction::Release { asks: false });

@@ -46,9 +46,9 @@ fn claim_with(reservation: Option<Reservation>) -> Lease {
     Lease::acquire(params(5), key(), OWNER, Asking::Claim, options, at(0))
 }
 
-/// A waiter can be woken, and start its claim, while its queue poll is unanswered. A reply to the claim on the same
-/// connection proves that the poll was executed; a reply on another connection, or none, does not. In every case the
-/// poll may have left a reservation.
+/// A waiter can be woken, and start its claim, while its queue poll is unanswered. A reply to the
+/// claim on the same connection proves that the poll was executed; a reply on another connection,
+/// or none, does not. In every case the poll may have left a reservation.
 #[test]
 fn a_claim_reply_proves_that_earlier_polls_on_its_connection_executed() {
     let mut looking = Doubt::default();
@@ -70,7 +70,8 @@ fn a_claim_reply_proves_that_earlier_polls_on_its_connection_executed() {
             let reply = if node.index() == VOTER { reply.clone() } else { Reply::Granted };
             let creates = operation.creates();
             let eligibility = Eligibility::COUNTS;
-            let answer = Answer { node, call, connection, creates, reply, eligibility, read: at(1) };
+            let answer =
+                Answer { node, call, connection, creates, reply, eligibility, read: at(1) };
             lease.handle_answer(answer, at(1));
         }
         assert_eq!(lease.is_answered(), is_answered, "{connection:?}, {reply:?}");
@@ -82,8 +83,9 @@ fn other() -> Reply {
     Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([9; 16])), remaining: None })
 }
 
-/// A waiter's claim is sent to the nodes in the same order as a release: first to a quorum whose last member is the
-/// queue node. With `retries_refusals`, the other nodes get a plain set. Without it, every node gets the claim script.
+/// A waiter's claim is sent to the nodes in the same order as a release: first to a quorum whose
+/// last member is the queue node. With `retries_refusals`, the other nodes get a plain set. Without
+/// it, every node gets the claim script.
 #[test]
 fn a_waiters_claim_is_sent_to_the_nodes_in_release_order() {
     let sends = drain(&mut claim(true), at(0));
@@ -100,8 +102,8 @@ fn a_waiters_claim_is_sent_to_the_nodes_in_release_order() {
     assert_ne!(names(&sends)[..2], [(0, "claim"), (2, "claim")]);
 }
 
-/// A claim with `retries_refusals` retries a refusing node, and counts the refusal only when the retry budget ends. A
-/// reply after the verdict is final.
+/// A claim with `retries_refusals` retries a refusing node, and counts the refusal only when the
+/// retry budget ends. A reply after the verdict is final.
 #[test]
 fn a_woken_waiter_retries_refusing_nodes_within_the_round() {
     let mut lease = claim(true);
@@ -117,7 +119,8 @@ fn a_woken_waiter_retries_refusing_nodes_within_the_round() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 
     answer(&mut lease, &sends[3], other(), at(2));
-    let straggler = lease.round().votes().nth(sends[3].node.index()).and_then(|vote| vote.reply.cloned());
+    let straggler =
+        lease.round().votes().nth(sends[3].node.index()).and_then(|vote| vote.reply.cloned());
     assert_eq!(straggler, Some(other()));
 }
 
@@ -132,8 +135,9 @@ fn refusals_fail_a_claim_once_its_retry_budget_is_spent() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Contended)));
 }
 
-/// A failed claim is not undone on the queue node, so that the waiter can take its reservation back with `surrender`,
-/// once. If the lease is dropped before that, it releases the key on the queue node too.
+/// A failed claim is not undone on the queue node, so that the waiter can take its reservation back
+/// with `surrender`, once. If the lease is dropped before that, it releases the key on the queue
+/// node too.
 #[test]
 fn a_failed_claim_returns_the_reservation_to_the_waiter() {
     for taken in [true, false] {
@@ -150,7 +154,8 @@ fn a_failed_claim_returns_the_reservation_to_the_waiter() {
         assert_eq!(lease.poll_event(), None);
         lease.handle_timeout(at(200));
         assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Contended)));
-        let undone: Vec<_> = drain(&mut lease, at(200)).iter().map(|send| send.node.index()).collect();
+        let undone: Vec<_> =
+            drain(&mut lease, at(200)).iter().map(|send| send.node.index()).collect();
         assert!(undone.len() == 4 && !undone.contains(&VOTER), "{undone:?}");
 
         if taken {
@@ -159,16 +164,18 @@ fn a_failed_claim_returns_the_reservation_to_the_waiter() {
             assert_eq!(lease.surrender(), None, "it is given once");
         }
         lease.abandon(at(200));
-        let released: Vec<_> = drain(&mut lease, at(200)).iter().map(|send| send.node.index()).collect();
+        let released: Vec<_> =
+            drain(&mut lease, at(200)).iter().map(|send| send.node.index()).collect();
         assert_eq!(released, if taken { vec![] } else { vec![VOTER] });
     }
 }
 
-/// The TTL of the next waiter's reservation is derived from the slowest round trip among the granting nodes. Nodes that
-/// refused are ignored.
+/// The TTL of the next waiter's reservation is derived from the slowest round trip among the
+/// granting nodes. Nodes that refused are ignored.
 #[test]
 fn the_reservation_ttl_adapts_to_the_slowest_granting_node() {
-    let mut lease = lease_with(5, Options { queues: Some(lines()), contended: true, ..Options::default() });
+    let mut lease =
+        lease_with(5, Options { queues: Some(lines()), contended: true, ..Options::default() });
     for (send, (millis, reply)) in drain(&mut lease, at(0)).iter().zip([
         (190, Reply::Refused("no".into())),
         (100, Reply::Granted),
@@ -191,12 +198,17 @@ fn the_reservation_ttl_adapts_to_the_slowest_granting_node() {
     assert_eq!(hand_overs, [reservation_ttl(Duration::from_millis(191), ttl(10_000)); 3]);
 }
 
-/// Ends a lease that the `granted` nodes granted. Returns each node's release operation, and whether that operation
-/// checks for waiters.
-fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, &'static str, bool)> {
+/// Ends a lease that the `granted` nodes granted. Returns each node's release operation, and
+/// whether that operation checks for waiters.
+fn released(
+    options: Options,
+    asking: Asking,
+    granted: &[usize],
+) -> Vec<(usize, &'static str, bool)> {
     let options = Options { queues: Some(lines()), ..options };
     let mut lease = Lease::acquire(params(5), key(), OWNER, asking, options, at(0));
-    for send in drain(&mut lease, at(0)).iter().filter(|send| granted.contains(&send.node.index())) {
+    for send in drain(&mut lease, at(0)).iter().filter(|send| granted.contains(&send.node.index()))
+    {
         answer(&mut lease, send, Reply::Granted, at(1));
     }
     lease.abandon(at(2));
@@ -211,12 +223,14 @@ fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, 
     sends
 }
 
-/// If no waiters are known, a release checks for waiters on the best-ranked queue node. If that node did not grant the
-/// lock, the release checks all queue nodes. With known waiters, and in an undo, a hand-over is sent directly.
+/// If no waiters are known, a release checks for waiters on the best-ranked queue node. If that
+/// node did not grant the lock, the release checks all queue nodes. With known waiters, and in an
+/// undo, a hand-over is sent directly.
 #[test]
 fn a_release_asks_for_waiters_unless_it_can_hand_over_directly() {
-    let asking =
-        |asked: &[usize]| (0..5).map(|node| (node, "release", asked.contains(&node))).collect::<Vec<_>>();
+    let asking = |asked: &[usize]| {
+        (0..5).map(|node| (node, "release", asked.contains(&node))).collect::<Vec<_>>()
+    };
     let name = |node| if node < 3 { "hand over" } else { "release" };
     let hands_over: Vec<_> = (0..5).map(|node| (node, name(node), false)).collect();
 
@@ -225,15 +239,16 @@ fn a_release_asks_for_waiters_unless_it_can_hand_over_directly() {
     assert_eq!(released(Options::default(), Asking::Set, &[0, 1]), hands_over);
     let contended = Options { contended: true, ..Options::default() };
     assert_eq!(released(contended, Asking::Set, &[0, 1, 2]), hands_over);
-    let reservation = Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false });
+    let reservation =
+        Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false });
     assert_eq!(
         released(Options { reservation, ..Options::default() }, Asking::Claim, &[0, 1, 2]),
         hands_over
     );
 }
 
-/// The nodes on which a release checks for waiters. All nodes except `refused` granted the lock, and the queue nodes
-/// have changed from `before` to `now` since the acquire.
+/// The nodes on which a release checks for waiters. All nodes except `refused` granted the lock,
+/// and the queue nodes have changed from `before` to `now` since the acquire.
 fn asked(before: QueueNodes, refused: usize, now: QueueNodes) -> NodeSet {
     let mut lease = lease_with(5, Options { queues: Some(before), ..Options::default() });
     for send in drain(&mut lease, at(0)) {
@@ -243,7 +258,8 @@ fn asked(before: QueueNodes, refused: usize, now: QueueNodes) -> NodeSet {
     lease.note_queues(now);
     lease.release(at(2));
     let sends = drain(&mut lease, at(2));
-    let asks = sends.iter().filter(|send| matches!(send.operation, Operation::Release { asks: true, .. }));
+    let asks =
+        sends.iter().filter(|send| matches!(send.operation, Operation::Release { asks: true, .. }));
     asks.map(|send| send.node).collect()
 }
 
@@ -254,8 +270,9 @@ fn one(node: usize) -> QueueNodes {
     QueueNodes { nodes: kept, best, asked: kept, early: nodes(&[]), ..lines() }
 }
 
-/// If the top-ranked queue node refused the lock, the release asks all possible queue nodes for waiters. That refusal
-/// may have been caused by a waiter's reservation, or the queue may have moved to another node.
+/// If the top-ranked queue node refused the lock, the release asks all possible queue nodes for
+/// waiters. That refusal may have been caused by a waiter's reservation, or the queue may have
+/// moved to another node.
 #[test]
 fn a_release_checks_every_node_on_which_waiters_may_be_queued() {
     assert_eq!(asked(lines(), 4, lines()), nodes(&[VOTER]));
@@ -266,14 +283,17 @@ fn a_release_checks_every_node_on_which_waiters_may_be_queued() {
 /// If the ranking has changed since the claim, waiters may be in the old queue and in the new one.
 #[test]
 fn a_release_hands_over_on_both_the_old_and_the_new_queue_node() {
-    let reservation = Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false };
-    let options = Options { queues: Some(one(3)), reservation: Some(reservation), ..Options::default() };
+    let reservation =
+        Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false };
+    let options =
+        Options { queues: Some(one(3)), reservation: Some(reservation), ..Options::default() };
     let mut lease = Lease::acquire(params(5), key(), OWNER, Asking::Claim, options, at(0));
     round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     lease.note_queues(one(4));
     lease.release(at(2));
     let sends = drain(&mut lease, at(2));
-    let handed_over = sends.iter().filter(|send| matches!(send.operation, Operation::HandOver { .. }));
+    let handed_over =
+        sends.iter().filter(|send| matches!(send.operation, Operation::HandOver { .. }));
     assert_eq!(handed_over.map(|send| send.node).collect::<NodeSet>(), nodes(&[VOTER, 3, 4]));
 }
 

@@ -31,7 +31,10 @@ fn a_denial_ends_a_lease_only_once_the_primary_is_confirmed() {
         assert_eq!(Obstacle::of(lease.round()).map(|it| it.kind), Some(Kind::Unconfirmed));
         assert!(!lease.has_unsent(), "no key is written to that server");
 
-        assert_eq!(extend(&mut lease, &denial, CONFIRMED), Some(Event::NotExtended(NotExtended::Lost)));
+        assert_eq!(
+            extend(&mut lease, &denial, CONFIRMED),
+            Some(Event::NotExtended(NotExtended::Lost))
+        );
     }
 }
 
@@ -98,7 +101,10 @@ fn a_denial_ends_the_release_of_a_valid_lock_only_once_the_primary_is_confirmed(
         assert_eq!(lease.poll_event(), Some(Event::Released(expected)));
         let cleanup = send.cleanup.unwrap();
         let weighed = cleanup.weighed(&Reply::Absent, eligibility);
-        assert_eq!(cleanup.after(C1, &weighed, released_at).is_some(), expected == Released::Unconfirmed);
+        assert_eq!(
+            cleanup.after(C1, &weighed, released_at).is_some(),
+            expected == Released::Unconfirmed
+        );
     }
 }
 

@@ -29,7 +29,8 @@ fn an_extension_gives_up_early_only_if_a_retry_could_do_without_the_pending_node
         (vec![Reply::Absent, Reply::Granted], 2, 2_000),
         (vec![Reply::Absent, Reply::Granted], 1_500, 3_000),
     ] {
-        let mut lease = Lease::acquire(adaptive(), key(), OWNER, Asking::Set, Options::default(), at(0));
+        let mut lease =
+            Lease::acquire(adaptive(), key(), OWNER, Asking::Set, Options::default(), at(0));
         round_trip(&mut lease, at(0), &Reply::Granted, at(1));
         lease.extend(ttl(10_000), at(1_898));
         for (send, reply) in drain(&mut lease, at(1_898)).iter().zip(&replies) {
@@ -38,7 +39,11 @@ fn an_extension_gives_up_early_only_if_a_retry_could_do_without_the_pending_node
         assert_eq!(lease.poll_timeout(), Some(at(1_898 + wait)), "{replies:?} after {took} ms");
     }
 
-    assert_eq!(extending(3, at(1_000)).0.poll_timeout(), Some(at(1_200)), "a fixed timeout applies as it is");
+    assert_eq!(
+        extending(3, at(1_000)).0.poll_timeout(),
+        Some(at(1_200)),
+        "a fixed timeout applies as it is"
+    );
 }
 
 #[test]
@@ -54,7 +59,10 @@ fn only_the_grants_of_a_plain_acquire_or_release_may_be_buffered() {
     let mut releasing = held_lease(5);
     releasing.release(at(5));
     for lease in [lease(5), releasing] {
-        assert_eq!(lease.deferrable_grants(), Some(DeferrableGrants { call: lease.call(), count: 2 }));
+        assert_eq!(
+            lease.deferrable_grants(),
+            Some(DeferrableGrants { call: lease.call(), count: 2 })
+        );
     }
 
     let mut retrying = lease(5);
@@ -70,17 +78,26 @@ fn only_the_grants_of_a_plain_acquire_or_release_may_be_buffered() {
     }
 }
 
-/// Each reply is read at 1 ms and handled at 9 ms. Only the first grant of three nodes can have been buffered.
+/// Each reply is read at 1 ms and handled at 9 ms. Only the first grant of three nodes can have
+/// been buffered.
 #[test]
 fn the_latency_of_a_buffered_grant_ends_when_it_was_read() {
     for (replies, latencies) in
         [([Reply::Granted, Reply::Granted], [1, 9]), ([held(), Reply::Granted], [9, 9])]
     {
         let mut lease = lease(3);
-        for (ToSend { node, call, .. }, reply) in drain(&mut lease, at(0)).into_iter().zip(replies) {
+        for (ToSend { node, call, .. }, reply) in drain(&mut lease, at(0)).into_iter().zip(replies)
+        {
             let eligibility = Eligibility::COUNTS;
-            let answer =
-                Answer { node, call, connection: C1, creates: true, reply, eligibility, read: at(1) };
+            let answer = Answer {
+                node,
+                call,
+                connection: C1,
+                creates: true,
+                reply,
+                eligibility,
+                read: at(1),
+            };
             lease.handle_answer(answer, at(9));
         }
         assert_eq!(
@@ -177,7 +194,11 @@ fn a_lease_is_renewed_sooner_while_another_owner_has_one_of_its_nodes() {
             answer(&mut lease, sends.last().unwrap(), reply.clone(), at(1_002));
             sends = drain(&mut lease, at(1_002));
         }
-        assert_eq!(Renewal::new(&lease, ttl(9_000), 0).due(&lease), Due::Extension(at(next)), "{replies:?}");
+        assert_eq!(
+            Renewal::new(&lease, ttl(9_000), 0).due(&lease),
+            Due::Extension(at(next)),
+            "{replies:?}"
+        );
 
         lease.extend(ttl(9_000), at(next));
         round_trip(&mut lease, at(next), &Reply::Granted, at(next + 1));
@@ -187,8 +208,10 @@ fn a_lease_is_renewed_sooner_while_another_owner_has_one_of_its_nodes() {
 
 #[test]
 fn a_displaced_lease_retries_with_jitter_at_any_distance() {
-    let rival =
-        Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([7; 16])), remaining: None });
+    let rival = Reply::Held(Holder {
+        value: HolderValue::Owner(Owner::from_bytes([7; 16])),
+        remaining: None,
+    });
     for (refused, earliest, latest) in [(1_002, 1_100, 1_200), (1_500, 1_500, 1_600)] {
         let (mut lease, sends) = extending(3, at(1_000));
         answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1_001));

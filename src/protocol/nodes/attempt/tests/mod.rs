@@ -1,4 +1,5 @@
-//! The rules of connecting, in every combination of resolver, server, login and route, and in each order of their events.
+//! The rules of connecting, in every combination of resolver, server, login and route, and in each
+//! order of their events.
 
 mod world;
 
@@ -41,13 +42,15 @@ struct History {
     facts: Vec<Fact>,
     took: Duration,
     result: Result<(), Failed>,
-    /// These facts and those of a further attempt, if this one has failed. The resolver is then dead, and the same server is
-    /// at the last address, so that attempt shows what the client has remembered.
+    /// These facts and those of a further attempt, if this one has failed. The resolver is then
+    /// dead, and the same server is at the last address, so that attempt shows what the client has
+    /// remembered.
     later_facts: Vec<Fact>,
     has_connected_later: bool,
 }
 
-/// Each panics at a history that breaks it, and returns whether the history had anything for it to judge.
+/// Each panics at a history that breaks it, and returns whether the history had anything for it to
+/// judge.
 const RULES: [fn(&History) -> bool; 7] = [
     no_server_is_greeted_unless_the_resolver_or_its_run_id_vouches_for_it,
     a_strangers_refusal_does_not_count,
@@ -68,8 +71,14 @@ fn every_history_keeps_the_rules() {
             let result = world.connect();
             let (facts, took) = (world.facts.clone(), world.now);
             let has_connected_later = result.is_err() && world.connect_without_resolver().is_ok();
-            let history =
-                History { case, facts, took, result, later_facts: world.facts, has_connected_later };
+            let history = History {
+                case,
+                facts,
+                took,
+                result,
+                later_facts: world.facts,
+                has_connected_later,
+            };
             for (count, rule) in judged.iter_mut().zip(RULES) {
                 *count += usize::from(rule(&history));
             }
@@ -78,7 +87,10 @@ fn every_history_keeps_the_rules() {
             }
         }
     }
-    assert!(judged.iter().all(|count| *count > 100), "a rule has judged next to nothing: {judged:?}");
+    assert!(
+        judged.iter().all(|count| *count > 100),
+        "a rule has judged next to nothing: {judged:?}"
+    );
 }
 
 /// The resolver's last answer among these facts.
@@ -99,7 +111,9 @@ fn is_same(server: Server) -> bool {
     matches!(server, Server::Same | Server::SameBehindProxy)
 }
 
-fn no_server_is_greeted_unless_the_resolver_or_its_run_id_vouches_for_it(history: &History) -> bool {
+fn no_server_is_greeted_unless_the_resolver_or_its_run_id_vouches_for_it(
+    history: &History,
+) -> bool {
     let facts = &history.facts;
     for (index, fact) in facts.iter().enumerate() {
         if let Fact::Greeted(address, server) = *fact {
@@ -113,10 +127,16 @@ fn no_server_is_greeted_unless_the_resolver_or_its_run_id_vouches_for_it(history
 }
 
 /// Once the true server is back, the old login must still be tried.
-fn a_strangers_refusal_does_not_count(history @ History { case, facts, result, .. }: &History) -> bool {
-    let has_met_stranger = case.server == Server::RefusesLogin && answer(facts).is_none() && result.is_err();
+fn a_strangers_refusal_does_not_count(
+    history @ History { case, facts, result, .. }: &History,
+) -> bool {
+    let has_met_stranger =
+        case.server == Server::RefusesLogin && answer(facts).is_none() && result.is_err();
     let must_succeed = has_met_stranger && case.login == Login::Old && !case.has_left;
-    assert!(!must_succeed || history.has_connected_later, "a stranger's refusal counts: {history:?}");
+    assert!(
+        !must_succeed || history.has_connected_later,
+        "a stranger's refusal counts: {history:?}"
+    );
     must_succeed
 }
 
@@ -134,13 +154,20 @@ fn no_login_goes_to_an_address_that_was_disowned_or_left(history: &History) -> b
 }
 
 fn the_resolver_has_its_time_before_the_last_address_is_tried(history: &History) -> bool {
-    let first = history.facts.iter().find(|fact| !matches!(fact, Fact::Search | Fact::Refused(None, _)));
-    let has_fallen_back = matches!(first, Some(Fact::LoginSent(..))) && !history.case.is_lookup_running;
-    assert!(!has_fallen_back || history.took >= lookup_wait(STALL_TIMEOUT), "too early: {history:?}");
+    let first =
+        history.facts.iter().find(|fact| !matches!(fact, Fact::Search | Fact::Refused(None, _)));
+    let has_fallen_back =
+        matches!(first, Some(Fact::LoginSent(..))) && !history.case.is_lookup_running;
+    assert!(
+        !has_fallen_back || history.took >= lookup_wait(STALL_TIMEOUT),
+        "too early: {history:?}"
+    );
     has_fallen_back
 }
 
-fn the_same_server_is_reached_with_a_known_login_while_the_resolver_is_dead(history: &History) -> bool {
+fn the_same_server_is_reached_with_a_known_login_while_the_resolver_is_dead(
+    history: &History,
+) -> bool {
     let History { case, facts, result, .. } = history;
     let is_dead = matches!(case.resolver, Resolver::Fails | Resolver::Hangs);
     let is_usable = is_same(case.server) && case.login != Login::Neither && !case.has_left;
@@ -154,7 +181,8 @@ fn a_name_that_has_moved_is_followed_whatever_is_at_its_last_address(history: &H
     // A second search looks the seed's name up again.
     let is_only_search = facts.iter().filter(|fact| **fact == Fact::Search).count() <= 1;
     let is_prompt = is_only_search && !facts.contains(&Fact::TooSlow);
-    let must_succeed = answer(facts) == Some(&vec![NEW]) && case.login != Login::Neither && is_prompt;
+    let must_succeed =
+        answer(facts) == Some(&vec![NEW]) && case.login != Login::Neither && is_prompt;
     let has_followed = result.is_ok() && matches!(facts.last(), Some(Fact::Greeted(NEW, _)));
     assert!(!must_succeed || has_followed, "the name is not followed: {history:?}");
     must_succeed
@@ -170,7 +198,8 @@ fn the_attempt_ends_in_time_and_its_error_names_a_true_cause(history: &History) 
     });
     let is_vouched = dialed.is_some_and(|address| is_given(address, facts));
     // Each search has a lookup of its own, and the error may be that of either.
-    let searches = facts.split(|fact| *fact == Fact::Search).skip(usize::from(case.route == Route::Cluster));
+    let searches =
+        facts.split(|fact| *fact == Fact::Search).skip(usize::from(case.route == Route::Cluster));
     let answers = Vec::from_iter(searches.map(answer));
     let is_true = match failed.reason.fault() {
         NodeFault::Unresolved => answers.iter().any(|answer| answer.is_none_or(Vec::is_empty)),
@@ -181,7 +210,9 @@ fn the_attempt_ends_in_time_and_its_error_names_a_true_cause(history: &History) 
             has_no_login && (is_vouched || facts.contains(&Fact::Refused(None, Login::New)))
         }
         NodeFault::NobodyListens => is_vouched && case.server == Server::Down,
-        NodeFault::Timeout => facts.contains(&Fact::TooSlow) || (case.server == Server::Silent && is_vouched),
+        NodeFault::Timeout => {
+            facts.contains(&Fact::TooSlow) || (case.server == Server::Silent && is_vouched)
+        }
         _ => false,
     };
     assert!(is_true, "a false cause: {history:?}");
@@ -197,7 +228,10 @@ fn servers_that_keep_redirecting_end_the_attempt() {
 
     let failed = events.find_map(|event| attempt.handle(event, Duration::ZERO).err()).unwrap();
 
-    assert!(failed.reason.contains("redirect loop") && failed.reason.contains("a → a"), "{failed:?}");
+    assert!(
+        failed.reason.contains("redirect loop") && failed.reason.contains("a → a"),
+        "{failed:?}"
+    );
 }
 
 /// What a client knows after a connection to the host "old" at [`LAST`].
@@ -218,9 +252,14 @@ fn a_last_address_does_not_stand_in_for_a_successor_with_another_name() {
         let mut past = past_with_last_address();
         let mut attempt = Attempt::new(&mut past, TIMEOUT, STALL_TIMEOUT, false);
         attempt.handle(by_name(name), Duration::ZERO).unwrap();
-        assert_eq!(attempt.poll_timeout() < TIMEOUT, is_tried, "{name}, while the resolver is silent");
+        assert_eq!(
+            attempt.poll_timeout() < TIMEOUT,
+            is_tried,
+            "{name}, while the resolver is silent"
+        );
 
-        let result = attempt.handle(Event::LookupFailed(Failed::away("an error".into())), Duration::ZERO);
+        let result =
+            attempt.handle(Event::LookupFailed(Failed::away("an error".into())), Duration::ZERO);
 
         assert_eq!(result.is_ok(), is_tried, "{name}");
         assert_eq!(attempt.target().addresses.contains(&LAST), is_tried, "{name}");
@@ -231,9 +270,11 @@ fn a_last_address_does_not_stand_in_for_a_successor_with_another_name() {
 fn a_login_at_a_last_address_does_not_replace_the_run_id() {
     let remembered = Event::Found("old".into(), Location::Remembered(vec![LAST], Id::of(b"ours")));
     let lookup_failed = Event::LookupFailed(Failed::away("an error".into()));
-    for events in
-        [vec![remembered], vec![by_name("old"), lookup_failed], vec![by_name("old"), Event::Timeout]]
-    {
+    for events in [
+        vec![remembered],
+        vec![by_name("old"), lookup_failed],
+        vec![by_name("old"), Event::Timeout],
+    ] {
         let mut past = past_with_last_address();
         let mut attempt = Attempt::new(&mut past, TIMEOUT, STALL_TIMEOUT, false);
         for event in events.clone() {
@@ -243,7 +284,11 @@ fn a_login_at_a_last_address_does_not_replace_the_run_id() {
 
         let result = attempt.handle(Event::Opened, Duration::ZERO);
 
-        assert!(result.is_err() || attempt.step() == Step::LookUp, "{events:?}: {:?}", attempt.step());
+        assert!(
+            result.is_err() || attempt.step() == Step::LookUp,
+            "{events:?}: {:?}",
+            attempt.step()
+        );
     }
 }
 
@@ -254,7 +299,8 @@ fn dials(setback: Setback, fault: NodeFault) -> [usize; 3] {
         let mut attempt = Attempt::new(&mut past, TIMEOUT, STALL_TIMEOUT, true);
         let found = Event::Found("a".into(), Location::Known(vec![LAST]));
         attempt.handle(found, Duration::ZERO).unwrap();
-        let failure = Event::Failed(setback, Failed::refused(ServerMessage::new(fault, "an error")));
+        let failure =
+            Event::Failed(setback, Failed::refused(ServerMessage::new(fault, "an error")));
         (1..100).find(|_| attempt.handle(failure.clone(), Duration::ZERO).is_err()).unwrap()
     })
 }

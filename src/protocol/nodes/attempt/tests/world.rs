@@ -1,4 +1,5 @@
-//! A resolver, servers and a clock in memory. They drive an [`Attempt`] as the node layer does, and record what it did.
+//! A resolver, servers and a clock in memory. They drive an [`Attempt`] as the node layer does, and
+//! record what it did.
 //!
 //! Whenever several events could come next, an [`Order`] picks one.
 
@@ -170,7 +171,8 @@ impl<'a> World<'a> {
         result
     }
 
-    /// Runs a further attempt, in which the resolver is dead and the same server is at the last address.
+    /// Runs a further attempt, in which the resolver is dead and the same server is at the last
+    /// address.
     pub(super) fn connect_without_resolver(&mut self) -> Result<(), Failed> {
         self.case.resolver = Resolver::Fails;
         self.case.server = Server::Same;
@@ -190,7 +192,13 @@ impl<'a> World<'a> {
             let event = if attempt.step() == Step::Find {
                 self.find(login)
             } else {
-                self.next_event(Party::Node, attempt, login, Duration::ZERO, progress_at + STALL_TIMEOUT)
+                self.next_event(
+                    Party::Node,
+                    attempt,
+                    login,
+                    Duration::ZERO,
+                    progress_at + STALL_TIMEOUT,
+                )
             };
             if !matches!(
                 event,
@@ -210,8 +218,10 @@ impl<'a> World<'a> {
     }
 
     fn find(&mut self, login: Login) -> Event {
-        let by_name =
-            Event::Found("name".into(), Location::Unknown { is_lookup_running: self.case.is_lookup_running });
+        let by_name = Event::Found(
+            "name".into(),
+            Location::Unknown { is_lookup_running: self.case.is_lookup_running },
+        );
         match self.case.route {
             _ if self.facts.last() == Some(&Fact::Announced) => {
                 Event::Found("successor".into(), Location::Known(vec![NEW]))
@@ -234,8 +244,14 @@ impl<'a> World<'a> {
         }
     }
 
-    /// A seed that the resolver has led to only checks the login. The node's own dial then meets the case's server.
-    fn ask_seed(&mut self, past: &mut Past, mut event: Event, login: Login) -> Result<Location, Failed> {
+    /// A seed that the resolver has led to only checks the login. The node's own dial then meets
+    /// the case's server.
+    fn ask_seed(
+        &mut self,
+        past: &mut Past,
+        mut event: Event,
+        login: Login,
+    ) -> Result<Location, Failed> {
         let started = self.now;
         let mut attempt = Attempt::new(past, STALL_TIMEOUT, STALL_TIMEOUT, false);
         for _ in 0..100 {
@@ -271,10 +287,13 @@ impl<'a> World<'a> {
         if due.min(stalls_at) <= self.now + ms(10) {
             events.clear();
         }
-        let is_fallback_due = attempt.step() == Step::LookUp && due < stalls_at.min(started + STALL_TIMEOUT);
+        let is_fallback_due =
+            attempt.step() == Step::LookUp && due < stalls_at.min(started + STALL_TIMEOUT);
         let slowness = (!events.is_empty() && !is_fallback_due).then_some(Fact::TooSlow);
-        events
-            .push((if due <= stalls_at { Event::Timeout } else { Event::Stalled(STALL_TIMEOUT) }, slowness));
+        events.push((
+            if due <= stalls_at { Event::Timeout } else { Event::Stalled(STALL_TIMEOUT) },
+            slowness,
+        ));
         if self.case.route == Route::Sentinel && !self.facts.contains(&Fact::Announced) {
             events.push((Event::Replaced, Some(Fact::Announced)));
         }
@@ -292,8 +311,9 @@ impl<'a> World<'a> {
     }
 
     fn resolver_reply(&self, attempt: &Attempt<'_>) -> Option<(Event, Option<Fact>)> {
-        let answer =
-            |addresses: Vec<_>| (Event::Resolved(addresses.clone()), Some(Fact::Answered(addresses)));
+        let answer = |addresses: Vec<_>| {
+            (Event::Resolved(addresses.clone()), Some(Fact::Answered(addresses)))
+        };
         let failure = (Event::LookupFailed(error(NodeFault::Unresolved)), Some(Fact::LookupFailed));
         let is_waiting = attempt.step() == Step::LookUp;
         match self.case.resolver {
@@ -301,9 +321,10 @@ impl<'a> World<'a> {
             _ if self.case.fails_first && is_waiting => Some(failure),
             Resolver::Answers => Some(answer(vec![LAST])),
             Resolver::Moves => Some(answer(vec![NEW])),
-            Resolver::HasNoSuchName => {
-                Some((Event::NoSuchName(error(NodeFault::Unresolved)), Some(Fact::Answered(Vec::new()))))
-            }
+            Resolver::HasNoSuchName => Some((
+                Event::NoSuchName(error(NodeFault::Unresolved)),
+                Some(Fact::Answered(Vec::new())),
+            )),
             Resolver::Fails => is_waiting.then_some(failure),
             Resolver::Hangs => None,
         }
@@ -332,8 +353,8 @@ impl<'a> World<'a> {
             return Some((Event::Connected(Some(address), Some(run_of(server))), None));
         }
         self.facts.push(Fact::LoginSent(party, address));
-        let is_refused =
-            server == Server::RefusesLogin || (server != Server::Another && login != self.case.login);
+        let is_refused = server == Server::RefusesLogin
+            || (server != Server::Another && login != self.case.login);
         let event = match server {
             Server::Silent => return None,
             Server::Down => failed(Setback::Unreachable, NodeFault::NobodyListens),

@@ -1,4 +1,5 @@
-//! A client that meets the demoted primary before it finds the new one. It last saw the primary at 0 s.
+//! A client that meets the demoted primary before it finds the new one. It last saw the primary at
+//! 0 s.
 
 use super::*;
 
@@ -24,7 +25,11 @@ fn replaces_marker(mut memory: Memory, probes: &[Reading]) -> bool {
         let Reading { sent, received, time, .. } = probe(millis);
         memory.handle_reading(&Reading { sent, received, time, ..*reading });
     }
-    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(millis).after(MIN_AGE)), "its own delay");
+    assert_eq!(
+        memory.eligibility(),
+        Eligibility::CountsFrom(at(millis).after(MIN_AGE)),
+        "its own delay"
+    );
     memory.is_marker_outdated()
 }
 
@@ -57,28 +62,45 @@ fn a_marker_that_may_predate_a_failover_is_replaced() {
     let synced = replica(b"second", renewed());
     let promoted_again = server(OLD, Role::Primary, b"third", renewed());
     for (what, probes) in [
-        ("nobody has replaced it", &[replica(b"second", original), primary(b"second", original)][..]),
+        (
+            "nobody has replaced it",
+            &[replica(b"second", original), primary(b"second", original)][..],
+        ),
         ("the old primary served after it", &[probe(0), synced, primary(b"second", renewed())]),
-        ("it is older than the last primary", &[replica(b"history", original), primary(b"second", older)]),
+        (
+            "it is older than the last primary",
+            &[replica(b"history", original), primary(b"second", older)],
+        ),
         ("a second failover", &[synced, primary(b"third", renewed())]),
-        ("one that the replica saw", &[synced, replica(b"third", renewed()), primary(b"third", renewed())]),
+        (
+            "one that the replica saw",
+            &[synced, replica(b"third", renewed()), primary(b"third", renewed())],
+        ),
         ("a failback", &[synced, promoted_again]),
         ("a failback just after the copy", &[replica(b"history", original), promoted_again]),
-        ("an unknown history", &[synced, Reading { replication: None, ..primary(b"second", renewed()) }]),
+        (
+            "an unknown history",
+            &[synced, Reading { replication: None, ..primary(b"second", renewed()) }],
+        ),
     ] {
         assert!(replaces_marker(known(false), probes), "{what}");
     }
 }
 
-/// The client left the replica before the successor's marker arrived there. The successor may have granted locks since.
+/// The client left the replica before the successor's marker arrived there. The successor may have
+/// granted locks since.
 #[test]
 fn a_failback_outdates_the_marker_of_the_failover_before() {
     let unsynced = server(OLD, Role::Replica, b"history", probe(0).marker);
     let successors = marker(b"successor's", DAY + Duration::from_secs(7));
-    assert!(replaces_marker(known(false), &[unsynced, server(OLD, Role::Primary, b"third", successors)]));
+    assert!(replaces_marker(
+        known(false),
+        &[unsynced, server(OLD, Role::Primary, b"third", successors)]
+    ));
 }
 
-/// The marker was written for the first of two failovers, and the server granted locks between them.
+/// The marker was written for the first of two failovers, and the server granted locks between
+/// them.
 #[test]
 fn after_two_demotions_the_marker_must_be_younger_than_the_last_primary() {
     let between = marker(b"between", DAY + Duration::from_secs(7));

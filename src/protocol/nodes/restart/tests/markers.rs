@@ -20,7 +20,12 @@ fn a_missing_or_untrustworthy_marker_is_written_and_only_a_trusted_primary_gets_
         ("further ahead", ahead(60_001), false, (true, true)),
         ("outdated", rolled_back, false, (true, false)),
         ("outdated on a duplicate", rolled_back, true, (false, true)),
-        ("on a replica", Reading { role: Some(Role::Replica), ..rolled_back }, false, (false, false)),
+        (
+            "on a replica",
+            Reading { role: Some(Role::Replica), ..rolled_back },
+            false,
+            (false, false),
+        ),
     ] {
         let mut memory = known(false);
         let mut policy = MarkerPolicy::default();
@@ -46,11 +51,13 @@ fn a_refused_marker_replacement_is_retried_only_on_a_new_connection() {
 fn a_marker_is_backdated_by_the_memory_age_and_a_replacement_is_dated_ahead() {
     assert_eq!(marker_date(5_000_000, Duration::from_secs(2), false), 3_000_000);
     assert!(marker_date(5_000_000, Duration::ZERO, true) > 5_000_000);
-    let ages = [Adoption::Adopt, Adoption::Renew, Adoption::Undecided].map(|adoption| adoption.age(DAY));
+    let ages =
+        [Adoption::Adopt, Adoption::Renew, Adoption::Undecided].map(|adoption| adoption.age(DAY));
     assert_eq!(ages, [Some(DAY), Some(Duration::ZERO), None]);
 }
 
-/// One letter per node: `-` has no marker, `m` has one, `c` has only the canary, and `?` has not been read.
+/// One letter per node: `-` has no marker, `m` has one, `c` has only the canary, and `?` has not
+/// been read.
 fn probed(nodes: &str) -> FirstUse {
     let mut first_use = FirstUse::new(Quorum::of(nodes.len()).unwrap());
     for (index, node) in nodes.chars().enumerate() {
@@ -73,7 +80,8 @@ fn a_node_is_new_only_if_all_nodes_were_probed_and_none_shows_use() {
         ("--?", Adoption::Undecided, Adoption::Renew),
         ("-??", Adoption::Undecided, Adoption::Undecided),
     ] {
-        let decided = [true, false].map(|can_wait| probed(nodes).decide(NodeId::new(0), can_wait, at(0)));
+        let decided =
+            [true, false].map(|can_wait| probed(nodes).decide(NodeId::new(0), can_wait, at(0)));
         assert_eq!(decided, [if_waiting, otherwise], "{nodes}");
     }
 }

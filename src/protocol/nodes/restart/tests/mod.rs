@@ -34,7 +34,10 @@ fn marker(id: &[u8], since: Duration) -> MarkerSeen {
 
 /// A probe on a new connection, which also reports the server's run ID, uptime and durability.
 fn connect(millis: u64, run: &[u8], uptime: Duration, durable: bool) -> Reading {
-    Reading { run: Some(Run { id: Some(Id::of(run)), uptime: Some(uptime), durable }), ..probe(millis) }
+    Reading {
+        run: Some(Run { id: Some(Id::of(run)), uptime: Some(uptime), durable }),
+        ..probe(millis)
+    }
 }
 
 fn known(durable: bool) -> Memory {
@@ -62,7 +65,8 @@ fn young(until: Instant) -> Option<Uncounted> {
     Some(Uncounted::TooYoung { until })
 }
 
-/// A node must have lost no data for delay × (1 + drift) + 2 ms. Its grants count from exactly that moment.
+/// A node must have lost no data for delay × (1 + drift) + 2 ms. Its grants count from exactly that
+/// moment.
 #[test]
 fn the_restart_delay_includes_the_drift_allowance() {
     assert_eq!(delay().min_age(), MIN_AGE);
@@ -78,9 +82,12 @@ fn the_remaining_restart_delay_is_reported() {
     assert_eq!(from.remaining(at(7)), Some(Duration::from_millis(3)));
     assert_eq!(from.remaining(at(10)), None);
     assert_eq!(from.remaining(at(11)), None);
-    for unknown in
-        [Eligibility::UNSEEN, Eligibility::Replica, Eligibility::Several, Eligibility::SameAs(NodeId::new(0))]
-    {
+    for unknown in [
+        Eligibility::UNSEEN,
+        Eligibility::Replica,
+        Eligibility::Several,
+        Eligibility::SameAs(NodeId::new(0)),
+    ] {
         assert_eq!(unknown.remaining(at(7)), None, "{unknown:?}");
     }
 }
@@ -98,24 +105,30 @@ fn uptime_counts_towards_the_restart_delay() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
-/// After a reconnect, a node's grant counts even in a round that began earlier, provided that the node's restart delay
-/// had ended by then.
+/// After a reconnect, a node's grant counts even in a round that began earlier, provided that the
+/// node's restart delay had ended by then.
 #[test]
 fn reconnecting_to_a_long_running_node_starts_no_restart_delay() {
     let mut memory = known(false);
-    assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY + Duration::from_secs(20), false)), None);
+    assert_eq!(
+        memory.handle_reading(&connect(20_000, b"run", DAY + Duration::from_secs(20), false)),
+        None
+    );
     assert_eq!(memory.eligibility().objection(at(19_000)), None);
 
-    // An uptime of 13 s, less 1 s for rounding, exceeds the restart delay by 1,898 ms. So the delay ended that long
-    // ago, less 1 % for drift.
+    // An uptime of 13 s, less 1 s for rounding, exceeds the restart delay by 1,898 ms. So the delay
+    // ended that long ago, less 1 % for drift.
     let mut memory = Memory::new(Some(delay()));
-    assert_eq!(memory.handle_reading(&connect(5_000, b"run", Duration::from_secs(13), false)), None);
+    assert_eq!(
+        memory.handle_reading(&connect(5_000, b"run", Duration::from_secs(13), false)),
+        None
+    );
     assert_eq!(memory.eligibility().objection(at(5_000 - 1_879)), None);
     assert!(memory.eligibility().objection(at(5_000 - 1_880)).is_some());
 }
 
-/// A recent marker shows that the running server lost data, and the restart delay counts from the marker's timestamp. A
-/// timestamp in the future starts one full restart delay.
+/// A recent marker shows that the running server lost data, and the restart delay counts from the
+/// marker's timestamp. A timestamp in the future starts one full restart delay.
 #[test]
 fn the_restart_delay_counts_from_the_timestamp_in_the_marker_key() {
     for (since, from) in [(DAY - Duration::from_secs(4), 6_102), (2 * DAY, 10_102)] {
@@ -142,7 +155,9 @@ fn signs_of_data_loss_start_the_restart_delay() {
         (connect(20_000, b"other", Duration::from_secs(1), false), Evidence::Restarted),
         (connect(20_000, b"other", DAY, false), Evidence::Replaced),
         (
-            with(|probe| (probe.replication, probe.former) = (Some(Id::of(b"other")), probe.replication)),
+            with(|probe| {
+                (probe.replication, probe.former) = (Some(Id::of(b"other")), probe.replication)
+            }),
             Evidence::RoleChanged,
         ),
         (with(|probe| probe.marker = MarkerSeen::Absent), Evidence::MarkerLost),
@@ -159,7 +174,11 @@ fn signs_of_data_loss_start_the_restart_delay() {
         assert!(memory.eligibility().objection(at(20_000 + 10_101)).is_some(), "{cause:?}");
     }
     let mut memory = known(false);
-    assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY, false)), None, "the same run again");
+    assert_eq!(
+        memory.handle_reading(&connect(20_000, b"run", DAY, false)),
+        None,
+        "the same run again"
+    );
     let first_replica = with(|probe| probe.replication = Some(Id::of(b"other")));
     assert_eq!(known(false).handle_reading(&first_replica), None, "its first replica connected");
     // A clock that gains 1.19 s in 20 s is within the step threshold plus drift.
@@ -167,8 +186,8 @@ fn signs_of_data_loss_start_the_restart_delay() {
     assert_eq!(known(false).handle_reading(&drifted), None);
 }
 
-/// A node without a marker does not vote until it has one. The restart delay then counts from the new marker's
-/// timestamp.
+/// A node without a marker does not vote until it has one. The restart delay then counts from the
+/// new marker's timestamp.
 #[test]
 fn a_node_does_not_vote_until_it_has_a_marker_key() {
     let mut memory = Memory::new(Some(delay()));
@@ -178,7 +197,11 @@ fn a_node_does_not_vote_until_it_has_a_marker_key() {
 
     let mut adopted = memory;
     assert_eq!(adopted.handle_reading(&probe(1)), None);
-    assert_eq!(adopted.eligibility().objection(at(1)), None, "dated back to the start of the server");
+    assert_eq!(
+        adopted.eligibility().objection(at(1)),
+        None,
+        "dated back to the start of the server"
+    );
 
     let now = Reading { marker: marker(b"marker", DAY + Duration::from_millis(1)), ..probe(1) };
     assert_eq!(memory.handle_reading(&now), Some(Evidence::MarkedLately));
@@ -186,12 +209,14 @@ fn a_node_does_not_vote_until_it_has_a_marker_key() {
 
     // If the client is not permitted to use the marker, only the other evidence counts.
     let mut memory = Memory::new(Some(delay()));
-    memory.handle_reading(&Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", DAY, false) });
+    memory
+        .handle_reading(&Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", DAY, false) });
     memory.handle_reading(&Reading { marker: MarkerSeen::Unread, ..probe(1) });
     assert_eq!(memory.eligibility().objection(at(1)), None);
 }
 
-/// A restart causes no restart delay if the server fsyncs every write before and after it, and the marker survived.
+/// A restart causes no restart delay if the server fsyncs every write before and after it, and the
+/// marker survived.
 #[test]
 fn a_durable_restart_starts_no_delay() {
     let young = Duration::from_secs(1);
@@ -202,7 +227,8 @@ fn a_durable_restart_starts_no_delay() {
     let mut fresh = Memory::new(Some(delay()));
     assert_eq!(fresh.handle_reading(&connect(0, b"run", young, true)), Some(Evidence::Young));
 
-    // The restart delay does start if the marker is lost, or if either run does not fsync every write.
+    // The restart delay does start if the marker is lost, or if either run does not fsync every
+    // write.
     let mut lost = restarted;
     lost.marker = MarkerSeen::Absent;
     assert_eq!(known(true).handle_reading(&lost), Some(Evidence::MarkerLost));
@@ -215,8 +241,8 @@ fn a_durable_restart_starts_no_delay() {
     assert_eq!(promoted.handle_reading(&probe(20_000)), Some(Evidence::RoleChanged));
 }
 
-/// A lower probe counter shows a rollback, with or without a restart. If the counter cannot be read, a restart counts
-/// as data loss.
+/// A lower probe counter shows a rollback, with or without a restart. If the counter cannot be
+/// read, a restart counts as data loss.
 #[test]
 fn a_rollback_starts_the_restart_delay() {
     let with = |probe_count| Reading { probe_count, ..durable_restart(20_000) };
@@ -244,13 +270,14 @@ fn a_rollback_starts_the_restart_delay() {
     assert_eq!(memory.handle_reading(&older), None, "the node did not count since");
 }
 
-/// A process that started before the last probe, or reports a previous replication ID, is another server and not a
-/// restart. Uptimes are accurate to one second.
+/// A process that started before the last probe, or reports a previous replication ID, is another
+/// server and not a restart. Uptimes are accurate to one second.
 #[test]
 fn a_replaced_server_is_distinguished_from_a_restarted_one() {
     let up = |uptime| {
         let mut reading = durable_restart(20_000);
-        reading.run = reading.run.map(|run| Run { uptime: Some(Duration::from_secs(uptime)), ..run });
+        reading.run =
+            reading.run.map(|run| Run { uptime: Some(Duration::from_secs(uptime)), ..run });
         reading
     };
     let known = |probed| {
@@ -263,15 +290,16 @@ fn a_replaced_server_is_distinguished_from_a_restarted_one() {
     assert_eq!(known(15_000).handle_reading(&up(7)), Some(Evidence::Replaced));
     assert_eq!(known(15_000).handle_reading(&up(1_000)), Some(Evidence::Replaced));
 
-    // Any previous replication ID counts. The old server's ID may have changed after the last probe, when its first
-    // replica connected.
+    // Any previous replication ID counts. The old server's ID may have changed after the last
+    // probe, when its first replica connected.
     for former in [&b"history"[..], b"some other"] {
         let promoted = Reading { former: Some(Id::of(former)), ..durable_restart(20_000) };
         assert_eq!(known(15_000).handle_reading(&promoted), Some(Evidence::Replaced));
     }
 }
 
-/// A new client recognises a promoted replica: it reports a previous replication ID, and lacks the canary script.
+/// A new client recognises a promoted replica: it reports a previous replication ID, and lacks the
+/// canary script.
 #[test]
 fn a_new_client_detects_a_promoted_replica() {
     let first = |change: fn(&mut Reading)| {
@@ -295,7 +323,8 @@ fn a_new_client_detects_a_promoted_replica() {
     }
 }
 
-/// A restart more than a minute after the last probe is not trusted: later writes may have been lost unnoticed.
+/// A restart more than a minute after the last probe is not trusted: later writes may have been
+/// lost unnoticed.
 #[test]
 fn a_durable_restart_long_after_the_last_probe_starts_the_restart_delay() {
     for (millis, cause) in [(75_000, None), (75_001, Some(Evidence::Restarted))] {
@@ -310,12 +339,15 @@ fn a_durable_restart_long_after_the_last_probe_starts_the_restart_delay() {
     assert!(memory.handle_reading(&undated).is_some(), "it may have begun a moment ago");
 }
 
-/// If an earlier run ID reappears, several servers take turns behind one address. That node does not vote until its run
-/// ID has stayed the same for a minute.
+/// If an earlier run ID reappears, several servers take turns behind one address. That node does
+/// not vote until its run ID has stayed the same for a minute.
 #[test]
 fn servers_that_alternate_behind_one_address_do_not_vote() {
     let mut memory = known(false);
-    assert_eq!(memory.handle_reading(&connect(5_000, b"second", DAY, false)), Some(Evidence::Replaced));
+    assert_eq!(
+        memory.handle_reading(&connect(5_000, b"second", DAY, false)),
+        Some(Evidence::Replaced)
+    );
     assert!(matches!(memory.eligibility(), Eligibility::CountsFrom(_)), "once is a restart");
 
     memory.handle_reading(&connect(10_000, b"run", DAY, false));
@@ -351,8 +383,8 @@ fn a_reappearing_run_id_is_recognised_among_the_last_eight() {
     }
 }
 
-/// Once clock jumps turn out to be a pause of the client, the restart delays that they caused are withdrawn. Restart
-/// delays with other causes continue.
+/// Once clock jumps turn out to be a pause of the client, the restart delays that they caused are
+/// withdrawn. Restart delays with other causes continue.
 #[test]
 fn a_client_pause_starts_no_restart_delay() {
     let minute = Duration::from_secs(60);
@@ -378,16 +410,18 @@ fn a_client_pause_starts_no_restart_delay() {
         let lost = if node == 0 { Some(()) } else { None };
         let objection = memory.eligibility().objection(at(6_000));
         assert_eq!(objection.map(|_| ()), lost, "{objection:?}");
-        // Advancing the client's clock after the pause must not shorten a restart delay that was already running.
+        // Advancing the client's clock after the pause must not shorten a restart delay that was
+        // already running.
         assert_eq!(memory.eligibility().objection(at(11_000 + 60_000)).map(|_| ()), lost);
         // The next probe is timed on the corrected clock.
-        let next = Reading { time: ahead(10_000).time, ..probe(10_000 + pause.by().as_millis() as u64) };
+        let next =
+            Reading { time: ahead(10_000).time, ..probe(10_000 + pause.by().as_millis() as u64) };
         assert_eq!(memory.handle_reading(&next), None);
     }
 }
 
-/// A step of a node's clock starts a restart delay and flags the marker for replacement. A later pause of the client's
-/// clock must cancel neither.
+/// A step of a node's clock starts a restart delay and flags the marker for replacement. A later
+/// pause of the client's clock must cancel neither.
 #[test]
 fn a_client_pause_does_not_cancel_the_delay_for_an_earlier_clock_step() {
     let ahead = |millis: u64, by: u64| {
@@ -402,7 +436,10 @@ fn a_client_pause_does_not_cancel_the_delay_for_an_earlier_clock_step() {
 
         let pause = memories.iter_mut().enumerate().filter_map(|(node, memory)| {
             let earlier = if node == 1 { 60 } else { 0 };
-            assert_eq!(memory.handle_reading(&ahead(paused_at, earlier + 20)), Some(Evidence::ClockSet));
+            assert_eq!(
+                memory.handle_reading(&ahead(paused_at, earlier + 20)),
+                Some(Evidence::ClockSet)
+            );
             clock.handle_jump(NodeId::new(node), memory.jump().expect("ahead by 20 s"))
         });
         let pause = pause.last().expect("all three");
@@ -441,7 +478,8 @@ fn replicas_do_not_vote() {
 #[test]
 fn without_a_restart_delay_primaries_vote_at_once() {
     let mut memory = Memory::new(None);
-    let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", Duration::ZERO, false) };
+    let unmarked =
+        Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", Duration::ZERO, false) };
     assert_eq!(memory.handle_reading(&unmarked), None);
     assert_eq!(memory.eligibility().objection(Instant::default()), None);
 
@@ -449,8 +487,8 @@ fn without_a_restart_delay_primaries_vote_at_once() {
     assert_eq!(memory.eligibility().objection(at(1)), Some(Uncounted::Replica));
 }
 
-/// Vote eligibility applies only to grants. A reply that names another holder is passed on unchanged, even from an
-/// ineligible node.
+/// Vote eligibility applies only to grants. A reply that names another holder is passed on
+/// unchanged, even from an ineligible node.
 #[test]
 fn vote_eligibility_affects_only_grants() {
     let eligibility = Eligibility::CountsFrom(at(1));
@@ -462,7 +500,10 @@ fn vote_eligibility_affects_only_grants() {
     let held = Reply::Held(Holder::UNNAMED);
     assert_eq!(eligibility.weigh(held.clone(), at(0)), held);
     let same = Eligibility::SameAs(NodeId::new(0));
-    assert_eq!(same.weigh(Reply::Granted, at(9)), Reply::Uncounted(Uncounted::SameServer(NodeId::new(0))));
+    assert_eq!(
+        same.weigh(Reply::Granted, at(9)),
+        Reply::Uncounted(Uncounted::SameServer(NodeId::new(0)))
+    );
 }
 
 /// The threshold for a clock step is one second plus drift, in both directions.
@@ -475,13 +516,14 @@ fn a_clock_step_is_detected_beyond_one_second_plus_drift() {
         (-1_200_001, Some(Evidence::ClockSet)),
     ] {
         let probe = probe(20_000);
-        let off = Reading { time: probe.time.and_then(|time| time.checked_add_signed(micros)), ..probe };
+        let off =
+            Reading { time: probe.time.and_then(|time| time.checked_add_signed(micros)), ..probe };
         assert_eq!(known(false).handle_reading(&off), cause, "{micros}");
     }
 }
 
-/// The restart delay starts if a node reports no uptime. It also starts if the node reports a new replication ID
-/// together with a previous one, as a promoted replica does.
+/// The restart delay starts if a node reports no uptime. It also starts if the node reports a new
+/// replication ID together with a previous one, as a promoted replica does.
 #[test]
 fn a_missing_uptime_or_a_promotion_starts_the_restart_delay() {
     let run = Some(Run { id: Some(Id::of(b"run")), uptime: None, durable: false });
@@ -504,8 +546,8 @@ fn repeated_evidence_of_data_loss_is_reported_once() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
-/// A node's grants count for two probe intervals after its last probe. A replica stays excluded however old the probe
-/// is.
+/// A node's grants count for two probe intervals after its last probe. A replica stays excluded
+/// however old the probe is.
 #[test]
 fn a_node_stops_voting_when_its_last_probe_is_too_old() {
     let late = at(10_000).after(Duration::from_nanos(1));
@@ -515,14 +557,15 @@ fn a_node_stops_voting_when_its_last_probe_is_too_old() {
     assert_eq!(Eligibility::UNSEEN.objection(late), young(Instant::FAR_FUTURE));
 }
 
-/// The marker is flagged for replacement after a data loss that new clients cannot detect, unless another client has
-/// already replaced it.
+/// The marker is flagged for replacement after a data loss that new clients cannot detect, unless
+/// another client has already replaced it.
 #[test]
 fn data_loss_that_new_clients_cannot_detect_requires_a_new_marker() {
     let other = |since| marker(b"other", DAY + Duration::from_millis(since));
     let promoted = Reading { former: Some(Id::of(b"history")), ..durable_restart(5_000) };
     let elsewhere = Reading { probe_count: Some(COUNTER), ..connect(5_000, b"other", DAY, true) };
-    let history = |former| Reading { replication: Some(Id::of(b"another")), former, ..probe(5_000) };
+    let history =
+        |former| Reading { replication: Some(Id::of(b"another")), former, ..probe(5_000) };
     for (what, reading, outdated) in [
         ("nothing", probe(5_000), false),
         ("its own restart", durable_restart(5_000), false),
@@ -554,7 +597,8 @@ fn each_data_loss_requires_one_new_marker() {
     let older = |millis, probe_count| Reading { probe_count: Some(probe_count), ..probe(millis) };
     memory.handle_reading(&older(5_000, COUNTER - 2));
     assert!(memory.is_marker_outdated());
-    for (millis, probe_count) in [(5_001, COUNTER - 2), (5_003, COUNTER - 3), (5_005, COUNTER - 4)] {
+    for (millis, probe_count) in [(5_001, COUNTER - 2), (5_003, COUNTER - 3), (5_005, COUNTER - 4)]
+    {
         let new = marker(&[millis as u8], DAY + Duration::from_millis(millis + 1_000));
         memory.handle_reading(&Reading { marker: new, probe_count: None, ..probe(millis) });
         assert!(!memory.is_marker_outdated(), "{millis}: renewed");
@@ -565,8 +609,9 @@ fn each_data_loss_requires_one_new_marker() {
     }
 }
 
-/// A forward step of the node's clock makes the marker look older than it is, which would shorten new clients' restart
-/// delay. So the marker is replaced, once a pause of the client has been ruled out.
+/// A forward step of the node's clock makes the marker look older than it is, which would shorten
+/// new clients' restart delay. So the marker is replaced, once a pause of the client has been ruled
+/// out.
 #[test]
 fn the_marker_is_replaced_after_a_forward_step_of_the_nodes_clock() {
     let ahead = |millis| Reading { time: probe(millis + 20_000).time, ..probe(millis) };
@@ -599,7 +644,8 @@ fn without_a_run_id_an_uptime_that_does_not_fit_the_elapsed_time_shows_a_restart
         };
         let mut memory = Memory::new(Some(delay()));
         memory.handle_reading(&reading(0, DAY));
-        let evidence = memory.handle_reading(&reading(100_000, DAY + Duration::from_secs(grown_by)));
+        let evidence =
+            memory.handle_reading(&reading(100_000, DAY + Duration::from_secs(grown_by)));
         assert_eq!(evidence.is_some(), restarted, "{id:?}, {grown_by} s");
     }
 }
@@ -620,8 +666,8 @@ fn a_probe_counter_that_could_not_be_raised_does_not_prove_a_restart_durable() {
     assert_eq!(memory.handle_reading(&durable_restart(5_000)), Some(Evidence::Restarted));
 }
 
-/// A pause of the client between 1 s and 5 s, which all of its nodes showed. It lasted at most a minute, and may have
-/// been shorter by `within` milliseconds.
+/// A pause of the client between 1 s and 5 s, which all of its nodes showed. It lasted at most a
+/// minute, and may have been shorter by `within` milliseconds.
 fn pause_of_a_minute(nodes: usize, within: u64) -> Paused {
     let within = Duration::from_millis(within);
     let jump = Jump { by: Duration::from_secs(60), within, after: at(1_000), before: at(5_000) };
@@ -639,7 +685,8 @@ fn the_uncertainty_of_a_client_pause_prolongs_a_running_restart_delay_once() {
     }
 }
 
-/// The node shows no jump if it is new or hides its time, and another one if its own clock was stepped too.
+/// The node shows no jump if it is new or hides its time, and another one if its own clock was
+/// stepped too.
 #[test]
 fn a_restart_delay_that_began_before_a_pause_was_noticed_keeps_its_length() {
     let restarted = connect(5_000, b"other", Duration::ZERO, false);
@@ -654,7 +701,8 @@ fn a_restart_delay_that_began_before_a_pause_was_noticed_keeps_its_length() {
     }
 }
 
-/// The node's only probe came before the pause, or after it and before the client's clock was corrected.
+/// The node's only probe came before the pause, or after it and before the client's clock was
+/// corrected.
 #[test]
 fn after_a_client_pause_only_a_real_step_is_detected_on_a_node_that_showed_no_jump() {
     for (sent, node_time) in [(0, 0), (5_000, 65_000)] {

@@ -20,11 +20,12 @@ const DAY: u64 = 24 * HOUR;
 const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * DAY);
 const YEAR: Duration = Duration::from_secs(366 * DAY);
 
-/// How many scheduled times are needed to estimate a schedule's longest gap. A full history has that many.
+/// How many scheduled times are needed to estimate a schedule's longest gap. A full history has
+/// that many.
 const MIN_KNOWN_TIMES: usize = 10;
 
-/// An estimated retention covers this many of the longest known gap, because a schedule can pause for much longer, as
-/// `0 9 1-15 * *` does.
+/// An estimated retention covers this many of the longest known gap, because a schedule can pause
+/// for much longer, as `0 9 1-15 * *` does.
 const KNOWN_GAPS_KEPT: u32 = 100;
 
 /// A unit of the calendar.
@@ -40,13 +41,19 @@ impl Every {
     /// The id of the period of a job that starts at this time.
     fn id(self, start: Timestamp, zone: TimeZone) -> String {
         let format = match self {
-            // Include the UTC offset, because the same hour occurs twice when daylight saving time ends.
+            // Include the UTC offset, because the same hour occurs twice when daylight saving time
+            // ends.
             Self::Hour => "%Y-%m-%dT%H%:z",
             Self::Day => "%Y-%m-%d",
             Self::Week => "%G-W%V",
             Self::Month => "%Y-%m",
         };
-        start.checked_add(EARLY_START).unwrap_or(start).to_zoned_datetime(zone).strftime(format).to_string()
+        start
+            .checked_add(EARLY_START)
+            .unwrap_or(start)
+            .to_zoned_datetime(zone)
+            .strftime(format)
+            .to_string()
     }
 
     /// The unit's usual length and its maximum length, ignoring daylight saving.
@@ -81,7 +88,8 @@ pub struct Calendar {
 }
 
 impl Period {
-    /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives it.
+    /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives
+    /// it.
     pub fn named(id: &str, retention: Option<Duration>) -> Self {
         let guess = if may_name_part_of_a_year(id) { YEAR } else { Duration::ZERO };
         let retention = retention.unwrap_or(default_retention(named_length(id).unwrap_or(guess)));
@@ -134,16 +142,16 @@ pub fn named_length(id: &str) -> Option<Duration> {
     }
 }
 
-/// Whether `id` has a year, followed by too few digits to name a day: `2027`, `2027-Q1` or `202701`. It could also be a
-/// serial number, but a record that stays too long costs only memory.
+/// Whether `id` has a year, followed by too few digits to name a day: `2027`, `2027-Q1` or
+/// `202701`. It could also be a serial number, but a record that stays too long costs only memory.
 fn may_name_part_of_a_year(id: &str) -> bool {
     let numbers = id.split(|character: char| !character.is_ascii_digit());
     let from_year = numbers.skip_while(|number| !(number.starts_with("20") && number.len() >= 4));
     (4..=6).contains(&from_year.map(str::len).sum::<usize>())
 }
 
-/// The default retention for a job whose schedule is unknown, estimated from the gaps between its scheduled `times`.
-/// With fewer than [`MIN_KNOWN_TIMES`], the job is assumed to be yearly.
+/// The default retention for a job whose schedule is unknown, estimated from the gaps between its
+/// scheduled `times`. With fewer than [`MIN_KNOWN_TIMES`], the job is assumed to be yearly.
 pub fn retention_from_gaps(mut times: Vec<Timestamp>) -> Duration {
     times.sort();
     times.dedup();
@@ -157,40 +165,47 @@ fn default_retention(longest_period: Duration) -> Duration {
     DEFAULT_RETENTION.max(3 * longest_period)
 }
 
-/// Returns the `given` retention, or else the default. Fails if it does not exceed the longest period by a margin for
-/// daylight saving and early starts.
-fn covering_retention(longest_period: Duration, given: Option<Duration>) -> Result<Duration, Failure> {
+/// Returns the `given` retention, or else the default. Fails if it does not exceed the longest
+/// period by a margin for daylight saving and early starts.
+fn covering_retention(
+    longest_period: Duration,
+    given: Option<Duration>,
+) -> Result<Duration, Failure> {
     let least = longest_period + longest_period.min(Duration::from_secs(2 * HOUR));
     let retention = given.unwrap_or(default_retention(longest_period));
     if retention < least {
-        let what = "--retention does not safely cover the longest period, so the job could run twice in it";
-        let next = format!("leave --retention out, or give at least {}h", least.as_secs().div_ceil(HOUR));
+        let what = "--retention does not safely cover the longest period, so the job could run \
+                    twice in it";
+        let next =
+            format!("leave --retention out, or give at least {}h", least.as_secs().div_ceil(HOUR));
         return Err(Failure::usage(what).next(next));
     }
     Ok(retention)
 }
 
-/// Parses the value of `--once`. Refuses an ID with an unexpanded variable or template, such as `$(date)`, because it
-/// would be the same in every period.
+/// Parses the value of `--once`. Refuses an ID with an unexpanded variable or template, such as
+/// `$(date)`, because it would be the same in every period.
 pub fn parse_id(id: &str) -> Result<String, String> {
     let is_unexpanded = |(at, sign): (usize, char)| {
         let (before, after) = (&id[..at], &id[at + sign.len_utf8()..]);
         let is_name = after.starts_with(|next: char| next.is_ascii_alphabetic() || next == '_');
         let is_percent_encoding = after.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
         match sign {
-            '$' => after.starts_with(['(', '{']) || is_name && !before.ends_with(char::is_alphabetic),
-            '%' => is_name && (!is_percent_encoding || after.ends_with('%')) || before.ends_with('+'),
+            '$' => {
+                after.starts_with(['(', '{']) || is_name && !before.ends_with(char::is_alphabetic)
+            }
+            '%' => {
+                is_name && (!is_percent_encoding || after.ends_with('%')) || before.ends_with('+')
+            }
             '{' => after.starts_with('{'),
             _ => sign == '`',
         }
     };
     match id.char_indices().any(is_unexpanded) {
         false => Ok(id.to_owned()),
-        true => Err(
-            "the id was not expanded, so it would be the same in every period: use --schedule, or let a shell \
-                     compute it"
-                .to_owned(),
-        ),
+        true => Err("the id was not expanded, so it would be the same in every period: use \
+                     --schedule, or let a shell compute it"
+            .to_owned()),
     }
 }
 
@@ -198,17 +213,22 @@ pub fn parse_id(id: &str) -> Result<String, String> {
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
     pub duration: Duration,
-    /// Whether the value is a small number without a unit. That means seconds, but the user probably meant days.
+    /// Whether the value is a small number without a unit. That means seconds, but the user
+    /// probably meant days.
     pub lacks_unit: bool,
 }
 
-/// Parses `--retention` like any other duration, but refuses the unit `M`, which could mean minutes or months.
+/// Parses `--retention` like any other duration, but refuses the unit `M`, which could mean minutes
+/// or months.
 pub fn parse_retention(text: &str) -> Result<Retention, String> {
     if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
         return Err("`M` is ambiguous: write `m` for minutes, or `month`".to_owned());
     }
     let duration = parse_duration(text)?;
-    Ok(Retention { duration, lacks_unit: !text.contains(char::is_alphabetic) && duration.as_secs() < HOUR })
+    Ok(Retention {
+        duration,
+        lacks_unit: !text.contains(char::is_alphabetic) && duration.as_secs() < HOUR,
+    })
 }
 
 #[cfg(test)]
@@ -223,8 +243,8 @@ mod tests {
 
     #[test]
     fn periods_follow_the_local_calendar() {
-        let ids =
-            [Every::Hour, Every::Day, Every::Week, Every::Month].map(|every| id(every, "2026-12-31T23:10Z"));
+        let ids = [Every::Hour, Every::Day, Every::Week, Every::Month]
+            .map(|every| id(every, "2026-12-31T23:10Z"));
         assert_eq!(ids, ["2027-01-01T00+01:00", "2027-01-01", "2026-W53", "2027-01"]);
     }
 
@@ -251,14 +271,28 @@ mod tests {
 
     #[test]
     fn period_ids_with_unexpanded_variables_are_refused() {
-        let unexpanded =
-            ["$(date -u +%F)", "${DAY}", "day-$DAY", "`date`", "%F", "%Y-%m-%d", "%DATE%", "{{ ds }}"];
+        let unexpanded = [
+            "$(date -u +%F)",
+            "${DAY}",
+            "day-$DAY",
+            "`date`",
+            "%F",
+            "%Y-%m-%d",
+            "%DATE%",
+            "{{ ds }}",
+        ];
         for id in unexpanded {
             assert!(parse_id(id).is_err(), "{id}");
         }
-        for id in
-            ["2027-01-31T02:00+01:00", "report-29876543", "caf%C3%A9", "100%", "US$5", "{tenant}:7", "été"]
-        {
+        for id in [
+            "2027-01-31T02:00+01:00",
+            "report-29876543",
+            "caf%C3%A9",
+            "100%",
+            "US$5",
+            "{tenant}:7",
+            "été",
+        ] {
             assert_eq!(parse_id(id).as_deref(), Ok(id));
         }
     }
@@ -273,7 +307,9 @@ mod tests {
     #[test]
     fn other_ids_with_a_year_but_no_day_get_a_retention_of_three_years() {
         let days = |id| Period::named(id, None).retention.as_secs() / DAY;
-        for id in ["2027", "FY2027", "2027-Q1", "Q1-2027", "2027H2", "202701", "s3-202701", "2026-13"] {
+        for id in
+            ["2027", "FY2027", "2027-Q1", "Q1-2027", "2027H2", "202701", "s3-202701", "2026-13"]
+        {
             assert_eq!(days(id), 3 * 366, "{id}");
         }
         for id in ["20270131", "20270131-2030", "2027-031", "4711", "20", "1798761600"] {
@@ -284,6 +320,9 @@ mod tests {
     #[test]
     fn week_and_month_ids_get_a_retention_of_three_periods() {
         let days = |id| Period::named(id, None).retention.as_secs() / DAY;
-        assert_eq!(["2026-12", "bill-2026-12", "2026-W53", "2026-12-01", "x"].map(days), [93, 93, 21, 7, 7]);
+        assert_eq!(
+            ["2026-12", "bill-2026-12", "2026-W53", "2026-12-01", "x"].map(days),
+            [93, 93, 21, 7, 7]
+        );
     }
 }

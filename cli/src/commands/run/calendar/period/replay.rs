@@ -15,9 +15,9 @@ const ZONES: [&str; 4] = [
     "<+1030>-10:30<+11>-11,M10.1.0,M4.1.0",
 ];
 
-/// The times, in order, at which different hosts start the job for one scheduled time. They cover a clock that is
-/// ahead, both interpretations of a time that daylight saving skips or repeats, and a late catch-up just before the
-/// next scheduled time.
+/// The times, in order, at which different hosts start the job for one scheduled time. They cover a
+/// clock that is ahead, both interpretations of a time that daylight saving skips or repeats, and a
+/// late catch-up just before the next scheduled time.
 fn starts(day: Date, next_day: Date, hour: i8, minute: i8, zone: &TimeZone) -> Vec<Timestamp> {
     let time = |day: Date| zone.to_ambiguous_timestamp(day.at(hour, minute, 0, 0));
     let on_time = time(day).compatible().unwrap();
