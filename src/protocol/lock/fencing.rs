@@ -491,11 +491,13 @@ mod tests {
     fn a_fenced_set_yields_a_token_only_if_it_raises_a_counter_with_enough_ttl() {
         let met = |stored, candidate| Counter::after_fenced_set(stored, candidate, WEEK, NOW);
         let lives = |number, life| Some(Counter { number, expires: NOW / 1_000 + life });
+
         let (new, taken) = met(None, NOW);
         assert_eq!(
             (new.number, new.expires, taken),
             (NOW, NOW / 1_000 + WEEK.given_millis(), true)
         );
+
         let long = WEEK.0 + 1_000;
         assert_eq!(met(lives(NOW - 1, long), NOW), (lives(NOW, long).unwrap(), true));
         assert_eq!(

@@ -138,6 +138,7 @@ mod tests {
         let full = Reply::Refused(ServerMessage::new(NodeFault::Full, "full"));
         let migrating = ServerMessage::new(NodeFault::SlotMigrating, "redirected");
         let taken = || Reply::Held(Holder::UNNAMED);
+
         for (replies, expected) in [
             (vec![taken(), taken()], None),
             // The third node has had no time to reply.
@@ -163,6 +164,7 @@ mod tests {
             for (node, reply) in replies.iter().enumerate() {
                 round.record(NodeId::new(node), reply.clone(), at(1));
             }
+
             assert_eq!(
                 Obstacle::of(&round).map(|it| (it.node.index(), it.kind)),
                 expected,

@@ -334,6 +334,7 @@ mod tests {
             assert_eq!(joint.is_reached_by(set(nodes)), reached, "{nodes:?}");
             assert_eq!(joint.is_reached_without(joint.all() - set(nodes)), reached, "{nodes:?}");
         }
+
         assert!(
             joint.may_hold(set(&[0, 1]))
                 && joint.may_hold(set(&[2, 3, 4]))

@@ -418,6 +418,7 @@ impl Round {
             )
         });
         let silent = self.quorum.all() - telling;
+
         let mut values = self.votes().filter_map(|vote| match vote.reply {
             Some(Reply::Held(holder)) => Some(&holder.value),
             _ => None,

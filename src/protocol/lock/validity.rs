@@ -42,6 +42,7 @@ impl Ttl {
         if ttl > maximum {
             return Err(TtlError::AboveMaximum { maximum });
         }
+
         // Servers read the TTL as a signed 64-bit count, and add the wall clock to it. Half of that
         // range is far beyond any useful maximum, and leaves room for the addition.
         let millis = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
@@ -53,6 +54,7 @@ impl Ttl {
         if millis == 0 {
             return Err(TtlError::NotWholeMillis);
         }
+
         let checked = Self(millis);
         let allowance = drift.allowance(checked);
         if Duration::from_millis(millis) <= allowance {

@@ -450,6 +450,7 @@ mod tests {
         for lists in &all {
             assert_eq!(NodeLists::read(&lists.write()).as_ref(), Some(lists));
         }
+
         let long = format!("use 1@{}", "a".repeat(MAX_ENTRY_BYTES));
         for nonsense in [
             "",
@@ -469,6 +470,7 @@ mod tests {
             let read = Record::read(5, [(nonsense.as_bytes(), 1), (&[0xff, 0xfe][..], 2)]);
             assert_eq!(read, Record { time: 5, entries: Vec::new() }, "{nonsense:?}");
         }
+
         let quorum = Quorum::of(1).unwrap();
         let odd = NodeLists::of(quorum, |_| (None, "/tmp/a b,c|d@e\n".to_owned()));
         assert_eq!(odd.to_string(), "/tmp/a?b?c?d?e?");

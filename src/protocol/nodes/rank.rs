@@ -66,6 +66,7 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
                 None => unknown.insert(node),
             }
         }
+
         // Break ties by the configured order, which clients most likely share.
         ranked[..known].sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
         if let Some((_, best)) = ranked[..known].first() {
@@ -74,6 +75,7 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
         let most = list.len() - majority(list) + 1;
         ranked[..known.min(most)].iter().for_each(|(_, index)| ranks.push(NodeId::new(*index)));
     }
+
     unknown.for_each(|node| ranks.push(node));
     ranks
 }

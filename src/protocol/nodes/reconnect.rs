@@ -111,10 +111,12 @@ impl Reconnect {
             Failure::Away => 0,
             Failure::Refused => self.refusals.saturating_add(1),
         };
+
         if self.has_logged && is_logged {
             self.began = None;
             return false;
         }
+
         let began = *self.began.get_or_insert(now);
         if is_new {
             self.began = Some(now);
@@ -234,6 +236,7 @@ mod tests {
             let pause = reconnect.pause(random);
             assert!(pause >= MIN_PAUSE && pause < MIN_PAUSE + PAUSE_JITTER, "{pause:?}");
         }
+
         for random in [0, u64::MAX, 1 << 40] {
             let mut reconnect = Reconnect::default();
             let mut spent = Duration::ZERO;
@@ -246,6 +249,7 @@ mod tests {
                 attempts += 1;
             }
             assert!(attempts <= 40, "{attempts} in a minute");
+
             reconnect.handle_connected();
             assert!(
                 reconnect.pause(random) < MIN_PAUSE + PAUSE_JITTER,

@@ -49,6 +49,7 @@ pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]
         Occupancy::Held(value) if value.whole() == shown || named.as_ref() == Some(&value) => value,
         Occupancy::Held(_) => return Err(Obstacle::HolderChanged),
     };
+
     let expiring = nodes_where(&originals, |reply| {
         matches!(reply, Reply::Found(Found { holder: Some(holder), .. })
             if holder.value == value && holder.remaining.is_some())
@@ -173,6 +174,7 @@ mod tests {
             &[0x9f; 20],
             b"revoked:9f86d081884c7d659a2feaa0c55ad015",
         ];
+
         let others: [&[u8]; 15] = [
             b"",
             b"17",
@@ -190,6 +192,7 @@ mod tests {
             &[0x80, 4, 0x95, 5, 0],
             b"revoked:17",
         ];
+
         for (values, expected) in [(&owners[..], true), (&others[..], false)] {
             for value in values {
                 assert_eq!(

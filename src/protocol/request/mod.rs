@@ -140,6 +140,7 @@ impl Request {
             phase: Phase::Acquiring,
             admission,
         };
+
         request.allow_for_delay(host);
         if admission == AdmissionState::None {
             request.request_admission(host);
@@ -523,6 +524,7 @@ impl Request {
         } else {
             self.spec.target.leases()
         };
+
         for index in (first..end).take(limit) {
             if self.spec.is_contended(self.spec.target.role(index), host) {
                 break;

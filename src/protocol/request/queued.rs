@@ -97,6 +97,7 @@ impl Queued {
             if self.waiter.stands_aside() && host.reaches(spec.params.quorum) {
                 self.waiter.rejoin();
             }
+
             if !self.waiter.wants_owner() {
                 return true;
             }
@@ -228,17 +229,20 @@ impl Queued {
         let owner = self.waiter.owner();
         let now = host.now();
         host.cohorts(|cohorts| cohorts.handle_claim(&self.waiter, now));
+
         let params = spec.params(role, host);
         let mut options = spec.options(role, host);
         // A later claim waits for all nodes, in case it needs the avoided ones.
         if has_time && !self.waiter.has_failed_claim() {
             options.skipped = host.avoided_nodes();
         }
+
         if !self.waiter.waits_for_turns() {
             options.reservation = Some(reservation);
             let key = self.waiter.key().clone();
             return Some(Lease::acquire(params, key, owner, Asking::Claim, options, host.now()));
         }
+
         // A reader or a semaphore's waiter queues under a different key than it locks. It has no
         // reservation on the key that it locks, so it uses a new owner value.
         let owner = host.new_owner(OwnerKind::Plain)?;
@@ -248,6 +252,7 @@ impl Queued {
             self.waiter.offered_key()
         };
         let mut lease = Lease::acquire(params, key, owner, Asking::Claim, options, host.now());
+
         if let Role::Reader { .. } = role {
             // This reader has waited its turn in the queue, so it need not yield to waiting
             // writers.

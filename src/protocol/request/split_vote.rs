@@ -49,6 +49,7 @@ pub(super) fn judge(
     if is_plainly_held(round, voters) {
         return Verdict::GiveUp;
     }
+
     let awaits_votes = awaits_votes && !round.pending().is_empty();
     let mut rivals = NodeSet::EMPTY;
     for node in ranked {

@@ -41,6 +41,7 @@ impl Backoff {
     pub fn next(&mut self, cause: RetryReason, random: u64) -> Duration {
         let doubled =
             |from: Duration, times: u32| from.saturating_mul(1 << times.min(16)).min(self.most);
+
         match cause {
             RetryReason::Split => {
                 self.splits = self.splits.saturating_add(1);

@@ -72,6 +72,7 @@ impl Limit {
         let attempts = f64::from(ended.attempts);
         let in_flight = f64::from(ended.in_flight);
         let is_served = ended.used == Use::Served;
+
         if delay.load() >= Load::Congested {
             self.window = self.window.min(in_flight * delay.share_that_fits() / 2.0);
             self.congested_until = now.after(CALM_AFTER);
@@ -80,6 +81,7 @@ impl Limit {
             let growth = if delay.load() == Load::Slow { 1.0 / 16.0 } else { 0.5 };
             self.window = (self.window + growth * attempts).min(MAX_ATTEMPTS.into());
         }
+
         if ended.has_backlog {
             // The nodes are at their capacity, and a quarter of a second's load keeps them busy.
             self.usual_share = self.usual_share.min(0.25);
@@ -91,6 +93,7 @@ impl Limit {
         if delay.is_harmful() {
             self.usual = 0.0;
         }
+
         // Callers also leave during a slow spell. So without a backlog the usual load stays, and
         // the minimum falls only if most do.
         if ended.used == Use::Wasted || ended.has_backlog && delay.is_harmful() {

@@ -179,6 +179,7 @@ impl Admission {
             self.limit.handle_end(ended, delay, now);
         }
         self.period_length = delay.map_or(PERIOD, |delay| delay.latest.clamp(PERIOD, MAX_PERIOD));
+
         match used {
             Use::Served => self.free(pass),
             Use::Wasted => {
@@ -196,6 +197,7 @@ impl Admission {
             }
             Use::Recovered | Use::Other => self.free(pass),
         }
+
         if matches!(used, Use::Served | Use::Recovered) {
             while let Some(retry) = self.tickets.oldest_deferred() {
                 self.tickets.set_state(retry, State::Waiting { since: now });
@@ -207,6 +209,7 @@ impl Admission {
     /// Starts a new period if one is due, and admits the requests for which there is room.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.limit.handle_timeout(now);
+
         let passed = now.since(self.period_began);
         if passed >= self.period_length {
             let in_flight = std::mem::take(&mut self.in_flight);
@@ -222,12 +225,14 @@ impl Admission {
                 self.tickets.set_state(retry, State::Waiting { since: now });
             }
         }
+
         while let Some(&(until, pass)) = self.unanswered.front()
             && until <= now
         {
             self.unanswered.pop_front();
             self.free(pass);
         }
+
         while self.has_room() {
             let has_overtaken = self.overtakes_left > 0 && self.is_overloaded(now);
             let chosen = if has_overtaken {

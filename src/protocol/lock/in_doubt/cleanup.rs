@@ -64,6 +64,7 @@ impl Cleanup {
             .saturating_add(drift.allowance(longest_ttl))
             .saturating_add(TRANSIT_MARGIN);
         let late_until = Instant::default();
+
         Self {
             node,
             key,

@@ -162,6 +162,7 @@ impl CleanupQueue {
     ) {
         let Some(entry) = self.cleanups.get_mut(&id) else { return };
         let Some(node) = self.nodes.get_mut(&entry.cleanup.node) else { return };
+
         if entry.due.is_none() {
             node.in_flight = node.in_flight.saturating_sub(1);
         }
@@ -171,6 +172,7 @@ impl CleanupQueue {
         } else {
             node.slow_down();
         }
+
         let blocked = match reply {
             // The node's send backlog is full. It drains within a few round trips, but no event
             // signals that, so retry soon.
@@ -179,11 +181,13 @@ impl CleanupQueue {
             _ => None,
         };
         node.blocked_until = blocked.map(|pause| now.after(pause));
+
         let Some(mut left) = entry.cleanup.clone().after(connection, reply, now) else {
             self.remove(id);
             self.settled.answered += 1;
             return;
         };
+
         let at_once = std::mem::take(&mut entry.forgotten);
         if at_once {
             let (before, since) = node.forgotten;
@@ -194,6 +198,7 @@ impl CleanupQueue {
             node.ends.insert((left.ends(), id));
         }
         entry.cleanup = left;
+
         let due = if blocked.is_none() && !at_once {
             let pause =
                 FIRST_PAUSE.saturating_mul(1 << entry.repetitions.min(10)).min(LONGEST_PAUSE);

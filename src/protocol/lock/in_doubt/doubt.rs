@@ -103,12 +103,14 @@ impl Doubt {
         if matches!(reply, Reply::Unknown(_)) {
             return;
         }
+
         let unanswered = if connection == self.connection {
             &mut self.unanswered_here
         } else {
             &mut self.unanswered_earlier
         };
         *unanswered = unanswered.saturating_sub(1);
+
         // A `Queued` reply also means that the key may exist: the node can reserve the key for a
         // queued owner at any time.
         if matches!(

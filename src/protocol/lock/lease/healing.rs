@@ -119,6 +119,7 @@ impl Lease {
                 Operation::Claim { key, owner, ttl, fence: self.carry().map(Fence::Carry) },
             ));
         };
+
         self.queue.enter(node);
         let operation = Operation::Queue {
             key,

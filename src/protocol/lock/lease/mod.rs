@@ -334,6 +334,7 @@ impl Lease {
         {
             *doubt = reservation.doubt;
         }
+
         let mut lease = Self {
             params,
             key,
@@ -455,6 +456,7 @@ impl Lease {
             Ok(connection) => connection,
             Err(reason) => return self.record(node, call, Reply::NotSent(reason), now),
         };
+
         let is_heal = self.healing.done.contains(node);
         let hand_over = (is_heal && self.queues_to_enter(node).is_some()).then(|| self.hand_over());
         // The lease does not know whether the node has scripts.
@@ -495,6 +497,7 @@ impl Lease {
     pub fn weighed(&self, answer: &Answer) -> Reply {
         let reply = answer.reply.clone();
         let eligibility = answer.eligibility;
+
         // A reply that raises the fencing counter needs an eligible node, just as a new grant does.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         if !is_new
@@ -503,6 +506,7 @@ impl Lease {
         {
             return refusal;
         }
+
         // An only node in its restart delay has no new holder. The key is a waiter's, and the cause
         // is the data loss.
         let has_other_key =
@@ -511,6 +515,7 @@ impl Lease {
         if has_other_key && is_only_node && eligibility.remaining(self.round.started()).is_some() {
             return Reply::NotOurs;
         }
+
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
             // The lock's original deadline is unknown, so the lock may have expired before this
@@ -547,6 +552,7 @@ impl Lease {
         let is_deferrable = answer.reply.is_granted()
             && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let may_have_waited = is_deferrable || (self.is_attempt() && self.validity().is_some());
+
         let Answer { node, call, connection, creates, .. } = answer;
         if call == UNDO || (call == self.call && self.request == Purpose::Release) {
             self.releasing.remove(node);
@@ -555,11 +561,13 @@ impl Lease {
             doubt.answered(connection, &reply, now);
             self.queue.settle_polls(&answer, doubt);
         }
+
         if reply.is_granted() && self.doubts.get(node.index()).is_some_and(Doubt::is_answered) {
             self.voters.insert(node);
         } else if reply.denies_ownership() {
             self.voters.remove(node);
         }
+
         if self.accepts_counter(&answer, &reply, now) {
             // Use the raw reply: a node whose grant does not count may still have the highest
             // counter.

@@ -65,6 +65,7 @@ impl Lease {
             may_be_rewritten,
             has_uncounted_key,
         } = resumed;
+
         let mut lease = Self::acquire(params, key, owner, Asking::Claim, options, now);
         lease.request = Purpose::Resume { before };
         lease.longest_ttl = longest_ttl.max(params.ttl);

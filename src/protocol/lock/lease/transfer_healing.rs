@@ -137,6 +137,7 @@ impl TransferHealing {
         if !lease.params.quorum.is_reached_by(nodes) {
             return None;
         }
+
         let missed = (lease.round.failed() | lease.refusing_nodes()) & (nodes - self.checked);
         if missed.is_empty() {
             let due = lease.displaced_at()?.after(*PAUSES.get(self.checks)?);
@@ -144,6 +145,7 @@ impl TransferHealing {
                 return Some(due);
             }
         }
+
         self.checks += 1;
         self.checked = self.checked | nodes;
         self.healed = NodeSet::EMPTY;

@@ -65,6 +65,7 @@ fn operations_report_their_name_key_owner_and_effect() {
         retention: crate::protocol::lock::fencing::Retention::new(Duration::MAX),
     };
     let k = || key.clone();
+
     let cases = [
         (Operation::Set { key: k(), owner, ttl: ttl() }, "set", true, false),
         (Operation::Claim { key: k(), owner, ttl: ttl(), fence: None }, "claim", true, false),
@@ -89,6 +90,7 @@ fn operations_report_their_name_key_owner_and_effect() {
         ),
         (Operation::Inspect { key: k() }, "inspect", false, false),
     ];
+
     for (operation, name, creates, releases) in cases {
         assert_eq!(
             (operation.name(), operation.creates(), operation.releases()),
@@ -111,6 +113,7 @@ fn reply_predicates_classify_each_reply() {
         unfinished: false,
         was_in_use: false,
     };
+
     for (reply, answer, released, granted, denied) in [
         (Reply::Granted, true, true, true, false),
         (Reply::Fenced(FencingToken::new(1)), true, false, true, false),

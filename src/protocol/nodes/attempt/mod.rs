@@ -276,6 +276,7 @@ impl<'a> Attempt<'a> {
             let reason = format!("redirect loop: the servers disagree on the primary ({tried})");
             return Err(Failed::away(reason));
         }
+
         // Only the seeds' own refusal still counts. The session must be able to ask them with its
         // login.
         let is_first = self.destinations.is_empty();
@@ -283,6 +284,7 @@ impl<'a> Attempt<'a> {
             .take_if(|refusal| !is_first || refusal.reason.fault() != NodeFault::LoginRefused);
         self.destinations.push(name);
         self.lookup = Lookup::Done;
+
         match location {
             Location::Known(addresses) => Ok(self.dial(addresses, Vec::new())),
             Location::Remembered(_, run) if self.past.last.has_left(run) => {
@@ -388,6 +390,7 @@ impl<'a> Attempt<'a> {
             Setback::Dropped => may_be_shutting_down.then_some(Remedy::SecondDial),
             Setback::Unreachable | Setback::Unusable | Setback::Other => None,
         };
+
         // The login is doubted last, because a server that lacks `HELLO` may reply to it with
         // `NOAUTH`.
         if for_setback.is_some() {

@@ -234,6 +234,7 @@ impl Confirmer {
         if let Some(term) = term.filter(|_| is_current) {
             return Outcome::Confirmed(self.confirmation(term, reading));
         }
+
         match self.step {
             Step::Verify { counters: before, acks: wanted, uptime } if before == counters => {
                 let primary_since = term.map_or(first_seen, |term| term.since.min(first_seen));
@@ -245,6 +246,7 @@ impl Confirmer {
                 {
                     return Outcome::Again;
                 }
+
                 let newest_link =
                     reading.links.iter().flatten().map(|link| link.id).max().unwrap_or(0);
                 let verified = Some(Verified { full_syncs: counters.full_syncs, newest_link });

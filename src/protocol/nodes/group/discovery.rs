@@ -105,10 +105,12 @@ pub fn decide<P: PartialEq + Clone>(
     if let Some(leader) = of_configured.first().filter(|leader| 2 * leader.votes > configured) {
         return Verdict::Chosen(leader.choice(true));
     }
+
     let ranking = rank(votes.iter().filter(|vote| !vote.is_suspect(last)));
     let Some((leader, rivals)) = ranking.split_first() else {
         return if awaited > 0 { Verdict::Pending } else { Verdict::NoVotes };
     };
+
     let is_ahead = |rival: &Candidate<'_, P>| {
         leader.votes > rival.votes || is_older(rival.epoch, leader.epoch)
     };

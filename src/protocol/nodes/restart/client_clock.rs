@@ -119,12 +119,14 @@ impl ClientClock {
         if self.last_pause.is_some_and(|pause| pause.jump.is_same(jump)) {
             return None;
         }
+
         let same = || self.jumps.iter().flatten().filter(|other| other.is_same(jump));
         let jumps = self.jumps.iter().enumerate();
         let jumped = jumps.filter(|(_, other)| other.is_some_and(|other| other.is_same(jump)));
         if !self.quorum.is_reached_by(jumped.map(|(index, _)| NodeId::new(index)).collect()) {
             return None;
         }
+
         // Take the largest estimate: ending a lease early is safe.
         let by = same().map(|jump| jump.by).max().unwrap_or(jump.by);
         let after = same().map(|jump| jump.after).max().unwrap_or(jump.after);
@@ -134,6 +136,7 @@ impl ClientClock {
         let shortest = same().map(|jump| jump.by.saturating_sub(jump.within)).min().unwrap_or(by);
         let within = within.max(by.saturating_sub(shortest));
         let smallest_jump = same().map(|jump| jump.by).min().unwrap_or(by);
+
         let jump = Jump { by, within, after, before };
         self.last_pause =
             Some(Paused { jump, smallest_jump, is_certain: self.quorum.all().len() > 1 });

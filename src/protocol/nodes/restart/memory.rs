@@ -248,6 +248,7 @@ impl Memory {
                     pause.within()
                 })
             };
+
             self.votes_from = corrected(self.votes_from);
             self.step.delay_until = corrected(self.step.delay_until);
             self.step_before_jump.delay_until = corrected(self.step_before_jump.delay_until);
@@ -255,6 +256,7 @@ impl Memory {
                 self.clock = self.clock.and_then(|sample| sample.corrected_for(pause));
             }
         }
+
         let Some(jump) = self.unexplained_jump.take_if(|jump| pause.matches(*jump)) else {
             return false;
         };
@@ -268,6 +270,7 @@ impl Memory {
             self.step.delay_until = self.step.delay_until.after(by);
             self.step.suspect = self.step.suspect.filter(|_| pause.is_certain());
         }
+
         // The probe that showed the jump was timed on the uncorrected clock, and so was any restart
         // delay that the probe started. Convert these times to the corrected clock.
         if self.votes_from > jump.before {
@@ -328,6 +331,7 @@ impl Memory {
         let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
             || self.uptime_shows_restart(reading);
         let state = self.probe_counter.handle_read(run.and_then(|run| run.id), reading.probe_count);
+
         let mut is_durable_restart = false;
         if let Some(run) = reading.run {
             self.run = Some(run);
@@ -341,6 +345,7 @@ impl Memory {
             let kept_data =
                 run.id.is_some() && run.durable && was_durable && same_marker && is_continuous;
             is_durable_restart = restarted && kept_data;
+
             if restarted && !kept_data {
                 let older = run.durable && was_durable && state == State::RolledBack;
                 bound.is_hidden |= replaced;
@@ -358,16 +363,19 @@ impl Memory {
                     reading.received,
                 );
             }
+
             match run.uptime {
                 _ if kept_data => {}
                 Some(uptime) => bound.add(uptime.saturating_sub(UPTIME_ROUNDING), Evidence::Young),
                 None => bound.add(Duration::ZERO, Evidence::Undated),
             }
         }
+
         if state == State::RolledBack {
             bound.add(Duration::ZERO, Evidence::WentBack);
             bound.is_hidden |= !restarted;
         }
+
         // The replication ID also changes on a restart and when the first replica connects. A
         // change indicates a promotion only if the server also reports a previous replication ID.
         let other_history = changed(self.replication, reading.replication)
@@ -382,6 +390,7 @@ impl Memory {
             bound.add(Duration::ZERO, Evidence::RoleChanged);
             bound.is_hidden = true;
         }
+
         self.replication = reading.replication.or(self.replication);
         self.role = reading.role.or(self.role);
     }
@@ -445,12 +454,14 @@ impl Memory {
         else {
             return false;
         };
+
         let shortest = reading.sent.since(received);
         let longest = reading.received.since(sent);
         let drift = self.delay.map_or_else(Drift::default, |delay| delay.drift);
         let tolerance = CLOCK_STEP_THRESHOLD.saturating_add(drift.share(longest));
         let micros = |duration: Duration| i128::try_from(duration.as_micros()).unwrap_or(i128::MAX);
         let node_elapsed = i128::from(time) - i128::from(earlier);
+
         if node_elapsed < micros(shortest) - micros(tolerance) {
             bound.add(Duration::ZERO, Evidence::ClockSet);
         }
@@ -482,12 +493,14 @@ impl Memory {
         // Replacing their markers would start a restart delay for the clients that reach them
         // directly.
         let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
+
         // A server that reports no replication ID must not inherit the remembered one.
         let after = Snapshot { replication: reading.replication, ..self.snapshot() };
         let is_covered = is_loss_covered(before, after);
         if bound.is_hidden && !is_covered {
             self.outdated_marker = Some(marker.id);
         }
+
         if let Some(suspect) = self
             .step
             .suspect

@@ -68,6 +68,7 @@ mod tests {
         let mut probe_counter = ProbeCounter::default();
         assert_eq!(probe_counter.handle_read(run("a"), Some(3)), State::Unknown);
         assert!(!probe_counter.handle_incremented(run("a"), 7));
+
         for (now, stored, state) in [
             ("a", Some(9), State::Intact),
             ("a", Some(7), State::Intact),
@@ -84,6 +85,7 @@ mod tests {
                 "{now} {stored:?}"
             );
         }
+
         for (now, raised, older) in
             [("a", 8, false), ("a", 7, true), ("a", 1, true), ("b", 1, false)]
         {

@@ -260,6 +260,7 @@ impl Job {
         let reading = Reading::new(replies, context.now.since(self.sent));
         let first = replies.first().map_or(&[][..], Vec::as_slice);
         let is_confirmed = is_recorded(context.quorum, first);
+
         match self.state.clone() {
             State::Before(step) => step,
             State::Peeking(held @ Step::End(End::InProgress)) => self
@@ -364,6 +365,7 @@ impl Job {
         if let Some(step) = self.skip_if_done(reading, context) {
             return step;
         }
+
         let limit = self.params.max_attempts;
         let unread = match is_read(context.quorum, reading.done) {
             true => {
@@ -383,6 +385,7 @@ impl Job {
             }
             None => {}
         }
+
         let attempts = reading.attempts();
         self.history = reading.history();
         self.expiries = reading.expiries(&self.keys, context.now);
@@ -396,6 +399,7 @@ impl Job {
                 Until::Replied,
             );
         }
+
         self.run.serial = self.history.next_serial();
         self.run.attempt = attempts.saturating_add(1);
         self.run.started = context.wall;
@@ -450,6 +454,7 @@ impl Job {
         let progress = replication.handle_replies(replies, self.sent, context);
         let replies = &replication.replies;
         let absent = nodes_where(replies, |reply| *reply == Reply::Absent);
+
         match (value, progress) {
             (Value::Lock | Value::Count, _) if context.validity.is_zero() => {
                 self.relock(replies, context)

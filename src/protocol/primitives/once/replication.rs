@@ -56,6 +56,7 @@ impl Followers {
         let since =
             self.last.filter(|(last, _)| *last == report).map_or(received, |(_, since)| since);
         self.last = Some((report, since));
+
         let Acks { acks, replicas, .. } = report;
         if acks < self.confirm {
             let message = format!(
@@ -65,6 +66,7 @@ impl Followers {
             );
             return Reply::Refused(message.into());
         }
+
         let missing = replicas.max(2 * self.confirm).saturating_sub(acks);
         let Some(further) = missing.checked_sub(1) else { return Reply::Granted };
         let further =
@@ -142,6 +144,7 @@ impl Replication {
             if !self.pending.contains(node) {
                 continue;
             }
+
             *latest = reply.clone();
             let since = self.settling_since.remove(&index).unwrap_or(context.now);
             match reply {
@@ -158,6 +161,7 @@ impl Replication {
                 _ => {}
             }
         }
+
         if is_recorded(context.quorum, &self.replies) {
             Progress::Safe
         } else if context

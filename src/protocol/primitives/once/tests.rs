@@ -349,8 +349,10 @@ fn without_the_lock_a_period_is_exhausted_only_once_its_last_attempt_is_over() {
         let mut caller = Caller::connected(params(Some(2)), SERVERS);
         caller.step = caller.job.handle_lock(None, caller.context);
         let history = runs.iter().map(|run| record(&run.encode())).collect();
+
         let step =
             caller.reply(&stored([(DONE, done), (COUNT, all(record(count))), (HISTORY, history)]));
+
         let exhausted = End::Exhausted { attempts: 2, last: Some(runs[0].clone()) };
         assert_eq!(
             step,

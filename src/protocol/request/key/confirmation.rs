@@ -29,6 +29,7 @@ impl KeyRequest {
         else {
             return;
         };
+
         let quorum = spec.params.quorum;
         let queue_node: NodeSet = [queued.waiter.node()].into_iter().collect();
         let usable: NodeSet = quorum.all().filter(|node| host.is_usable(*node)).collect();
@@ -44,6 +45,7 @@ impl KeyRequest {
         if nodes == queue_node {
             return self.strategy.handle_confirmation(host.now());
         }
+
         let operation = match spec.target.role(self.index) {
             Role::Permit(semaphore) => semaphore.probe(),
             role => Operation::Inspect { key: role.queue().clone() },

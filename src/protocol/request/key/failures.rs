@@ -55,6 +55,7 @@ impl KeyRequest {
         let Some(lease) = host.lease(self.index).filter(|_| may_retry && may_be_split) else {
             return self.repeat_or_wait(failed, spec, host);
         };
+
         failed.round = lease.round().clone();
         let ranks = spec.target.role(self.index).ranks_of_lock(host).unwrap_or_default();
         let ranked = ranks.as_slice().iter().copied().chain(spec.params.quorum.all());
@@ -160,6 +161,7 @@ impl KeyRequest {
             }
             Retry::CheckAt(_) | Retry::No => {}
         }
+
         if let (Role::Permit(semaphore), Failure::Contended) =
             (spec.target.role(self.index), failed.failure)
         {
@@ -173,6 +175,7 @@ impl KeyRequest {
                 _ => {}
             }
         }
+
         self.candidates = None;
         self.strategy.handle_failure(failed, host.random(), now);
     }
@@ -206,6 +209,7 @@ impl KeyRequest {
                 self.handle_confirmation(replies, spec, host);
             }
         }
+
         self.advance(spec, host);
     }
 

@@ -137,6 +137,7 @@ impl KeyRequest {
             }
             (_, Role::Lock(_) | Role::Gate(_)) => is_crowded(MAX_DIRECT_ATTEMPTS),
         };
+
         let wait =
             if let Start::MayWait { .. } | Start::Yielded = start { spec.wait } else { Wait::No };
         let Spec { backoff, queues, .. } = *spec;
@@ -144,6 +145,7 @@ impl KeyRequest {
         let may_yield = queues && start != Start::Following && !matches!(role, Role::Reader { .. });
         let rules =
             Rules { quorum: spec.params.quorum, wait, backoff, queues, contended, is_single };
+
         let mut request = Self {
             index,
             strategy: WaitStrategy::new(rules, started),
@@ -343,6 +345,7 @@ impl KeyRequest {
             }
             self.strategy.handle_timeout(now);
         }
+
         if let (Some(queued), Step::Queue { .. }) = (&mut self.queued, self.strategy.step()) {
             if queued.is_over(now) {
                 let score = self.leave_queue(host);
@@ -367,6 +370,7 @@ impl KeyRequest {
                     let role = spec.target.role(self.index);
                     queued.handle_failed_claim(self.index, &failed.round, spec, role, host);
                 }
+
                 if failure == Failure::Contended
                     && failed.round.discount_holders(|node| host.eligibility(node))
                 {
@@ -380,6 +384,7 @@ impl KeyRequest {
                 {
                     failed.failure = Failure::Unavailable;
                 }
+
                 if self.queued.is_some() {
                     self.handle_failed_claim(failed, spec, host);
                 } else {
@@ -431,6 +436,7 @@ impl KeyRequest {
             if step == Step::Fail {
                 self.donate_turn(host);
             }
+
             // The waiter's reservation would block the key on the queue node. So a request that
             // fails waits for the node to confirm the reservation's release, just as it does for
             // the release of a failed attempt.
@@ -439,6 +445,7 @@ impl KeyRequest {
             if !is_releasing && !matches!(step, Step::Queue { .. }) {
                 self.leave_queue(host);
             }
+
             match step {
                 Step::Attempt(asking) => self.attempt(asking, None, spec, host),
                 Step::Queue { .. } => {
@@ -480,6 +487,7 @@ impl KeyRequest {
             self.activity = Activity::Stopped;
             return;
         };
+
         let params = spec.params(role, host);
         let mut options = spec.options(role, host);
         // Only a first attempt, which leaves time for a full round from the queue.
@@ -491,6 +499,7 @@ impl KeyRequest {
             // A hung node costs a request one reply timeout, and not one for each immediate retry.
             options.skipped = earlier.round().timed_out();
         }
+
         // The clock is read last, so that the preparation does not shorten the validity.
         let mut lease = Lease::acquire(params, key, owner, asking, options, host.now());
         if let Role::Reader { gate, .. } = role {
@@ -512,6 +521,7 @@ impl KeyRequest {
             self.strategy.handle_unable(&Reply::QueueFull, host.random(), host.now());
             return true;
         };
+
         if !queued.flush(spec, role, self.strategy.is_single(), host) {
             self.activity = Activity::Stopped;
             return false;
@@ -519,6 +529,7 @@ impl KeyRequest {
         if queued.waiter.stands_aside() {
             self.strategy.handle_standing_aside();
         }
+
         let has_time = host.now().after(spec.params.timeouts.reply) < self.strategy.deadline();
         match (queued.waiter.poll_event(), role) {
             (None, _) => {

@@ -299,6 +299,7 @@ impl Run {
                 None => self.client.calls.push(call),
             }
         }
+
         for (Call { lease, id, node, operation }, reply) in replies {
             let Client { now, eligibility, .. } = self.client;
             let creates = operation.creates();

@@ -319,6 +319,7 @@ impl Cohorts {
             *count = 0;
         }
         let is_over_limit = *count >= MAX_WAKE_UPS_PER_SECOND;
+
         if let Some(cohort) = self.cohorts.get_mut(&(node, key.clone())) {
             cohort.unconfirmed_hand_overs = 0;
         }
@@ -326,6 +327,7 @@ impl Cohorts {
             self.dropped += 1;
             return None;
         }
+
         let count = &mut self.wake_up_windows.entry(node).or_default().1;
         if let Some(state) = self.owners.get_mut(&owner)
             && let Some(awaited) = &state.listens
@@ -342,6 +344,8 @@ impl Cohorts {
             self.wake(owner, signal, now);
             return None;
         }
+
+        // No waiter listens for this owner, so its reservation may have to be passed on.
         if self.retired.owners.get(&owner).is_some_and(|former| former.keeps_key) {
             return None;
         }
@@ -349,6 +353,7 @@ impl Cohorts {
             self.dropped += 1;
             return None;
         }
+
         *count += 1;
         let life = Ttl::unchecked(QUEUE_TTL);
         let cleanup =
@@ -437,12 +442,14 @@ impl Cohorts {
             state.predecessor = result.predecessor;
             std::mem::take(&mut state.unconfirmed)
         });
+
         if self.is_clock_stopped(name.0, result.time, waiter.asked(), now) {
             if leads {
                 self.signals.push_back((owner, Signal::Useless(name.0)));
             }
             return;
         }
+
         // Members that were about to leave this node stay.
         self.cohorts.entry(name.clone()).and_modify(|cohort| cohort.follows = None);
         self.gather_cohorts(name.0, &name.1, now);
@@ -451,6 +458,7 @@ impl Cohorts {
                 self.signals.push_back((owner, Signal::Usable(node)));
             }
         }
+
         if leads && result.dropped && !was_unconfirmed {
             self.set_unconfirmed(&name, (result.score, owner), true);
             self.send(&name, Some(owner), (name.0, QueueRequest::Poll), now);
@@ -592,6 +600,7 @@ impl Cohorts {
         let stays =
             state.cohort.as_ref().is_some_and(|(cohort, old)| cohort == name && *old == score);
         let earlier = if stays { None } else { state.cohort.replace((name.clone(), score)) };
+
         let cohort = self.cohorts.entry(name.clone()).or_default();
         let before = cohort.members.first().copied();
         cohort.members.insert(member);
@@ -601,6 +610,7 @@ impl Cohorts {
             cohort.poll = poll;
             cohort.woken = None;
         }
+
         // After a donation, the displaced entry may be the waiter's own earlier one.
         if let Some((_, led)) = before.filter(|first| *first > member && first.1 != owner) {
             self.signals.push_back((led, Signal::Leads(None)));

@@ -312,15 +312,18 @@ fn a_woken_waiter_that_does_not_claim_is_replaced_as_the_poller() {
             cohorts.handle_poll(waiter, result(score), at(0));
         }
         let poll = first.poll_timeout().expect("it leads");
+
         assert_eq!(cohorts.handle_wake_up(NodeId::new(0), owner(2), key(), at(50)), None);
         assert_eq!(cohorts.poll_timeout(), Some(poll.after(LEADER_GRACE)), "it does not lead");
         assert_eq!(cohorts.handle_wake_up(NodeId::new(0), owner(1), key(), at(100)), None);
         assert_eq!(cohorts.poll_timeout(), Some(at(100).after(LEADER_GRACE)));
+
         if claims {
             cohorts.leave(owner(1), at(101));
             signals(&mut cohorts);
             assert_eq!(overdue(&mut cohorts), Some(poll.after(LEADER_GRACE)));
         }
+
         signals(&mut cohorts);
         cohorts.handle_timeout(at(500));
         let next = signals(&mut cohorts).first().map(|(owner, _)| *owner);
@@ -459,16 +462,19 @@ fn a_recovered_node_is_signalled_only_to_polling_waiters() {
     {
         cohorts.handle_poll(waiter, result(score), at(0));
     }
+
     cohorts.leave(owner(1), at(0));
     cohorts.handle_poll(&mut second, result(20), at(0));
     cohorts.cohorts.values_mut().for_each(|cohort| cohort.follows = None);
     signals(&mut cohorts);
+
     let told = |cohorts: &mut Cohorts, node| {
         cohorts.handle_usable(node);
         let mut told: Vec<_> = signals(cohorts).into_iter().map(|(owner, _)| owner).collect();
         told.sort_unstable();
         told
     };
+
     assert_eq!(told(&mut cohorts, best), [owner(2), owner(3)]);
     assert_eq!(told(&mut cohorts, second_best), [owner(3)]);
 }
@@ -508,6 +514,7 @@ fn waiters_leave_a_node_whose_clock_has_stopped() {
     };
     let useless = [(owner(1), Signal::Useless(best))];
     let mut cohorts = cohorts();
+
     for (asked, now, time) in
         [(0, 1, 5_000), (1_000, 1_001, 6_000), (2_000, 4_001, 7_000), (4_900, 4_901, 7_100)]
     {
@@ -516,6 +523,7 @@ fn waiters_leave_a_node_whose_clock_has_stopped() {
     assert_eq!(told(&mut cohorts, 5_901, 5_902, 7_950), [], "half as fast");
     assert_eq!(told(&mut cohorts, 6_902, 6_903, 7_950), useless);
     assert_eq!(told(&mut cohorts, 6_950, 6_951, 9_999), useless, "too soon to tell");
+
     let second = ranks().as_slice()[1];
     cohorts.move_on(owner(1), second, at(7_000));
     cohorts.handle_poll(&mut at_the_second(2, 20, at(7_000)), result(20), at(7_000));
@@ -546,16 +554,20 @@ fn waiters_move_to_another_node_in_order_at_a_limited_rate() {
         );
     }
     signals(&mut cohorts);
+
     let follows = |cohorts: &mut Cohorts| {
         let told = signals(cohorts).into_iter();
         told.filter_map(|(owner, signal)| (signal == Signal::Enter(second)).then_some(owner))
             .collect::<Vec<_>>()
     };
+
     cohorts.move_on(owner(1), second, at(1_000));
     assert_eq!(follows(&mut cohorts), [2, 3, 4].map(owner));
     assert_eq!(cohorts.poll_timeout(), Some(at(1_001)));
+
     cohorts.handle_timeout(at(1_001));
     assert_eq!(follows(&mut cohorts), [owner(5)]);
+
     cohorts.leave(owner(6), at(1_001));
     cohorts.handle_timeout(at(1_002));
     assert_eq!(follows(&mut cohorts), [owner(7)], "who has left has no turn");

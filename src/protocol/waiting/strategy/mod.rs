@@ -388,6 +388,7 @@ impl WaitStrategy {
         if let Availability::Surely(until) = availability {
             self.allow_for_delay(Failure::TooYoung { until });
         }
+
         let until = match availability {
             Availability::Open if again && queued => {
                 self.state = State::Queueing;
@@ -409,6 +410,7 @@ impl WaitStrategy {
             Availability::Surely(until) => until,
             Availability::Perhaps => Instant::FAR_FUTURE,
         };
+
         let until = until.min(self.deadline).min(now.after(RECHECK_INTERVAL));
         self.state = State::TooYoung { until, queued };
     }

@@ -323,9 +323,11 @@ fn a_refused_queue_is_tried_again_later() {
     ] {
         let mut strategy = begun(Rules { wait: Wait::Unlimited, ..rules() });
         strategy.handle_failure(contended(), 0, at(1_002));
+
         strategy.handle_unable(&reply, 0, at(2_000));
         let pause = slept(&strategy, at(2_000));
         assert_eq!(pause, ms(10), "the pause is by the last failure");
+
         strategy.handle_timeout(at(2_010));
         let asking = if again { Asking::Set } else { Asking::Claim };
         assert_eq!(strategy.step(), Step::Attempt(asking), "{reply:?}");
@@ -334,6 +336,7 @@ fn a_refused_queue_is_tried_again_later() {
         if again {
             continue;
         }
+
         for (now, again) in [(11_500, false), (12_000, true)] {
             strategy.handle_timeout(at(now));
             strategy.handle_failure(contended(), 0, at(now));
@@ -561,6 +564,7 @@ fn availability_is_the_time_at_which_a_quorum_can_vote() {
         (&[from(300), from(400), never], Availability::Surely(at(400))),
         (&[from(0), from(0), Eligibility::Replica], Availability::Open),
     ];
+
     for (eligibilities, availability) in cases {
         let connected = eligibilities.iter().copied().enumerate();
         let connected = connected.map(|(index, eligibility)| (NodeId::new(index), eligibility));

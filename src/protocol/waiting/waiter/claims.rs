@@ -118,6 +118,7 @@ impl Waiter {
         };
         let gives_way =
             self.failed_claims.without_holder >= MAX_CLAIMS_WITHOUT_HOLDER && self.draw(2) == 0;
+
         self.failed_claims.blocker =
             if claim_failure.foreign { Blocker::Foreign } else { Blocker::Owner };
         if claim_failure.holder && claim_failure.endless {
@@ -125,6 +126,7 @@ impl Waiter {
             let longer = self.settings.hand_over.duration().max(NO_TTL_RESERVATION);
             self.settings.hand_over = Ttl::unchecked(longer);
         }
+
         if claim_failure.best && !gives_way {
             if let Some(offers) = self.offers()
                 && !offers.withheld.contains(&offers.latest)
@@ -142,6 +144,7 @@ impl Waiter {
             }
             return;
         }
+
         let until = now.after(self.retry_pause() + Duration::from_millis(self.draw(40)));
         if claim_failure.best && !claim_failure.refused {
             self.leave();

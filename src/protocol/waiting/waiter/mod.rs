@@ -387,6 +387,7 @@ impl Waiter {
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
         }
+
         match self.state {
             // This timer fired late, so the client may have been too busy to read the node's reply.
             // Wait one more timeout before failing over. If the node really is unresponsive, its

@@ -40,6 +40,7 @@ impl Waiter {
             return;
         }
         let State::Polling { poll, .. } = self.state else { return };
+
         match reply {
             Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_) => {
                 if let Some(earlier) = poll.earlier()
@@ -48,6 +49,7 @@ impl Waiter {
                     // A command of the previous owner may still be in flight on another connection.
                     self.release(earlier);
                 }
+
                 self.node.misses = 0;
                 if let Reply::Offered { slot, score } = reply {
                     self.accept_offer(slot);
@@ -96,12 +98,14 @@ impl Waiter {
             // failed slot again, and may offer a different one.
             self.failed_claims.count = 0;
         }
+
         let mut pause = if self.node.needs_polling {
             UNWOKEN_POLL_INTERVAL * position.before.saturating_add(1).min(20)
         } else {
             POLL_INTERVAL
         };
         pause = pause.min(self.poll_interval());
+
         let remaining = position.holder.as_ref().and_then(|holder| holder.remaining);
         // A withheld slot is reported like a held one, and is withheld for at most the length of an
         // offer.
@@ -116,6 +120,7 @@ impl Waiter {
             pause = remaining
                 .map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))));
         }
+
         let foreign = position
             .holder
             .as_ref()
@@ -123,6 +128,7 @@ impl Waiter {
         if position.before == 0 && foreign {
             pause = pause.min(FOREIGN_HOLDER_POLL_INTERVAL);
         }
+
         let may_be_stray = |holder: &Holder| {
             holder.remaining.is_none() || matches!(holder.value, HolderValue::Foreign(_))
         };
@@ -140,12 +146,14 @@ impl Waiter {
             }
             pause = pause.min(since.after(STRAY_CLAIM_INTERVAL).since(now));
         }
+
         if poll.yields() && position.holder.is_none() {
             pause = self.yield_pause(now.since(self.polls.sent));
         }
         if position.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
+
         // Always set the poll timer here. `Cohorts` clears it if another waiter of this client
         // polls for the key.
         self.state = State::Queued { poll: now.after(pause) };

@@ -17,6 +17,7 @@ impl Waiter {
         {
             self.claim_on_wake_up();
         }
+
         match signals.leads {
             // This waiter takes over the polling for its client. If a poll is overdue, send it now,
             // because polls tell the node that the client is alive. With rapid hand-overs, no
@@ -28,6 +29,7 @@ impl Waiter {
         if signals.nudged {
             self.handle_nudge(now);
         }
+
         if let Some(best) =
             self.node.ranks.as_slice().iter().find(|node| signals.usable.contains(**node))
         {

@@ -475,6 +475,7 @@ fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
     let ours = || HolderValue::Owner(owner(8));
     let other = || HolderValue::Foreign((*b"x").into());
     let poll_interval = (1_010, 1_050);
+
     for (polls, before, holder, (least, most)) in [
         (false, 0, None, poll_interval),
         (false, 5, held_for(300, ours()), poll_interval),
@@ -513,10 +514,12 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
         let (call, _) = drain(waiter, C1, now).remove(0);
         waiter.handle_reply(call, C1, Reply::Queued(position), now);
     };
+
     let mut waiter = queued_waiter(false, endless(0));
     assert_eq!(waiter.poll_timeout(), Some(at(1_001)));
     poll(&mut waiter, endless(0), at(1_001));
     assert_eq!(claimed(&mut waiter), Some(false));
+
     for round in 1..4 {
         let now = at(1_001 * round + 5);
         waiter.claim_failed(Doubt::default(), ClaimFailure { endless: true, ..held_by_one() }, now);
@@ -524,6 +527,7 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
         waiter.supply(owner(round as u8 + 1), false, true, now);
         let (call, _) = drain(&mut waiter, C1, now).remove(0);
         waiter.handle_reply(call, C1, Reply::Queued(endless(0)), now);
+
         let look_at = waiter.poll_timeout().expect("a look");
         assert!(look_at <= at(1_001 * (round + 1)), "{look_at:?}");
         poll(&mut waiter, endless(0), at(1_001 * (round + 1)));
@@ -640,6 +644,7 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
     let holders = lives
         .map(|left| Some(Holder { value: HolderValue::Owner(owner(8)), remaining: Some(left) }));
     let holders = [None, Some(Holder::UNNAMED)].into_iter().chain(holders);
+
     for holder in holders {
         for (before, score) in
             numbers.iter().flat_map(|before| numbers.map(|score| (*before, score)))
@@ -662,8 +667,10 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
                             unfinished,
                             was_in_use: false,
                         };
+
                         let (call, _) = drain(&mut waiter, C1, now).remove(0);
                         waiter.handle_reply(call, C1, Reply::Queued(position.clone()), now);
+
                         assert!(
                             matches!(waiter.poll_event(), Some(Event::Queued { .. })),
                             "{position:?}"
@@ -674,6 +681,7 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
                             pause >= Duration::from_millis(1) && pause <= POLL_INTERVAL,
                             "{position:?}: {pause:?}"
                         );
+
                         now = due;
                         waiter.handle_timeout(now);
                     }
@@ -782,6 +790,7 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
             waiter.handle_reply(call, C1, refusal.clone(), at(now));
         }
         assert_eq!(waiter.node(), waiter.node.ranks.as_slice()[1], "{refusal:?}");
+
         drain(&mut waiter, C1, at(452));
         waiter.supply(owner(2), false, true, at(453));
         let sent = waiter.poll_send().expect("it enters").operation;
@@ -790,6 +799,7 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
             "with its position: {sent:?}"
         );
     }
+
     for refusal in [Reply::Forbidden("NOPERM".into()), Reply::QueueFull] {
         let mut waiter = queued_waiter(true, position(0, None));
         waiter.handle_timeout(at(51));

@@ -65,6 +65,7 @@ fn a_claim_reply_proves_that_earlier_polls_on_its_connection_executed() {
             doubt: looking,
             retries_refusals: false,
         }));
+
         while let Some(ToSend { node, call, operation, .. }) = lease.poll_send() {
             lease.handle_sent(node, call, Ok(connection), at(0));
             let reply = if node.index() == VOTER { reply.clone() } else { Reply::Granted };
@@ -74,6 +75,7 @@ fn a_claim_reply_proves_that_earlier_polls_on_its_connection_executed() {
                 Answer { node, call, connection, creates, reply, eligibility, read: at(1) };
             lease.handle_answer(answer, at(1));
         }
+
         assert_eq!(lease.is_answered(), is_answered, "{connection:?}, {reply:?}");
         assert!(!lease.doubts[VOTER].is_clear(), "{connection:?}, {reply:?}");
     }

@@ -86,6 +86,7 @@ fn the_latency_of_a_buffered_grant_ends_when_it_was_read() {
         [([Reply::Granted, Reply::Granted], [1, 9]), ([held(), Reply::Granted], [9, 9])]
     {
         let mut lease = lease(3);
+
         for (ToSend { node, call, .. }, reply) in drain(&mut lease, at(0)).into_iter().zip(replies)
         {
             let eligibility = Eligibility::COUNTS;
@@ -100,6 +101,7 @@ fn the_latency_of_a_buffered_grant_ends_when_it_was_read() {
             };
             lease.handle_answer(answer, at(9));
         }
+
         assert_eq!(
             lease.round().votes().take(2).map(|vote| vote.elapsed).collect::<Vec<_>>(),
             latencies.map(ms)

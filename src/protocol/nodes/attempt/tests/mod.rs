@@ -79,6 +79,7 @@ fn every_history_keeps_the_rules() {
                 later_facts: world.facts,
                 has_connected_later,
             };
+
             for (count, rule) in judged.iter_mut().zip(RULES) {
                 *count += usize::from(rule(&history));
             }
@@ -87,6 +88,7 @@ fn every_history_keeps_the_rules() {
             }
         }
     }
+
     assert!(
         judged.iter().all(|count| *count > 100),
         "a rule has judged next to nothing: {judged:?}"
@@ -192,6 +194,7 @@ fn the_attempt_ends_in_time_and_its_error_names_a_true_cause(history: &History) 
     let History { case, facts, took, result, .. } = history;
     assert!(*took <= TIMEOUT, "too late: {history:?}");
     let Err(failed) = result else { return false };
+
     let dialed = facts.iter().rev().find_map(|fact| match *fact {
         Fact::LoginSent(_, address) => Some(address),
         _ => None,
@@ -201,6 +204,7 @@ fn the_attempt_ends_in_time_and_its_error_names_a_true_cause(history: &History) 
     let searches =
         facts.split(|fact| *fact == Fact::Search).skip(usize::from(case.route == Route::Cluster));
     let answers = Vec::from_iter(searches.map(answer));
+
     let is_true = match failed.reason.fault() {
         NodeFault::Unresolved => answers.iter().any(|answer| answer.is_none_or(Vec::is_empty)),
         NodeFault::LookupTimeout => answers.contains(&None),

@@ -200,12 +200,14 @@ impl<'a> World<'a> {
                     progress_at + STALL_TIMEOUT,
                 )
             };
+
             if !matches!(
                 event,
                 Event::Timeout | Event::LookupFailed(_) | Event::Failed(Setback::Unreachable, _)
             ) {
                 progress_at = self.now;
             }
+
             let is_connected = matches!(event, Event::Connected(..));
             let is_over = matches!(event, Event::Stalled(_)) || self.now >= TIMEOUT;
             attempt.handle(event, self.now)?;
@@ -222,6 +224,7 @@ impl<'a> World<'a> {
             "name".into(),
             Location::Unknown { is_lookup_running: self.case.is_lookup_running },
         );
+
         match self.case.route {
             _ if self.facts.last() == Some(&Fact::Announced) => {
                 Event::Found("successor".into(), Location::Known(vec![NEW]))
@@ -287,6 +290,7 @@ impl<'a> World<'a> {
         if due.min(stalls_at) <= self.now + ms(10) {
             events.clear();
         }
+
         let is_fallback_due =
             attempt.step() == Step::LookUp && due < stalls_at.min(started + STALL_TIMEOUT);
         let slowness = (!events.is_empty() && !is_fallback_due).then_some(Fact::TooSlow);
@@ -344,6 +348,7 @@ impl<'a> World<'a> {
         if party == Party::Seed && server == Server::Another {
             server = self.pick(vec![Server::Another, Server::Same]);
         }
+
         let failed = |setback, fault| Event::Failed(setback, error(fault));
         if attempt.step() == Step::Greet {
             self.facts.push(Fact::Greeted(address, server));
@@ -352,6 +357,7 @@ impl<'a> World<'a> {
             }
             return Some((Event::Connected(Some(address), Some(run_of(server))), None));
         }
+
         self.facts.push(Fact::LoginSent(party, address));
         let is_refused = server == Server::RefusesLogin
             || (server != Server::Another && login != self.case.login);

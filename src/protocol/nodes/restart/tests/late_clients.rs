@@ -61,6 +61,7 @@ fn a_marker_that_may_predate_a_failover_is_replaced() {
     let older = marker(b"older", DAY - Duration::from_secs(1));
     let synced = replica(b"second", renewed());
     let promoted_again = server(OLD, Role::Primary, b"third", renewed());
+
     for (what, probes) in [
         (
             "nobody has replaced it",

@@ -12,6 +12,7 @@ fn a_missing_or_untrustworthy_marker_is_written_and_only_a_trusted_primary_gets_
     let with = |marker| Reading { marker, ..probe(0) };
     let ahead = |millis| with(marker(b"marker", DAY + Duration::from_millis(millis)));
     let rolled_back = Reading { probe_count: Some(0), ..probe(0) };
+
     for (what, reading, shares_server, expected) in [
         ("intact", probe(0), false, (false, true)),
         ("missing", with(MarkerSeen::Absent), false, (true, false)),
@@ -29,8 +30,10 @@ fn a_missing_or_untrustworthy_marker_is_written_and_only_a_trusted_primary_gets_
     ] {
         let mut memory = known(false);
         let mut policy = MarkerPolicy::default();
+
         memory.handle_reading(&reading);
         policy.handle_reading(&reading, false, false);
+
         assert_eq!(actions(policy, &memory, shares_server), expected, "{what}");
     }
 }
