@@ -163,6 +163,7 @@ impl Parser {
     ) -> Result<Self, String> {
         let seed = Endpoint::new(host, port).ok_or("the host or the port is not valid")?;
         let mut parser = Self { mode: Some(mode), seeds: vec![seed], ..Self::default() };
+
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
         if mode == Mode::Sentinel {
             let group =
@@ -181,6 +182,7 @@ impl Parser {
             }
             parser.sentinel.group = group.to_owned();
         }
+
         match (segments.next(), segments.next()) {
             (Some(database), None) => drop(parser.take_option("db", database)?),
             (Some(_), Some(_)) => return Err("the path has too many parts".into()),

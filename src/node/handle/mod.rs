@@ -86,6 +86,7 @@ pub(crate) fn node(
         cleanups,
         waiter_hints,
     });
+
     let (sender, queue) = mpsc::unbounded_channel();
     let inbox = Inbox {
         shared: shared.clone(),
@@ -113,6 +114,7 @@ impl Node {
         } else if request.operation.extends() {
             request.mailbox.note_extension(request.call);
         }
+
         let connection = match self.accept(&request) {
             Ok(connection) => connection,
             Err(reason) => {
@@ -121,6 +123,7 @@ impl Node {
                 return Err(reason);
             }
         };
+
         let call = Call { request: Some(request), connection, shared: self.shared.clone() };
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is

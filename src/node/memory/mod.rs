@@ -297,6 +297,7 @@ pub(crate) async fn serve(
     if !server.faults().is_reachable() {
         inbox.close(ServerMessage::new(NodeFault::Timeout, "no answer yet"));
     }
+
     loop {
         let reachable = async {
             loop {
@@ -319,6 +320,7 @@ pub(crate) async fn serve(
                 None => return,
             },
         }
+
         let session = Session {
             inbox: &mut inbox,
             server: &server,
@@ -373,6 +375,7 @@ impl Session<'_> {
         if self.server.has_no_late_calls() {
             self.inbox.report_old_connections_closed();
         }
+
         loop {
             let changed = self.server.changed.notified();
             self.execute_due();
@@ -381,6 +384,7 @@ impl Session<'_> {
                 self.inbox.report_nobody_listens();
                 return false;
             }
+
             // A real connection that has lost replies is out of sync and does not recover. So close
             // this one once the fault is switched off.
             let has_lost_reply =
@@ -389,6 +393,7 @@ impl Session<'_> {
                 self.end("connection reset");
                 return false;
             }
+
             let now = self.clock.now();
             let unanswered_for = self.waiting.front().map(|first| now.since(first.since));
             if unanswered_for
@@ -397,6 +402,7 @@ impl Session<'_> {
                 self.end("no answer, connection given up");
                 return false;
             }
+
             let silent = !self.server.faults().is_reachable();
             if silent && unanswered_for >= Some(self.timeouts().suspect_after()) {
                 self.inbox.set_suspect(now);
@@ -408,6 +414,7 @@ impl Session<'_> {
                 self.waiting.front().and_then(|first| self.inbox.check_for_stall(first.since, now));
             let next_deadline =
                 self.next_deadline(now).min(stall_check.unwrap_or(Instant::FAR_FUTURE));
+
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {
@@ -451,11 +458,13 @@ impl Session<'_> {
         if faults.hung || faults.crashed {
             return;
         }
+
         let now = self.clock.now();
         let mut next = Vec::new();
         // In-memory nodes are not probed, so refresh the vote eligibility with every reply instead.
         self.inbox.set_eligibility(self.server.eligibility(self.delay));
         self.inbox.report_vote(now);
+
         for waiting in &mut self.waiting {
             let Progress::Sent { not_before } = waiting.progress else { continue };
             if now < waiting.since.after(faults.delay).max(not_before) {
@@ -469,6 +478,7 @@ impl Session<'_> {
                 Progress::Executed { reply, arrives: self.server.arrival(now) }
             };
         }
+
         while let Some(Waiting { progress: Progress::Executed { arrives, .. }, .. }) =
             self.waiting.front()
             && *arrives <= now
@@ -479,6 +489,7 @@ impl Session<'_> {
             next.extend(call.next(&reply, now));
             call.finish(reply, now);
         }
+
         if !next.is_empty() {
             next.into_iter().for_each(|call| self.accept(call));
             self.execute_due();

@@ -64,6 +64,7 @@ impl Address {
         let tls = if self.is_tls() { "s" } else { "" };
         let database =
             if self.database() == 0 { String::new() } else { format!("/{}", self.database()) };
+
         let mut options = Vec::new();
         let mut url = match (&self.topology.discovery, self.info.addr()) {
             (Some(discovery), _) => {
@@ -83,6 +84,7 @@ impl Address {
             }
             (None, _) => format!("redis{tls}://{}", self.name.trim_start_matches("tls://")),
         };
+
         options.extend(self.topology.confirm.map(|confirm| format!("confirm={confirm}")));
         options.extend(self.tls_name().map(|name| format!("tls_name={name}")));
         if !options.is_empty() {
@@ -336,6 +338,7 @@ mod tests {
             "user:S3ntinel@://",
             "redis://host?protocol=resp3&pass=x#S3ntinel",
         ];
+
         let reason = |url| match Address::parse(url) {
             Err(reason) => reason,
             parsed => panic!("{parsed:?}"),
@@ -345,6 +348,7 @@ mod tests {
             "{}",
             reason("redis://host/notadb")
         );
+
         for url in bad {
             let shown = match Address::parse(url) {
                 Ok(address) => format!("{address:?}"),

@@ -41,6 +41,7 @@ impl Failed {
             NodeFault::Other if hangs_up && address.is_tls() => NodeFault::TlsHangsUp,
             fault => fault,
         };
+
         let hint = match fault {
             NodeFault::LoginRefused => " (authentication failed)",
             NodeFault::HangsUp => {
@@ -61,6 +62,7 @@ impl Failed {
             }
             _ => "",
         };
+
         let backs_off = fault.is_lasting() || is_refusal(error);
         let failure = if backs_off { Failure::Refused } else { Failure::Away };
         Self { reason: ServerMessage::new(fault, format!("{message}{hint}")), failure }

@@ -75,6 +75,7 @@ impl NodeFault {
         if let Some(fault) = Self::of_code(code) {
             return fault;
         }
+
         // The replies that quote arguments, users or hosts come first, so that no name is searched
         // for a cause.
         let reply = format!("{code} {detail}");
@@ -99,6 +100,7 @@ impl NodeFault {
         if matches!(code, "MOVED" | "REDIRECT" | "DENIED") {
             return Self::Other;
         }
+
         // Scripts, transactions and proxies wrap the server's error in their own.
         if let Some(fault) =
             detail.split(' ').find_map(|word| Self::of_code(word.trim_start_matches('-')))

@@ -92,6 +92,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
     let mut pause = Duration::ZERO;
     // Whether new calls are queued for the next connection instead of being rejected.
     let mut calls_wait = false;
+
     loop {
         let connected = {
             let connecting = pin!(async {
@@ -111,11 +112,13 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
             }
         };
         calls_wait = false;
+
         let (reason, failure) = match connected {
             Ok(link) => {
                 backoff.handle_connected();
                 logged = None;
                 last = None;
+
                 let check = address_check.beside(&settings, &link);
                 let session = Session::new(&mut inbox, link, &mut history, &settings);
                 let ended = tokio::select! {
@@ -123,6 +126,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                     ended = session.run(&shutdown) => ended,
                     never = check => match never {},
                 };
+
                 if std::mem::take(&mut history.is_name_deleted) || ended.has_left_server() {
                     connector.past.last.handle_left();
                 }
@@ -156,6 +160,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 (failed.reason, failed.failure)
             }
         };
+
         // Log once per outage, and again if the error changes and persists.
         let is_logged = logged.as_ref() == Some(&reason);
         let is_new = last.as_ref() != Some(&reason);

@@ -103,10 +103,12 @@ impl Permissions {
         commands.push(command!("MGET", &none));
         commands.push(command!("EVAL", ASK_SCRIPT, 1, &none));
         commands.extend(called.iter().map(|(name, arguments)| command!(name, &none, *arguments)));
+
         let responses = query_all(connection, commands).await?;
         let [digest, text, time, compare, mget, asked, responses @ ..] = &responses[..] else {
             return Ok(Self::default());
         };
+
         let error = |response: &Response| response.as_ref().err().and_then(ServerError::of);
         let [no_digest, no_text] = [("EVALSHA", digest), ("EVAL", text)].map(|(name, response)| {
             error(response).filter(|error| error.refuses(name)).map(|_| name)
@@ -117,6 +119,7 @@ impl Permissions {
         if no_text.is_some() && (no_digest.is_some() || is_unknown) {
             return Ok(Self { missing, no_scripts: Some(RUN_SCRIPTS), ..Self::default() });
         }
+
         for ((name, _), response) in called.iter().zip(responses) {
             missing.extend(error(response).filter(|error| error.lacks(name)).map(|_| name));
         }
@@ -124,6 +127,7 @@ impl Permissions {
         if in_queue && asked.hset == Some(false) {
             missing.push("HSET");
         }
+
         // Before Redis 7.0 `PEXPIRE` has no condition, so scripts must read the TTL.
         let mut needed = REQUIRED_COMMANDS.into_iter().chain(compare.is_err().then_some("PTTL"));
         let no_scripts = needed.find(|name| missing.contains(name));
@@ -133,6 +137,7 @@ impl Permissions {
             || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
         let runs_scripts = digest.is_ok() && text.is_ok();
         let conditional_expire = matches!(compare, Ok(Value::Int(0)));
+
         Ok(Self {
             missing,
             no_scripts,
@@ -165,12 +170,14 @@ impl Permissions {
                 matches!(response, Some(Err(error)) if is_forbidden(&error)).then_some(None);
             return Ok(());
         }
+
         let set = command!("SET", &none, "", "IFEQ", "", "GET", "PX", 1);
         let responses = query_all(
             connection,
             [set, delete(NativeDelete::Delifeq), delete(NativeDelete::Delex)],
         )
         .await?;
+
         let has = |at: usize, expected: &Value| is_known(responses.get(at)?, expected);
         self.set_ifeq = has(0, &Value::Nil);
         self.delete = match (has(1, &Value::Int(0)), has(2, &Value::Int(0))) {
@@ -419,6 +426,7 @@ mod tests {
             ..Capabilities::default()
         };
         assert_eq!(Permissions::default().capabilities(by_version), by_version);
+
         let permissions = Permissions {
             no_scripts: Some(RUN_SCRIPTS),
             delete: Some(None),
@@ -434,6 +442,7 @@ mod tests {
             Scripts::Replaced,
             "a life of a millisecond is as good"
         );
+
         assert_eq!(
             script_use(Capabilities { no_scripts: Some("GET"), ..Capabilities::default() }),
             Scripts::Missing

@@ -138,11 +138,13 @@ mod tests {
             score,
             hand_over,
         };
+
         let place = |holder: &str| {
             let [before, entered, time, left] = [0, 1, 17, 17].map(Value::Int);
             Value::Array(vec![before, bulk("1717"), entered, time, bulk(holder), left])
         };
         let hex = "17".repeat(16);
+
         for (holder, password, shown) in
             [(&*hex, "17", &*hex), ("a17", "17", "a***"), (&*hex, &*hex, "***")]
         {

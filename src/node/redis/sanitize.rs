@@ -78,6 +78,7 @@ mod tests {
             "\\",
             "\u{1f512}",
         ];
+
         for _ in 0..5_000 {
             let mut text = String::new();
             for _ in 0..random.random_range(0..12) {
@@ -85,6 +86,7 @@ mod tests {
                 text.push(char::from(random.random_range(0_u8..=255)));
             }
             let text = text.repeat(random.random_range(1..8));
+
             for (shown, max_len) in [(shown(&text), MAX_MESSAGE_LEN), (word(&text), MAX_FIELD_LEN)]
             {
                 assert!(!shown.chars().any(is_harmful), "{shown:?}");
@@ -92,6 +94,7 @@ mod tests {
                 assert!(shown.chars().count() <= 10 * max_len + 1);
             }
         }
+
         assert_eq!(&*shown("ERR no\r\nsuch \x1bthing"), "ERR no\\r\\nsuch \\u{1b}thing");
         assert_eq!(&*word("noeviction"), "noeviction");
     }

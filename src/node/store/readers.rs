@@ -25,6 +25,7 @@ impl Store {
         let members =
             self.members(key, now).map(|members| (members.contains_key(&owner), members.len()));
         let (is_member, count) = members.unwrap_or_default();
+
         match (action, holder) {
             (ReaderAction::Claim { .. }, Some(holder))
                 if members.is_none() || !is_member && count >= MAX_READERS =>

@@ -30,6 +30,7 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, String
         if is_comment(entry) {
             return Err((addresses.len(), NO_COMMENTS.into()));
         }
+
         if scheme(entry).is_some() {
             last_url = Some((addresses.len(), entry.contains("pass=")));
         } else if let Some((start, has_password)) = last_url {
@@ -45,6 +46,7 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, String
                     "{SEPARATORS}; otherwise start the next address with redis://"
                 ));
             }
+
             if let Some((_, rest)) = group {
                 if rest.trim_start_matches('/').contains(['/', '?', '#']) {
                     return refuse(format!(
@@ -57,6 +59,7 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, String
                 continue;
             }
         }
+
         addresses.push(entry.into());
     }
     Ok(addresses)

@@ -26,6 +26,7 @@ pub(crate) fn parse(address: &str) -> Result<Parsed, String> {
     let address = unquote(trim(address));
     let PlainUrl { text, mode, more_seeds } = PlainUrl::of(address)?;
     let mut url = redis::parse_redis_url(&text).ok_or(EXPECTED)?;
+
     let mut group = Parser::default();
     if let Some(mode) = mode {
         let port = url.port().unwrap_or(mode.default_port());
@@ -35,6 +36,7 @@ pub(crate) fn parse(address: &str) -> Result<Parsed, String> {
         }
         url.set_port(Some(port)).map_err(|()| EXPECTED)?;
     }
+
     let mut other_options = Vec::new();
     for (name, value) in url.query_pairs().into_owned() {
         if !group.take_option(&name, &value)? {
@@ -44,6 +46,7 @@ pub(crate) fn parse(address: &str) -> Result<Parsed, String> {
     if mode.is_some() {
         url.set_path(group.database.as_deref().unwrap_or_default());
     }
+
     // The `redis` crate may have been built without TLS, and then rejects these schemes.
     let is_tls = matches!(url.scheme(), "rediss" | "valkeys");
     if is_tls {
@@ -53,6 +56,7 @@ pub(crate) fn parse(address: &str) -> Result<Parsed, String> {
     if is_tls {
         info = with_tls(info, url.fragment())?;
     }
+
     let tls_name = options::take_tls_name(&mut other_options, is_tls)?;
     options::check(&other_options, &info, address.contains("pass="))?;
     Ok(Parsed { info, topology: group.finish()?, tls_name })

@@ -48,6 +48,7 @@ pub(super) fn check(
             });
         }
     }
+
     if !ignored.is_empty() {
         let has_sni = options.iter().any(|(name, _)| name.eq_ignore_ascii_case("sni"));
         let hint =
@@ -72,6 +73,7 @@ fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, St
     if name == "protocol" || (is_socket && matches!(name, "db" | "user" | "pass")) {
         return Ok(false);
     }
+
     let name = name.to_ascii_lowercase().replace(['_', '-'], "");
     let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
     let is_on = !matches!(value.to_ascii_lowercase().as_str(), "false" | "0" | "no" | "off");

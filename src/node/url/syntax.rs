@@ -148,12 +148,14 @@ fn check_authority(after_scheme: &str) -> Result<(), String> {
                     list with commas"
             .into());
     }
+
     let (credentials, server) = rest.rsplit_once('@').unwrap_or(("", rest));
     if credentials.contains(['/', '?', '#']) {
         return Err("in a password, write / as %2F, ? as %3F and # as %23; after the host, write \
                     @ as %40"
             .into());
     }
+
     let server = server.split(['/', '?', '#']).next().unwrap_or_default();
     let (host, port) =
         server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, ""));

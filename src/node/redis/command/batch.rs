@@ -47,16 +47,19 @@ impl Batch {
             Self::Counters => &COUNT_MANY,
             Self::Extensions => &EXTEND,
         };
+
         let mut cmd = Cmd::with_capacity(3 * operations.len() + 5, 96 * (operations.len() + 1));
         cmd.arg(if is_loaded {
             ("EVALSHA", source.digest.as_str())
         } else {
             ("EVAL", source.code.as_str())
         });
+
         if matches!(self, Self::Extensions | Self::PlainExtensions) {
             extension_arguments(&mut cmd, operations, prefix);
             return cmd;
         }
+
         let keys = operations.iter().map(|operation| operation.key().as_bytes());
         if let Some(Operation::SetFenced { retention, .. }) = operations.first() {
             cmd.arg(operations.len());
@@ -72,6 +75,7 @@ impl Batch {
             keys.take(asking)
                 .for_each(|key| names::with_queue(key, prefix, |_, hash| _ = cmd.arg(hash)));
         }
+
         for operation in operations {
             match operation {
                 Operation::SetFenced { candidate, .. } => cmd.arg(candidate),

@@ -56,6 +56,7 @@ impl Capabilities {
                 "scripts may not call TIME here, so a fenced lock could not be extended".into(),
             );
         }
+
         let missing = self.no_scripts?;
         let what = match operation {
             Operation::SetFenced { .. }

@@ -75,6 +75,7 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
         (Value::Array(parts), _) => parts.as_slice(),
         _ => return None,
     };
+
     let offered = |slot: i64, score: Option<u64>| {
         let slot = u8::try_from(slot).ok()?;
         semaphore?.slots().contains(&slot).then_some(Reply::Offered { slot, score })

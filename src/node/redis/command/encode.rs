@@ -43,6 +43,7 @@ pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
     let key = operation.key().as_bytes();
     let owner = operation.owner().map(Owner::to_hex).unwrap_or_default();
     cmd.clear();
+
     match form {
         Form::Set | Form::SetGet | Form::SetAndCount { .. } => {
             cmd.arg("SET").arg(key).arg(&owner[..]).arg("NX");
@@ -199,6 +200,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
                     cmd.arg(3).arg(key.as_bytes()).arg(queue).arg(hash);
                 }),
             }
+
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(u8::from(*polls));
             match rename_from {
                 Some(earlier) => cmd.arg(&earlier.to_hex()[..]),

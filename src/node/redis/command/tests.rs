@@ -136,6 +136,7 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
             [Value::Int(3), score, Value::Int(1), Value::Int(1_000), Value::BulkString(Vec::new())];
         decode(&poll(), Form::Digest, &Value::Array([&place, rest].concat()))
     };
+
     for flags in [[true, false], [false, true]] {
         match place(&flags.map(|flag| Value::Int(flag.into()))) {
             Reply::Queued(
@@ -146,6 +147,7 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
             reply => panic!("{reply:?}"),
         }
     }
+
     assert_eq!(decode(&poll(), Form::Digest, &Value::Int(1)), Reply::Reserved);
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
     for (operation, number) in [(poll(), 0), (inspect.clone(), 0), (inspect, 1)] {
@@ -293,6 +295,7 @@ fn a_script_error_makes_the_outcome_unknown() {
     for text in refused {
         assert!(matches!(decode_error(Form::Digest, &error(text)), Reply::Refused(_)), "{text}");
     }
+
     let forbidden = [
         "NOPERM no permission to run 'evalsha'",
         "CROSSSLOT Keys in request don't hash to the same slot",
@@ -301,6 +304,7 @@ fn a_script_error_makes_the_outcome_unknown() {
     for text in forbidden {
         assert!(matches!(decode_error(Form::Digest, &error(text)), Reply::Forbidden(_)), "{text}");
     }
+
     let unknown = [
         "MISCONF Errors writing to the AOF file script: 1234, on @user_script:1.",
         "ERR Error running script (call to f_1234): @user_script:3: NOPERM",
@@ -314,12 +318,14 @@ fn a_script_error_makes_the_outcome_unknown() {
     for text in unknown {
         assert!(matches!(decode_error(Form::Text, &error(text)), Reply::Unknown(_)), "{text}");
     }
+
     let plain = decode_error(Form::Set, &error("ERR invalid expire time in 'set' command"));
     assert!(matches!(plain, Reply::Forbidden(_)), "a plain command is executed or refused");
     let plain = decode_error(Form::Set, &error("MISCONF Errors writing to the AOF file"));
     assert!(matches!(plain, Reply::Refused(_)), "for now");
     let proxy = decode_error(Form::Set, &error("upstream failure"));
     assert!(matches!(proxy, Reply::Unknown(_)), "a proxy may have sent the command on");
+
     for (delete, text) in [
         (NativeDelete::Delifeq, "WRONGTYPE Operation against a key"),
         (NativeDelete::Delex, "ERR Key should be of string type if conditions are specified"),
@@ -377,9 +383,11 @@ fn a_refused_command_variant_falls_back_at_most_once() {
         (None, Some(NativeDelete::Delifeq)),
         "says nothing of other keys"
     );
+
     let forbidden = error("NOPERM User me has no permissions to run the 'delifeq' command");
     let fallen = other_form(Form::Delete(NativeDelete::Delifeq), &forbidden, &mut capabilities);
     assert_eq!((fallen, capabilities.delete), (Some(Form::Digest), None));
+
     assert_eq!(
         other_form(Form::Digest, &error("NOSCRIPT No matching script."), &mut capabilities),
         Some(Form::Text)
@@ -390,6 +398,7 @@ fn a_refused_command_variant_falls_back_at_most_once() {
         "the second error is reported"
     );
     assert_eq!(other_form(Form::Digest, &error("OOM no"), &mut capabilities), None);
+
     let only_eval = error("NOPERM this user has no permissions to run the 'evalsha' command");
     assert_eq!(other_form(Form::Digest, &only_eval, &mut capabilities), Some(Form::Text));
     let no_key =
@@ -413,6 +422,7 @@ fn a_reply_of_an_unexpected_type_makes_the_outcome_unknown() {
     let forms =
         [Form::Set, Form::SetGet, Form::Delete(NativeDelete::Delex), Form::Digest, Form::Text];
     let [_, claim, _, release] = operations();
+
     for form in forms {
         for value in &shapes {
             let Reply::Unknown(Unknown::Garbled(message)) = decode(&release, form, value) else {
@@ -421,6 +431,7 @@ fn a_reply_of_an_unexpected_type_makes_the_outcome_unknown() {
             assert!(!message.contains("S3ntinel"));
         }
     }
+
     let named = |value| match decode(&release, Form::Set, &value) {
         Reply::Unknown(Unknown::Garbled(message)) => message.to_string(),
         reply => panic!("{reply:?}"),
@@ -429,6 +440,7 @@ fn a_reply_of_an_unexpected_type_makes_the_outcome_unknown() {
         named(Value::Set(vec![])).ends_with("a set")
             && named(Value::Array(vec![])).ends_with("an array of 0")
     );
+
     let zero = decode(&claim, Form::Digest, &Value::Int(0));
     assert!(
         matches!(zero, Reply::Unknown(Unknown::Garbled(_))),

@@ -68,6 +68,7 @@ mod tests {
                 Ok(vec![address])
             }
         };
+
         let mut resolver = Blocking::default();
         for lookups in 1..=2 {
             for _ in 0..5 {
@@ -76,6 +77,7 @@ mod tests {
                 assert!(attempt.await.is_err(), "it has not answered");
             }
             assert!(resolver.is_pending());
+
             finish.send(()).unwrap();
             assert_eq!(resolver.run("test", lookup()).await.unwrap(), [address]);
             assert_eq!(started.load(Ordering::SeqCst), lookups);

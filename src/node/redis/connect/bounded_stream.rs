@@ -120,6 +120,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
             self.get_mut();
         // It stays `None` if this read is pending.
         let mut slice_start = busy_since.take();
+
         // A chunk in the discarded part of a truncated string produces no output. Keep reading
         // until there is some, because an empty read would signal end of file.
         loop {
@@ -130,6 +131,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
             if *read < out.len() {
                 break;
             }
+
             out.clear();
             *read = 0;
             ready!(limiter.poll_room(cx))?;
@@ -140,11 +142,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
                 None => result?,
             }
             slice_start.get_or_insert_with(Instant::now);
+
             if chunk.filled().is_empty() {
                 return Poll::Ready(Ok(()));
             }
             limiter.received(chunk.filled(), out)?;
         }
+
         let unread = out.get(*read..).unwrap_or_default();
         let count = first_lines_len(unread).min(buf.remaining());
         buf.put_slice(&unread[..count]);

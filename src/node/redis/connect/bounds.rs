@@ -122,6 +122,7 @@ impl Scanner {
                 bytes = after;
                 continue;
             }
+
             match &mut self.state {
                 State::Start => {
                     if self.aggregates.is_empty() {
@@ -141,6 +142,7 @@ impl Scanner {
                     let room = MAX_HEADER_LEN.saturating_sub(text.len());
                     text.extend_from_slice(&line[..length.min(room)]);
                     let line_ended = *after_cr && line.ends_with(b"\n");
+
                     match (*kind, line_ended) {
                         (b'$', true) if text.ends_with(b"\n") => {
                             let number = number(text);
@@ -252,11 +254,13 @@ impl Scanner {
             self.state = State::Invalid;
             return Ok(());
         };
+
         self.state = State::Start;
         if values == 0 {
             self.value_ended();
             return Ok(());
         }
+
         let announced =
             usize::try_from(values).unwrap_or(usize::MAX).saturating_mul(VALUE_OVERHEAD);
         if self.size.saturating_add(announced) > self.limits.reply
@@ -516,6 +520,7 @@ mod tests {
             b"|0\r\n+OK\r\n",
             b"~0\r\n",
         ];
+
         for reply in replies {
             let text = String::from_utf8_lossy(reply);
             redis::parse_redis_value(reply).expect(&text);
@@ -529,6 +534,7 @@ mod tests {
             }
             assert_eq!(measure(&[reply, reply].concat()), Ok((2 * size, true)), "{text}");
         }
+
         assert_eq!(short_reply_len(b"+OK\r\n:1\r\n"), Some(5), "most answers are seen at once");
         let push: &[u8] = b">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\np\r\n";
         assert_eq!(measure(push), Ok((0, true)));
@@ -551,16 +557,19 @@ mod tests {
         ] {
             assert_eq!(measure(announced.as_bytes()), Err(TooLarge), "{announced}");
         }
+
         let long = [b"$65000\r\n".to_vec(), vec![b'x'; 65_000], b"\r\n".to_vec()].concat();
         assert_eq!(measure(&[b"*5\r\n".to_vec(), long.repeat(5)].concat()), Err(TooLarge));
         assert!(
             measure(&[b"*3\r\n".to_vec(), long.repeat(3)].concat())
                 .is_ok_and(|(_, completed)| completed)
         );
+
         for endless in ["+", ":", "?", "*x\r\n", "%-5\r\n", "$", "$x\r\n"].map(str::as_bytes) {
             let bytes = [endless, &vec![b'x'; MAX_REPLY_SIZE]].concat();
             assert_eq!(measure(&bytes), Err(TooLarge), "{}", endless.escape_ascii());
         }
+
         assert!(measure(&b"*1\r\n".repeat(MAX_DEPTH)).is_ok());
         assert_eq!(measure(&b"*1\r\n".repeat(MAX_DEPTH + 1)), Err(TooLarge));
     }

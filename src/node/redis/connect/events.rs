@@ -28,6 +28,7 @@ pub(crate) async fn next_event(
         Some(name) => resolver.until_answered(name).boxed(),
         None => pending().boxed(),
     };
+
     let error = tokio::select! {
         biased;
         found = lookup => match found {
@@ -37,6 +38,7 @@ pub(crate) async fn next_event(
         event = step => return event,
         () = sleep(attempt.poll_timeout().saturating_sub(started.elapsed())) => return Event::Timeout,
     };
+
     let failed =
         Failed::refused(ServerMessage::new(NodeFault::Unresolved, shown(&error.to_string())));
     if error.kind() == NO_SUCH_NAME {

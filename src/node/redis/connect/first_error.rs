@@ -43,6 +43,7 @@ impl FirstError {
                 None => return Err(error),
             },
         };
+
         let error = || io::Error::new(io::ErrorKind::InvalidData, cause.clone());
         self.0.get_or_init(|| error().into());
         Err(error())

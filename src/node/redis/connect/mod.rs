@@ -110,6 +110,7 @@ impl Dialer {
                     ConnectionAddr::TcpTls { host, .. } => Peer::of(host, addresses),
                     _ => None,
                 };
+
                 let connection = Client::open(info)?
                     .get_multiplexed_async_connection_with_config(&config)
                     .boxed()

@@ -61,6 +61,7 @@ impl Tls {
         let config = ClientConfig::builder_with_provider(crypto)
             .with_safe_default_protocol_versions()
             .map_err(invalid)?;
+
         let (private_roots, identity) = join(options.roots(), options.identity()).await;
         let roots = match private_roots {
             _ if insecure => None,
@@ -76,12 +77,14 @@ impl Tls {
                 config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             }
         };
+
         let config = match identity {
             Some(identity) => {
                 config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
             None => config.with_no_client_auth(),
         };
+
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
             let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
                 return error;

@@ -47,6 +47,7 @@ pub fn reply(bytes: &[u8]) {
 /// Checks how `value` is decoded for every operation, and returns the decoded replies.
 fn check_value(value: Value) -> Vec<Reply> {
     check_push(&value);
+
     let newest = Capabilities {
         set_get: true,
         set_ifeq: true,
@@ -58,6 +59,7 @@ fn check_value(value: Value) -> Vec<Reply> {
         newest,
         Capabilities { no_scripts: Some("EVAL"), delete: None, ..newest },
     ];
+
     let Ok(response) = read(Ok(value)) else { return Vec::new() };
     let check = |operation: &Operation, mut capabilities| {
         let form = form(operation, capabilities);
@@ -74,6 +76,7 @@ fn check_value(value: Value) -> Vec<Reply> {
         check_reply(operation, &reply);
         reply
     };
+
     operations()
         .iter()
         .flat_map(|operation| servers.map(|server| check(operation, server)))
@@ -98,6 +101,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
     let clock = Clock::Tokio(tokio::time::Instant::now());
     let mut findings = Findings::new(NodeId::new(0), "n".into(), node_table, delay, clock);
     let mut received = Instant::default();
+
     for ([text, config, time, marker], number) in probes {
         let mut info = Info::default();
         let meaning = text_of(&text);
@@ -110,6 +114,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
         );
         assert!(info.version().is_none() || meaning.contains("_version:"), "{meaning:?}");
         assert!(info.capabilities().delete.is_none() || info.version().is_some());
+
         received = sent.after(Duration::from_millis(number % 10_000));
         let time = micros(&time);
         let marker = read_marker(Ok(marker)).unwrap_or_default();
@@ -199,6 +204,7 @@ fn operations() -> Vec<Operation> {
         score,
         hand_over: ttl,
     };
+
     vec![
         Operation::SetFenced {
             key: key.clone(),
@@ -246,6 +252,7 @@ fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning
         Value::Int(number) => Some(*number),
         _ => None,
     };
+
     match form {
         Form::Set if *value == Value::Okay => Meaning::Granted,
         Form::SetGet if *value == Value::Nil => Meaning::Granted,
@@ -357,12 +364,14 @@ fn check_waiter(reply: &Reply, polls: bool) {
         reply_timeout: Duration::from_millis(200),
         drift: Drift::default(),
     };
+
     let mut waiter = Waiter::new(Key::new(*b"k"), ranks, settings, 7);
     waiter.supply(OWNER, polls, true, now);
     while let Some(send) = waiter.poll_send() {
         waiter.handle_sent(send.call, Ok(connection), now);
         waiter.handle_reply(send.call, connection, reply.clone(), now);
     }
+
     match (waiter.poll_event(), waiter.poll_timeout()) {
         (Some(Event::Claim(_)), None) => assert_eq!(*reply, Reply::Reserved),
         (Some(Event::Unable(_)), None) => assert!(!matches!(reply, Reply::Queued(_))),

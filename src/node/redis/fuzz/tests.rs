@@ -35,6 +35,7 @@ fn sample_replies() -> Vec<Vec<u8>> {
     let config =
         [bulk("appendfsync"), bulk("always"), bulk("no-appendfsync-on-rewrite"), bulk("no")]
             .concat();
+
     let texts = [
         "+OK\r\n".to_owned(),
         "$-1\r\n".to_owned(),

@@ -113,6 +113,7 @@ impl Confirming {
             Err(error) if error.code().is_some() => Err(Refusal::of("PING", &error, address)),
             Err(error) => return Err(error),
         };
+
         let verdict = match reading {
             Ok((reading, history)) => {
                 self.history = history;
@@ -140,6 +141,7 @@ impl Confirming {
             )),
             Err(refusal) => Err(refusal),
         };
+
         self.confirmer.reset();
         self.is_full = false;
         Ok(Some(verdict))
@@ -162,6 +164,7 @@ impl Confirming {
                 arguments
             ),
         };
+
         [
             record.map(|term| write("SET", &key, &[&format_term(&self.history, term)])),
             lists_links.then(replicas::list),
@@ -187,6 +190,7 @@ fn read(
     let value = |name: &str, response: Option<Response>| {
         response.unwrap_or(Ok(Value::Nil)).map_err(|error| Refusal::of(name, &error, address))
     };
+
     value("SET", stored)?;
     value("HINCRBY", written)?;
     let acks = value("WAIT", acks)?;
@@ -194,6 +198,7 @@ fn read(
     if info.role == Some(Role::Replica) {
         return Err(Refusal::new(Kind::NotPrimary, "the server is a replica"));
     }
+
     let record = match record {
         Some(Err(error)) if error.code() == Some("WRONGTYPE") => None,
         record => parse_term(&value("GET", record)?),
@@ -215,9 +220,11 @@ fn read(
             ),
         ));
     };
+
     settings
         .node_table
         .update_group(settings.node, |group| group.replicas.clone_from(&info.replicas));
+
     let counters = Counters {
         history: Id::of(history.as_bytes()),
         syncs,

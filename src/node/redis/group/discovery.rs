@@ -140,6 +140,7 @@ impl Locator {
         // that redirected.
         let is_overruled =
             state.last.as_ref().is_some_and(|last| verdict.overrules(last, state.is_established));
+
         match verdict {
             Verdict::Chosen(choice) if choice.primary == *current => {
                 if choice.has_majority {
@@ -178,6 +179,7 @@ impl Locator {
         let asks_replicas = purpose == Purpose::Connect && self.state.lock().last.is_some();
         let asked = names.iter_mut().filter(|name| name.is_configured || asks_replicas);
         let mut poll = Poll::start(asker, asked);
+
         let mut deadline = None;
         let mut is_over = false;
         let mut verdict = loop {
@@ -192,6 +194,7 @@ impl Locator {
                 Verdict::Pending => {}
                 verdict => break verdict,
             }
+
             is_over = if has_votes {
                 let deadline =
                     *deadline.get_or_insert_with(|| TokioInstant::now() + straggler_wait(timeout));
@@ -200,9 +203,11 @@ impl Locator {
                 !poll.advance().await
             };
         };
+
         let mut seeds = poll.finish();
         names.iter_mut().for_each(|name| name.remember(&seeds));
         self.state.lock().update_silent(&seeds, is_over);
+
         if verdict == Verdict::Tied {
             let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
             verdict = self.verdict(seeds.iter(), 0, purpose, settings);
@@ -257,6 +262,7 @@ impl Locator {
         };
         let reasons: Vec<_> = seeds.iter().map(describe).collect();
         let kind = if self.discovery.sentinel.is_some() { "Sentinel" } else { "cluster seed" };
+
         let failures: Vec<_> =
             seeds.iter().filter_map(|seed| seed.result.as_ref()?.as_ref().err()).collect();
         if seeds.iter().any(|seed| state.vote(seed, settings).is_some()) {
@@ -265,6 +271,7 @@ impl Locator {
                 reasons.join("; ")
             ));
         }
+
         let is_refused = failures.iter().all(|failed| failed.failure == Failure::Refused);
         // A reply without a vote has come from a last address.
         let unresolved = seeds.iter().filter_map(Seed::reply).map(|_| NodeFault::Unresolved);

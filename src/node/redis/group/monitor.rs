@@ -126,6 +126,7 @@ impl<'a> Monitor<'a> {
                 // Wake the session, which may have held back replies during this round trip.
                 cx.waker().wake_by_ref();
             }
+
             match result {
                 Ok(None) => self.start_step(confirming, address),
                 Ok(Some(Err(refusal))) if refusal.kind == Kind::NotPrimary => {
@@ -139,6 +140,7 @@ impl<'a> Monitor<'a> {
                 Err(_) => self.schedule.handle_result(false, self.settings.clock.now()),
             }
         }
+
         self.follow_clock();
         Ok(())
     }

@@ -160,10 +160,12 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
     let mut attempt = Attempt::new(past, asker.timeout, asker.timeout, false);
     let seed = Server::new(endpoint.clone());
     let mut event = seed.found(resolver.is_pending());
+
     loop {
         if let Err(failed) = attempt.handle(event, started.elapsed()) {
             return Event::Ended(Err(failed));
         }
+
         let target = attempt.target();
         let step = match attempt.step() {
             Step::Find | Step::LookUp => pending().boxed(),
@@ -181,6 +183,7 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
         };
         event = next_event(&attempt, started, resolver, Some(endpoint), step).await;
     }
+
     let mut servers = Server::behind(endpoint, addresses.clone());
     for server in &mut servers {
         server.required_run =
@@ -206,6 +209,7 @@ async fn identify(
             Err(_) => (address, Sighting::Unidentified),
         }
     };
+
     let mut asked: FuturesUnordered<_> =
         target.addresses.iter().map(|address| sight(*address)).collect();
     let mut seen = Vec::new();

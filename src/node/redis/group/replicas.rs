@@ -63,6 +63,7 @@ pub(super) async fn uptimes(
     if tokio::time::timeout(limit, may_connect).await != Ok(true) {
         return Vec::new();
     }
+
     let replicas = settings.node_table.group(settings.node).replicas;
     let endpoints = replicas
         .iter()
@@ -78,8 +79,10 @@ pub(super) async fn uptimes(
         renamed.iter_mut().for_each(|server| server.addresses.clone_from(&replica.addresses));
         renamed.into_iter().chain([replica])
     });
+
     let queries = servers.map(|server| tokio::time::timeout(limit, info(asker, server)));
     let replies = join_all(queries).await.into_iter().flatten().flatten();
+
     // Deduplicate by run ID, because two addresses may lead to one server.
     let mut by_server = BTreeMap::new();
     for info in replies {

@@ -101,6 +101,7 @@ impl<'a> Replicator<'a> {
         }
         let Settings { node, node_table, clock, .. } = self.settings;
         let calls = std::mem::take(&mut self.queued);
+
         // Wait only for the replicas known to respond, so that a dead one does not delay every
         // check.
         let responsive =
@@ -118,6 +119,7 @@ impl<'a> Replicator<'a> {
             command!("INFO", "replication"),
             command!("INFO", "stats"),
         ]);
+
         let connection = link.connected.connection.clone();
         let responses = async move { query_all(&connection, commands).await }.boxed();
         self.blocked_until = TokioInstant::now() + ACK_TIMEOUT;
@@ -135,6 +137,7 @@ impl<'a> Replicator<'a> {
                 return check.calls.into_iter().for_each(|call| call.finish(reply.clone(), now));
             }
         };
+
         let verdict = match self.read_acks(&values, address) {
             Some(acks) => self.followers.handle_acks(acks, check.sent, now),
             None => {

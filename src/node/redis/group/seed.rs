@@ -170,6 +170,7 @@ impl Asker<'_> {
                 self.send(seed, login, [primary, state, seed.run_query()]).boxed().await?;
             RedisResult::Ok((primary.unwrap_or(Ok(Value::Nil))?, value(state), value(server)))
         };
+
         let mut login =
             self.address.with_login(sentinel.user.as_deref(), sentinel.password.as_deref());
         let mut replies = ask(&login).await;
@@ -182,6 +183,7 @@ impl Asker<'_> {
         }
         let (primary, state, server) =
             replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
+
         if primary == Value::Nil {
             let listed =
                 self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).boxed().await;
@@ -196,6 +198,7 @@ impl Asker<'_> {
                 sentinel.group
             )));
         }
+
         let primary = redis::from_redis_value::<(String, u16)>(primary)
             .ok()
             .and_then(|(host, port)| Endpoint::new(&host, port))
@@ -226,6 +229,7 @@ impl Asker<'_> {
         ];
         let [marker, id, replication, server] =
             self.send(seed, self.address, questions).boxed().await.map_err(failed)?;
+
         let id = match value(id) {
             Value::BulkString(id) => Some(Id::of(&id)),
             _ => None,

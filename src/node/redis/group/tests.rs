@@ -49,9 +49,11 @@ impl Scripted {
                 tokio::time::sleep(ms(1)).await;
             }
         });
+
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let this = Self { port, script: Arc::default(), received: Received::default() };
+
         let (script, received) = (this.script.clone(), this.received.clone());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -428,6 +430,7 @@ async fn only_the_primarys_own_replicas_are_asked_and_believed_about_their_uptim
         settings
             .node_table
             .update_group(settings.node, |group| group.replicas = vec![replica.as_replica()]);
+
         let (primary, _) = connected(move |command| match command {
             "CLIENT LIST TYPE replica" => format!("={}\r\ntxt:{links}", 4 + links.len()),
             _ => "-ERR no".into(),

@@ -83,9 +83,11 @@ pub(super) async fn run(
     {
         return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));
     }
+
     // On the client's first connection, incrementing the probe counter can be deferred. There is no
     // earlier value to compare with, so it could not reveal a rollback.
     let is_first = findings.run_to_count().is_none() && !findings.has_marker();
+
     // Subscribe last. Some servers deliver a pub/sub message like a reply, which would misalign all
     // replies after it.
     let subscribe = async {
@@ -103,6 +105,7 @@ pub(super) async fn run(
     if matches!(subscription, Subscription::Unproven(_)) {
         return Ok(Negotiated { subscription, ..Negotiated::default() });
     }
+
     let round_trip = probe.received.since(probe.sent);
     let tracked = probe.tracked == Some(true);
     probe.info.redact(address);
@@ -111,13 +114,16 @@ pub(super) async fn run(
     if address.topology().confirm.is_none() && !probe.info.replicas.is_empty() {
         findings.hazards.lacks_confirm = !supports_confirm(connection).await?;
     }
+
     findings.handle_probe(&probe);
     findings.handle_writes(&probe.writes, address);
     findings.share_lists(&mut probe, &settings.lists_in_use);
+
     let needs_marker = findings.needs_marker();
     if needs_marker {
         mark(connection, settings, findings, tracked).await?;
     }
+
     let mut confirmation = None;
     if let Some(acks) = address.topology().required_acks() {
         let mut confirming = Confirming::new(connection, settings, acks);
@@ -136,6 +142,7 @@ pub(super) async fn run(
     let untested = pushes.filter(|_| matches!(subscription, Subscription::Untested));
     let has_more_to_send = needs_marker || lacks_canary || needs_scripts || untested.is_some();
     let defers_checks = is_first && permissions.allow_scripts() && !has_more_to_send;
+
     let mut capabilities =
         Capabilities { set_get: has_set_get, ..permissions.capabilities(by_version) };
     if defers_checks {
@@ -165,6 +172,7 @@ pub(super) async fn run(
                 permissions.check_native(connection, &settings.prefix, by_version).await
             },
         );
+
         let test = untested.map(|pushes| pushes.test_without_script(connection, settings, address));
         let ((_, count, set_get, loaded, checked), tested) =
             join(checks, OptionFuture::from(test)).await;
@@ -172,12 +180,14 @@ pub(super) async fn run(
         if matches!(subscription, Subscription::Unproven(_)) {
             return Ok(Negotiated { subscription, ..Negotiated::default() });
         }
+
         // Use the second round trip as a latency sample only if a command was sent in it.
         let second = settings.clock.now().since(sent);
         settings.node_table.note_round_trip(
             settings.node,
             if count.is_some() || set_get.is_some() { round_trip.min(second) } else { round_trip },
         );
+
         loaded?;
         checked?;
         findings.log.note_missing(&permissions.missing);
@@ -187,6 +197,7 @@ pub(super) async fn run(
         let set_get = matches!(set_get.transpose()?, Some(Ok(Value::BulkString(_))));
         capabilities = Capabilities { set_get, ..permissions.capabilities(by_version) };
     }
+
     findings.handle_capabilities(capabilities);
     // What the trial's error means also depends on the counter and the scripts.
     findings.handle_writes(&probe.writes, address);
@@ -233,6 +244,7 @@ pub(super) async fn check_role(
         monitored = Some(read_info(connection, "sentinel", address).await?.groups);
     }
     settings.node_table.update_group(settings.node, |group| group.monitored = monitored);
+
     let topology = address.topology();
     Err(Aborted::Unusable(match info.role {
         _ if info.is_sentinel => Failed::misconfigured(
@@ -271,6 +283,7 @@ async fn greet(
         // Tests the permission to load scripts.
         Some(command!("SCRIPT", "LOAD", "return 1")),
     ];
+
     let (ping, setup, releases, probe, permissions) = join5(
         // Send `PING` as a separate query, so that its error is seen even if the server rejects the
         // client with one error and disconnects.
@@ -287,6 +300,7 @@ async fn greet(
         Err(error) if !is_forbidden(&error) => return Err(error),
         ping => Some(ping),
     };
+
     let [name, hello, _, _, load] = setup?;
     let is_missing =
         |response: &Option<Response>| matches!(response, Some(Err(error)) if is_forbidden(error));
@@ -298,6 +312,7 @@ async fn greet(
     if settings.delay.is_some() && !resp3 {
         probe.forbidden.push("CLIENT TRACKING (RESP2 only)");
     }
+
     let may_load = matches!(load, Some(Ok(_)));
     // A missing canary script is evidence only if this user may load scripts. Otherwise no client
     // with this user could have loaded it.
@@ -328,6 +343,7 @@ async fn mark(
             tokio::time::sleep(CONCURRENT_MARKING_WAIT.min(limit / 4)).await;
         }
     }
+
     let Some(age) = adoption.age(findings.uptime()) else { return Ok(()) };
     let plan = findings.plan(settings, false, tracked);
     let mut marked = marker::set(connection, &settings.clock, &plan, age).boxed().await?;

@@ -56,10 +56,12 @@ impl Connector {
         let timeout = settings.connect_timeout.unwrap_or(LONGEST_CONNECT);
         let newest = self.credentials.address(settings, timeout).await?;
         let old_login = old_login.filter(|old| old.credentials() != newest.credentials());
+
         let mut visit = Visit::new(settings, self.locator.as_ref(), self.past.name.is_none());
         let mut attempt =
             Attempt::new(&mut self.past, timeout, settings.stall_timeout(), old_login.is_some());
         let mut interruption = pending().boxed();
+
         let mut link = loop {
             let login = visit.address(attempt.refusal().and(old_login).unwrap_or(&newest));
             let step = visit.perform(
@@ -73,6 +75,7 @@ impl Connector {
                 select(step.boxed(), &mut interruption).map(|first| first.factor_first().0).boxed();
             let name = login.endpoint();
             let event = next_event(&attempt, started, &self.resolver, name.as_ref(), step).await;
+
             match event {
                 Event::Found(..) => interruption = visit.interruption(&login).fuse().boxed(),
                 Event::Resolved(_) => visit.unread.note_progress(),
@@ -85,6 +88,7 @@ impl Connector {
                 break link;
             }
         };
+
         if let Some(refusal) = attempt.refusal() {
             warn_not_renewed(settings, &link.address.redact(&refusal.reason));
         }

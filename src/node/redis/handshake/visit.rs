@@ -151,12 +151,14 @@ impl<'a> Visit<'a> {
         self.members.clear();
         self.dialed_at = self.unread.progress();
         self.pushes = target.hello_error.is_none().then(Arc::default);
+
         let protocol =
             if self.pushes.is_some() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
         let config = config(self.settings, self.pushes.as_ref());
         let info = login.with_protocol(protocol);
         let opened =
             dialer.open(options, info, &target.addresses, config, &self.unread).boxed().await;
+
         // A Sentinel rejects `SELECT`, which ends the attempt before the handshake's check of the
         // role.
         if !target.requires_run_id() && opened.as_ref().is_err_and(lacks_select) {
@@ -166,6 +168,7 @@ impl<'a> Visit<'a> {
             let info = brief.io.run(read_info(&brief.connection, "server", login)).await?;
             brief.io.run(check_role(&brief.connection, self.settings, login, &info)).await?;
         }
+
         let Connected { connection, io, .. } = self.connected.insert(opened?);
         if !target.requires_run_id() {
             return Ok(Event::Opened);
@@ -186,6 +189,7 @@ impl<'a> Visit<'a> {
         if let Some(named) = self.named.as_ref().filter(|_| login.topology().is_cluster()) {
             self.members = io.run(members(connection, &named.seed_ids)).await?;
         }
+
         let (pushes, polls) = (self.pushes.take(), target.wakeup_error.clone());
         let exchange =
             exchange::run(connection, self.settings, login, findings, pushes.as_deref(), polls);
@@ -193,6 +197,7 @@ impl<'a> Visit<'a> {
         if let Subscription::Unproven(reason) = negotiated.subscription {
             return Ok(Event::Failed(Setback::NoWakeups, Failed::refused(reason)));
         }
+
         // If the `redis` crate drives the connection, it has also opened it, and cannot be given an
         // address.
         let address =
@@ -244,6 +249,7 @@ impl<'a> Visit<'a> {
             (Aborted::Unusable(failed), None) => return Event::Failed(Setback::Unusable, failed),
             (Aborted::Error(error), None) => error,
         };
+
         if let (Some(locator), Some(named)) = (self.locator, &self.named)
             && let Some(server) =
                 redirect(&error, &named.server).filter(|_| login.topology().is_cluster())
@@ -260,6 +266,7 @@ impl<'a> Visit<'a> {
             locator.redirect_to(Named { server, ..named.clone() });
             return Event::Replaced;
         }
+
         let failed = Failed::of(&error, login, !self.is_first);
         Event::Failed(setback(&error, login, self.is_accepted()), failed)
     }
@@ -285,6 +292,7 @@ impl<'a> Visit<'a> {
             reason += " (the name lookup has not returned)";
             failed = failed.with_fault(NodeFault::LookupTimeout);
         }
+
         if let Some(Named { server, seed, .. }) = &self.named {
             // An announced name may be an echo of the password.
             let announced = login.redact(&server.to_string());

@@ -62,6 +62,7 @@ impl Pipeline<'_> {
                 return None;
             }
         };
+
         if batch.is_some() || !self.batches.keys.is_empty() {
             let key = request.operation.key().quick_hash();
             if self.batches.keys.len() >= MAX_BATCH || self.batches.keys.contains(&key) {
@@ -93,6 +94,7 @@ impl Pipeline<'_> {
     }
 
     fn send_batch(&mut self, batch: Batch, calls: &mut Vec<Call>) {
+        // `Batch::encode` expects the releases that ask about waiters to come first.
         let mut asking = 0;
         for index in 0..calls.len() {
             if let Some(Operation::Release { asks: true, .. }) = calls[index].operation() {
@@ -100,6 +102,7 @@ impl Pipeline<'_> {
                 asking += 1;
             }
         }
+
         let prefix = &self.settings.prefix;
         let mut form = if batch == Batch::Sets { Form::Set } else { Form::Digest };
         let operations: SmallVec<[_; MAX_BATCH]> =
@@ -112,6 +115,7 @@ impl Pipeline<'_> {
                 self.wire.next.add_command(set);
             }
         }
+
         let is_loaded = std::mem::replace(&mut self.batches.is_loaded[batch as usize], true);
         self.wire.next.add_command(batch.encode(&operations, is_loaded, prefix));
         drop(operations);
@@ -142,6 +146,7 @@ impl Pipeline<'_> {
             }
             reply => batch.expand(reply, count).ok_or(OutOfSync)?,
         };
+
         let mut sets = sets.into_iter();
         let mut each = each.into_iter();
         for _ in 0..count {

@@ -236,9 +236,11 @@ impl<'a> Pipeline<'a> {
             }
             call.use_overwrite_ttl();
         }
+
         let Some(operation) = call.operation() else { return };
         let mut first = command::with_room_for(operation, form);
         command::encode(&mut first, operation, form, &self.settings.prefix);
+
         // A scan reads the application's strings too, and must not make them look recently used.
         // The client's own keys should, so the setting lasts for this command only.
         let spares_keys = self.capabilities.no_touch
@@ -256,6 +258,7 @@ impl<'a> Pipeline<'a> {
         if spares_keys {
             self.push_no_touch("OFF");
         }
+
         if self.wire.next.len() >= MAX_COMMANDS_PER_WRITE {
             self.end_write();
         }
@@ -320,6 +323,7 @@ impl<'a> Pipeline<'a> {
                 },
             }
         }
+
         if matches!(self.pending.front(), Some(Pending::EndOfWrite)) {
             self.pending.pop_front();
         }
@@ -369,6 +373,7 @@ impl<'a> Pipeline<'a> {
         {
             self.push_housekeeping(expire);
         }
+
         let value = match server_error::read(Ok(value)).ok()? {
             Ok(value) => redact::without_password(operation, value, address),
             Err(error) => {
@@ -376,6 +381,7 @@ impl<'a> Pipeline<'a> {
                 return Some(self.after_error(operation, form, &error, call.may_repeat()));
             }
         };
+
         if let Some(next) = self.after_failed_check(form, call.may_repeat()) {
             return Some(next);
         }
@@ -384,6 +390,7 @@ impl<'a> Pipeline<'a> {
         {
             return Some(Next::Resend(form));
         }
+
         match command::decode(operation, form, &value) {
             Reply::Unknown(Unknown::Garbled(_)) => None,
             reply if form.only_creates() => Some(Next::Finish(reply)),
@@ -409,12 +416,14 @@ impl<'a> Pipeline<'a> {
             Some(form) => return Next::Resend(form),
             None => {}
         }
+
         self.wants_probe |=
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
         let may_stop_all_locks =
             error.fault().stops_all_writes() || (form.only_creates() && error.lacks("SET"));
         self.wants_probe |=
             may_stop_all_locks && !self.settings.node_table.refuses_writes(self.settings.node);
+
         Next::Finish(command::with_earlier_form(
             operation,
             form,

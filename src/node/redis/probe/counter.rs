@@ -39,12 +39,15 @@ pub(crate) async fn increment(
         [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
     let [count, runs] = query_some(connection, commands).await?;
     let received = settings.clock.now();
+
     let writes = match &count {
         Some(Err(error)) => Writes::of_error(error),
         _ => Writes::Unknown,
     };
     let mut forbidden = Vec::new();
     let count = count.and_then(|count| parse(count, INCREMENT_COUNTER, &mut forbidden));
+
+    // A count of 1 means that this run's field is new, so the hash has just grown.
     if let (Some(1), Some(Ok(Value::Array(runs)))) = (count, runs)
         && runs.len() > MAX_RUNS
     {

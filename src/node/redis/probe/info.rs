@@ -73,6 +73,7 @@ impl Info {
             Value::SimpleString(text) | Value::VerbatimString { text, .. } => text.clone(),
             _ => return,
         };
+
         let (mut seconds, mut time) = (None, None);
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let value = value.trim();
@@ -112,6 +113,7 @@ impl Info {
                 _ => {}
             }
         }
+
         if let Some(seconds) = seconds {
             // The server counts from the whole second in which it started to the current whole
             // second. Adding the current fraction lets all clients find the same start. Kvrocks
@@ -152,6 +154,7 @@ impl Info {
             }
             _ => return,
         };
+
         for pair in pairs {
             match (pair.0.as_deref(), pair.1.as_deref()) {
                 (Some("appendfsync"), Some(value)) => self.fsync = Some(word(value)),
@@ -209,6 +212,7 @@ impl Info {
         } else {
             at_least(self.redis, (8, 4))
         };
+
         Capabilities {
             multi_set,
             set_get: at_least(self.redis, (7, 0)),
@@ -342,14 +346,17 @@ mod tests {
             ("", false, None, false),
             ("redis_version:nonsense\r\n", false, None, false),
         ];
+
         for (text, set_get, delete, set_ifeq) in cases {
             let multi_set = text.contains(":8.4.") || text.contains(":9.1.");
             let expected =
                 Capabilities { set_get, delete, set_ifeq, multi_set, ..Capabilities::default() };
             assert_eq!(info(text).capabilities(), expected, "{text}");
         }
+
         assert!(info("redis_version:7.0.15\r\nredis_mode:cluster\r\n").capabilities().one_slot);
         assert!(!info("redis_version:7.0.15\r\nredis_mode:standalone\r\n").capabilities().one_slot);
+
         let mut nothing = Info::default();
         nothing.read(&Value::Int(3));
         assert_eq!((nothing.clone(), nothing.version()), (Info::default(), None));

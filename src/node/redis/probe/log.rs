@@ -145,6 +145,7 @@ impl Log {
             _ => {}
         }
         last.eligibility = Some(eligibility);
+
         let votes = eligibility.objection(now).is_none();
         if last.is_excluded && votes {
             if last.has_voted {
@@ -155,12 +156,14 @@ impl Log {
                 tracing::debug!(%node, %address, "this node votes now");
             }
         }
+
         // A client that may not write the marker misses it for one round trip after every probe.
         // That is no news.
         let only_lacks_marker =
             cause.is_none() && eligibility == Eligibility::CountsFrom(Instant::FAR_FUTURE);
         last.is_excluded = !votes && (last.is_excluded || !only_lacks_marker);
         last.has_voted |= votes;
+
         let is_change = last.episode.handle(cause, eligibility, now);
         let (Some(cause), Eligibility::CountsFrom(_)) = (cause, eligibility) else { return };
         let remaining =

@@ -42,9 +42,11 @@ pub(crate) async fn set(
     let mut timed = Probe::received(plan, sent, clock);
     // Without the server's time the marker cannot be dated, so do not write one.
     let Some(now) = micros(&timed.unless_withheld("TIME", Some(time))?) else { return Ok(timed) };
+
     let value =
         format!("{}:{}", Uuid::new_v4().simple(), marker_date(now, age, plan.replaces.is_some()));
     let written = write(connection, &name, &value, plan.replaces.as_deref()).await?;
+
     let [tracked, marker] =
         query_some(connection, [plan.track_next(), Some(command!("GET", &name))]).await?;
     let mut probe =
@@ -56,6 +58,7 @@ pub(crate) async fn set(
             probe.marker = MarkerValue::Unread;
         }
     }
+
     query_some(
         connection,
         [matches!(probe.marker, MarkerValue::Found(_)).then(|| plan.canary.load())],

@@ -116,6 +116,7 @@ pub(crate) async fn read(
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
         plan.tries_write.as_deref().map(writes::trial),
     ];
+
     let sent = clock.now();
     let [
         canary,
@@ -132,6 +133,7 @@ pub(crate) async fn read(
         config,
         trial,
     ] = query_some(connection, commands).await?;
+
     let mut probe = Probe::received(plan, sent, clock);
     probe.writes = Writes::of_trial(trial.as_ref());
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
@@ -141,6 +143,7 @@ pub(crate) async fn read(
     if prefix.is_some() && probe.marker == MarkerValue::Unread {
         probe.forbidden.push(GET_MARKER);
     }
+
     for section in [replication, server, persistence, memory, stats] {
         let section = probe.unless_withheld("INFO", section)?;
         probe.info.read(&section);

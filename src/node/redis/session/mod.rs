@@ -114,11 +114,13 @@ impl<'a> Session<'a> {
         let now = TokioInstant::now();
         let negotiated = &link.negotiated;
         let connection = &link.connected.connection;
+
         let polls =
             if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
         findings
             .log
             .connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
+
         let name =
             findings.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
         // Publish the confirmation before accepting calls, whose replies depend on it.
@@ -129,6 +131,7 @@ impl<'a> Session<'a> {
             late.forget();
             inbox.report_old_connections_closed();
         }
+
         let mut pipeline =
             Pipeline::new(settings, connection.clone(), negotiated.capabilities, late);
         let mut prober = Prober::new(
@@ -142,6 +145,7 @@ impl<'a> Session<'a> {
             pipeline.push_checks();
             prober.count_first();
         }
+
         Self {
             settings,
             inbox,
@@ -186,11 +190,13 @@ impl<'a> Session<'a> {
         self.link.connected.io.will_poll();
         self.prober.poll_triggers(cx);
         let callers_gone = self.take_calls(cx)?;
+
         // This writes to the socket what `Wire::flush` has queued, and reads the replies.
         self.link.connected.io.poll(cx);
         self.deliver_replies(cx)?;
         self.check_connection(cx)?;
         self.check_for_stall(cx);
+
         while self.tick.as_mut().poll(cx).is_ready() {
             self.on_tick(cx)?;
         }
@@ -201,6 +207,7 @@ impl<'a> Session<'a> {
         if self.watch.as_mut().is_some_and(|watch| watch.poll_replaced(cx)) {
             return Err(Leave::Replaced.into());
         }
+
         if callers_gone && self.pipeline.waiting_since().is_none() {
             Err(Ended::ClientGone)
         } else {
@@ -214,6 +221,7 @@ impl<'a> Session<'a> {
         // refusal is enough.
         self.long_values.are_present |= self.link.unread.has_truncated();
         self.pipeline.capabilities.set_get &= !self.long_values.are_present;
+
         if self.inbox.is_corked(cx) {
             return Ok(false);
         }
@@ -221,12 +229,14 @@ impl<'a> Session<'a> {
             cx.waker().wake_by_ref();
             return Ok(false);
         }
+
         let mut taken = 0;
         let callers_gone = loop {
             let call = match self.inbox.poll_call(cx) {
                 Poll::Ready(Some(call)) => call,
                 other => break other.is_ready(),
             };
+
             if taken == 0 {
                 self.prober.before_requests();
                 if let Some(monitor) = &mut self.monitor {
@@ -237,6 +247,7 @@ impl<'a> Session<'a> {
                     return Err(ended);
                 }
             }
+
             if !self.has_announced && call.operation().is_some_and(Operation::creates) {
                 self.announce_lists();
             }
@@ -245,12 +256,14 @@ impl<'a> Session<'a> {
                 Some(replicator) if Replicator::serves(&call) => replicator.push(call),
                 _ => self.pipeline.push(call),
             }
+
             taken += 1;
             if taken == CALLS_PER_POLL {
                 cx.waker().wake_by_ref();
                 break false;
             }
         };
+
         self.pipeline.flush();
         self.coalescing.handle_taken(taken);
         Ok(callers_gone)
@@ -267,6 +280,7 @@ impl<'a> Session<'a> {
             let sent = replies.sent;
             // Apply any earlier probe first, because it determines whether these replies count.
             self.poll_prober(cx)?;
+
             let now = TokioInstant::now();
             self.liveness.handle_reply(now);
             if self.unblocked(sent) == sent {
@@ -277,6 +291,7 @@ impl<'a> Session<'a> {
                 self.inbox.note_delay(now - sent, self.settings.clock.now());
             }
             self.inbox.clear_suspect();
+
             match replies.values {
                 Ok(values) => self.pipeline.handle_replies(values, &self.link.address)?,
                 Err(Unproven::Refused(error)) => {
@@ -285,6 +300,7 @@ impl<'a> Session<'a> {
                 Err(Unproven::OutOfSync) => return Err(OutOfSync.into()),
             }
         }
+
         self.prober.handle_lock_replies(&std::mem::take(&mut self.pipeline.lock_replies));
         if std::mem::take(&mut self.pipeline.wants_probe) {
             self.prober.try_write_soon();
@@ -364,6 +380,7 @@ impl<'a> Session<'a> {
         if self.linger.is_some_and(|until| until <= now) {
             return Err(Ended::ClientGone);
         }
+
         match self.liveness.silence(since, timeouts, self.tick.deadline(), now) {
             Silence::Normal => {}
             Silence::Suspect => self.inbox.set_suspect(self.settings.clock.now()),
@@ -377,6 +394,7 @@ impl<'a> Session<'a> {
             self.pipeline.end_write();
             self.deliver_replies(cx)?;
         }
+
         self.prober.tick(now, self.pipeline.capabilities);
         self.inbox.report_vote(self.settings.clock.now());
         if let Some(monitor) = &mut self.monitor {
@@ -388,6 +406,7 @@ impl<'a> Session<'a> {
                 self.monitor.as_ref().is_some_and(Monitor::should_search),
             );
         }
+
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {
                 return Err(Elsewhere("the name leads to another address, or to none").into());
@@ -398,6 +417,7 @@ impl<'a> Session<'a> {
             Poll::Ready(Some(Change::Authenticated(address))) => self.link.address = *address,
             _ => {}
         }
+
         self.tick
             .as_mut()
             .reset(now + (timeouts.suspect_after() / 4).min(Duration::from_millis(250)));
@@ -428,6 +448,7 @@ impl<'a> Session<'a> {
             None => ended,
         };
         let reason = ended.reason();
+
         // Update admission first, so that no new call is assigned to this connection while its
         // calls are being failed.
         if ended.lets_calls_wait() {
@@ -435,6 +456,7 @@ impl<'a> Session<'a> {
         } else {
             self.inbox.close(reason.clone())
         }
+
         let negotiated = &self.link.negotiated;
         self.long_values.are_present |= self.link.unread.has_truncated();
         self.long_values.handle_end(

@@ -268,6 +268,7 @@ impl Store {
         }
         queue.polls_expire = millis(now.after(QUEUE_TTL));
         let was_in_use = queue.is_in_use();
+
         let renamed =
             request.earlier.is_some_and(|earlier| held == Some(StoredValue::Owner(earlier)));
         if renamed && request.yields {
@@ -288,6 +289,7 @@ impl Store {
             self.store_queue(key, queue);
             return Reply::QueueFull;
         };
+
         let mut unfinished = false;
         if held.is_none() {
             match self.reserve_for_first(key, &mut queue, request.hand_over, Some(member), now) {
@@ -306,6 +308,7 @@ impl Store {
                 Turn::Unfinished => unfinished = true,
             }
         }
+
         let position = Position {
             holder: self.holder(key, now),
             unfinished,
@@ -333,11 +336,13 @@ impl Store {
             if Some(next) == asking {
                 return Turn::Asking;
             }
+
             let live = queue.live(next.1, millis(now));
             if live.is_some_and(|poll| !poll.polls) && !self.may_publish {
                 queue.expires = millis(now.after(QUEUE_TTL));
                 return Turn::Settled;
             }
+
             queue.remove(next);
             let Some(poll) =
                 live.filter(|poll| poll.polls || self.subscribers.contains_key(&next.1))
@@ -345,6 +350,7 @@ impl Store {
                 queue.suspend(next.1, 1);
                 continue;
             };
+
             queue.last = Some(next);
             if !poll.polls {
                 self.wake_ups.push(WakeUp { client: next.1, owner: next.0, key: key.clone() });
@@ -411,6 +417,7 @@ impl Store {
         if key.ends_with(GATE_SUFFIX) {
             self.wake_readers(key, (owner, client), now);
         }
+
         let at = millis(now);
         let held = self.holder(key, now);
         let ours =
@@ -422,6 +429,7 @@ impl Store {
         if was_queued {
             queue.leave(client, 1);
         }
+
         match held {
             Some(Holder { value, .. }) if !ours => {
                 self.store_queue(key, queue);
@@ -435,11 +443,13 @@ impl Store {
             None if !waiting => return Reply::Absent,
             _ => {}
         }
+
         let released = if ours { Reply::Granted } else { Reply::Absent };
         if !waiting {
             self.entries.remove(key);
             return released;
         }
+
         queue.forget_last(Some(owner));
         self.entries.remove(key);
         self.reserve_for_first(key, &mut queue, hand_over, None, now);

@@ -242,12 +242,14 @@ impl Store {
             if needs_wake_up && !self.may_publish {
                 return None;
             }
+
             queue.remove(member);
             if last_poll.is_none() || (needs_wake_up && !self.subscribers.contains_key(&client)) {
                 queue.suspend(client, 1);
                 *budget -= 1;
                 continue;
             }
+
             if needs_wake_up {
                 self.wake_ups.push(WakeUp { client, owner, key: key.clone() });
             }

@@ -120,6 +120,7 @@ impl Findings {
         if let Some(time) = probe.time {
             self.node_table.note_time(self.node, time, probe.received);
         }
+
         // The probe's timestamps must match the clock that `memory` uses. If the client's clock was
         // corrected for a pause after they were taken, apply the probe first and the correction
         // second.
@@ -137,6 +138,7 @@ impl Findings {
                 );
             });
         }
+
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
         if self.is_successor(probe)
@@ -145,6 +147,7 @@ impl Findings {
             self.server_info.took_over = Some(probe.received);
             self.node_table.update_group(self.node, |group| group.first_confirmed = None);
         }
+
         self.update_server_info(probe);
         self.update_replicas(probe);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);

@@ -31,6 +31,7 @@ impl Findings {
         if probe.whole || self.is_another_run(probe) {
             self.server_info.run_id = info.run_id.clone();
         }
+
         let known = &mut self.server_info;
         if probe.whole {
             known.version = info.version();
@@ -42,6 +43,7 @@ impl Findings {
             known.role = None;
             known.replication = None;
         }
+
         known.uptime = info.uptime.map(|uptime| (uptime, probe.received)).or(known.uptime);
         known.role = info.role.or(known.role);
         known.replication = info.replication.clone().or(known.replication.take());
@@ -83,6 +85,7 @@ impl Findings {
             uptime: info.uptime,
             durable: info.is_durable(),
         };
+
         Reading {
             time: probe.time,
             replication: info.replication.as_ref().map(id),

@@ -40,12 +40,14 @@ fn vote_eligibility_survives_a_reconfiguration() {
         probe.time = Some((1_000_000 + seconds + ahead) * 1_000_000);
         probe
     };
+
     let ttl = crate::protocol::lock::Ttl::unchecked(std::time::Duration::from_secs(10));
     let delay = Some(RestartDelay::new(ttl, Default::default()));
     let clock = Clock::Tokio(tokio::time::Instant::now());
     let one = NodeId::new(0);
     let ahead = [probed("a", 0, 0), probed("a", 5, 60), probed("a", 6, 60)];
     let in_turn = [probed("a", 0, 0), probed("b", 1, 0), probed("a", 2, 0), probed("a", 6, 0)];
+
     for probes in [&ahead[..], &in_turn] {
         let (last, before) = probes.split_last().expect("probes");
         let earlier = NodeTable::new(Quorum::of(1).unwrap());
@@ -73,10 +75,12 @@ fn a_persistent_error_is_logged_once() {
         Findings::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone())
     };
     let mut nodes = [findings(0), findings(1), findings(2)];
+
     let probes = [probe("a", "master", "x"), probe("a", "master", "x"), probe("b", "slave", "y")];
     for _ in 0..3 {
         nodes.iter_mut().zip(&probes).for_each(|(node, probe)| node.handle_probe(probe));
     }
+
     // Two servers alternate behind one address.
     let ttl = crate::protocol::lock::Ttl::unchecked(std::time::Duration::from_secs(10));
     let delay = Some(RestartDelay::new(ttl, Default::default()));
@@ -91,6 +95,7 @@ fn a_persistent_error_is_logged_once() {
             .read(&redis::Value::SimpleString(format!("uptime_in_seconds:{}", 1_000 + second)));
         several.handle_probe(&Probe { sent: at, received: at, ..probe });
     }
+
     for what in [
         "two addresses lead to one server",
         "this node is a replica",

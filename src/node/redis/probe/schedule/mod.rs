@@ -116,6 +116,7 @@ impl<'a> Prober<'a> {
         // The handshake, or the previous connection, may have seen the node's clock jump, or a
         // replica.
         let probe = next_probe(findings, next, now);
+
         Self {
             settings,
             findings,
@@ -199,17 +200,20 @@ impl<'a> Prober<'a> {
     pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
         self.findings.handle_script_refusal(capabilities);
+
         // A wall-clock jump may mean that the client's clock was paused, for example in a suspended
         // VM. Probe the node's clock to find out.
         let clocks = (settings.clock.now(), settings.clock.wall_micros());
         if have_diverged(std::mem::replace(&mut self.clocks, clocks), clocks) {
             self.probe_soon();
         }
+
         self.probe_by(self.due.probe);
         self.mark_if_due(now);
         if self.job.is_some() {
             return;
         }
+
         if let Some(copy) = self.findings.copied_marker().filter(|_| self.due.marker <= now) {
             self.due.marker = now + MARKER_RETRY_INTERVAL;
             self.begin(|connection| async move {
@@ -256,6 +260,7 @@ impl<'a> Prober<'a> {
                     }
                     _ => {}
                 }
+
                 // The server is not ready or has gone. Keep the last known state; requests will
                 // surface the error.
                 self.findings.handle_failed_probe(&error, address);
@@ -263,6 +268,7 @@ impl<'a> Prober<'a> {
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
                 None
             });
+
             self.findings.log.flush_missing();
             if event.is_some() {
                 return event;
@@ -282,6 +288,7 @@ impl<'a> Prober<'a> {
                 if self.findings.must_leave_replica(self.settings.address.topology()) {
                     return Some(ProbeEvent::Reconnect(Elsewhere("the node is a replica")));
                 }
+
                 self.follow_up(&probe, now);
                 return self.findings.name().map(ProbeEvent::Named);
             }

@@ -35,6 +35,7 @@ async fn batches(
     let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut Fixture::new();
     let (mut link, server) = link().await;
     link.negotiated.capabilities = capabilities;
+
     let received = Arc::new(Mutex::new(Vec::new()));
     let log = received.clone();
     tokio::spawn(serve(server, move |command| {
@@ -47,6 +48,7 @@ async fn batches(
             ":1\r\n".to_owned()
         }
     }));
+
     let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
     for _ in 0..2 {
         for key in KEYS.map(|key| Key::new(key.as_bytes())) {

@@ -16,6 +16,7 @@ async fn eligibility_after(replicas: usize, pauses: &[Duration]) -> Vec<Eligibil
     fixture.history = History::new(&fixture.settings);
     let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut fixture;
     let (mut link, server) = link().await;
+
     let started = TokioInstant::now();
     let listed = (0..replicas)
         .map(|n| format!("slave{n}:ip=192.0.2.2,port={},state=online,offset=7,lag=0\r\n", n + 1));
@@ -38,9 +39,11 @@ async fn eligibility_after(replicas: usize, pauses: &[Duration]) -> Vec<Eligibil
         }
         _ => "+OK\r\n".into(),
     }));
+
     let mut confirming = Confirming::new(&link.connected.connection, settings, 1);
     let verdict = link.connected.io.run(confirming.run(settings, &settings.address)).await.unwrap();
     link.negotiated.confirmation = Some((confirming, verdict));
+
     let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
     set(node, mailbox).unwrap();
     let mut seen = Vec::new();

@@ -25,6 +25,7 @@ async fn commands_during(
 ) -> Vec<(Duration, String)> {
     let (mut link, server) = link().await;
     link.negotiated.tracked = tracked;
+
     let started = TokioInstant::now();
     let commands = Arc::new(Mutex::new(Vec::new()));
     let log = commands.clone();
@@ -38,6 +39,7 @@ async fn commands_during(
             _ => "*0\r\n".into(),
         }
     }));
+
     let Fixture { inbox, history, settings, shutdown, .. } = fixture;
     tokio::select! {
         _ = Session::new(inbox, link, history, settings).run(shutdown) => panic!("the connection was given up"),
@@ -123,6 +125,7 @@ async fn probe_a_full_server() -> (Fixture, u64) {
     fixture.settings.in_queue = true;
     let (link, server) = link().await;
     let link = Link { address: fixture.settings.address.clone(), ..link };
+
     let marks = Arc::new(AtomicU64::new(0));
     let counted = marks.clone();
     tokio::spawn(serve(server, move |command| {
@@ -141,6 +144,7 @@ async fn probe_a_full_server() -> (Fixture, u64) {
         };
         format!("{answer}\r\n")
     }));
+
     let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
     let session = Session::new(inbox, link, history, settings);
     tokio::select! {

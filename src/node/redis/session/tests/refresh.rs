@@ -19,6 +19,7 @@ async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
         // wait.
         let name = Endpoint::new("127.0.0.1", 6379).unwrap();
         let peer = Some(Peer { name, addresses, unanswered: None });
+
         let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
         let mut running = pin!(
             Session::new(
@@ -30,6 +31,7 @@ async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
             .run(shutdown)
         );
         let ended = tokio::time::timeout(10 * NAME_EVERY, &mut running).await.ok();
+
         let told = ended.map(|ended| match ended {
             Ended::Left(error) => error.contains("another address"),
             _ => false,
@@ -52,6 +54,7 @@ async fn changed_credentials_are_sent() {
             .await;
         }
     });
+
     let Fixture { inbox, history, settings, shutdown, .. } = &mut Fixture::new();
     let calls = AtomicU64::new(0);
     settings.connection.credentials_interval = Duration::from_millis(1);
@@ -59,6 +62,7 @@ async fn changed_credentials_are_sent() {
         let token = format!("token-{}", calls.fetch_add(1, Ordering::Relaxed) / 2);
         Box::pin(async { Ok(Credentials::new("app", token)) })
     })));
+
     let (link, server) = link().await;
     let (sender, logins) = futures::channel::mpsc::unbounded();
     tokio::spawn(serve(server, move |command| {

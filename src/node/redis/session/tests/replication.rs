@@ -14,6 +14,7 @@ async fn awaited(value: &str, replicas: usize, is_confirmed: bool) -> Reply {
     if !is_confirmed {
         settings.node_table.set_confirmation(settings.node, Default::default());
     }
+
     let listed = (0..replicas)
         .map(|n| format!("slave{n}:ip=192.0.2.2,port=1,state=online,offset=7,lag=0\n"));
     let info = bulk(&String::from_iter(listed));
@@ -28,6 +29,7 @@ async fn awaited(value: &str, replicas: usize, is_confirmed: bool) -> Reply {
     let (mut link, _server) = link().await;
     link.connected.connection = connection;
     inbox.open(NodeName::of(b"name"), false);
+
     let key = Key::new(*b"k");
     let request = Auxiliary::AwaitReplicas { value: value.as_bytes().into() };
     let call =
