@@ -229,6 +229,7 @@ impl ResumeRequest {
             // A lease that is being resumed has no other failures.
             _ => {}
         }
+
         driver.log_step("resumed");
         if self.keeps_metadata {
             driver.adopt_record().await;

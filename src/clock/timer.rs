@@ -124,6 +124,7 @@ impl Future for Sleep<'_> {
         if self.waker.as_ref().is_some_and(|registered| registered.will_wake(cx.waker())) {
             return Poll::Pending;
         }
+
         let waker = cx.waker().clone();
         self.waker = Some(waker.clone());
         let mut sleepers = timer.sleepers.lock();
@@ -136,6 +137,7 @@ impl Future for Sleep<'_> {
             sleepers.armed = Some(deadline);
             timer.alarm.set(deadline);
         }
+
         drop(sleepers);
         drop(earlier);
         Poll::Pending

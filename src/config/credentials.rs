@@ -66,11 +66,13 @@ impl CredentialsProvider {
             crate::task::spawn(
                 &runtime,
                 Box::pin(async move {
+                    // If nobody waits for the start any more, the call has fallen back or ended.
                     if start.send(()).is_ok() {
                         fetch.await;
                     }
                 }),
             );
+
             let fallback = fallback.clone();
             Box::pin(async move {
                 let has_started = tokio::time::timeout(BLOCKED_AFTER, started).await.is_ok();

@@ -228,6 +228,7 @@ impl Config {
                 return Err(InvalidRequest::ZeroTimeout { name });
             }
         }
+
         if let Some(limit) = self.max_in_flight.filter(|limit| !(1..=MAX_ATTEMPTS).contains(limit))
         {
             return Err(InvalidRequest::MaxInFlight { limit, maximum: MAX_ATTEMPTS });
@@ -244,6 +245,7 @@ impl Config {
                 maximum: MAX_METADATA,
             });
         }
+
         self.delay()?;
         let retention = self.fencing_retention;
         let least = self.max_ttl.unwrap_or(self.ttl);
@@ -266,10 +268,12 @@ impl Config {
         if !keeping.alive {
             return Ok(params);
         }
+
         let min_validity = self.min_validity(ttl, keeping.max_hold);
         if let Some(max_hold) = keeping.max_hold.filter(|max_hold| *max_hold <= min_validity) {
             return Err(InvalidRequest::MaxHoldTooShort { max_hold, min_validity });
         }
+
         // A renewal that times out must leave time for a second one.
         let left = ttl
             .saturating_sub(self.drift.allowance(params.ttl))
@@ -279,6 +283,7 @@ impl Config {
         if reply_timeout > most || most.is_zero() {
             return Err(InvalidRequest::NoRoomToExtend { reply_timeout, ttl, most });
         }
+
         Ok(Params {
             min_validity,
             timeouts: Timeouts { reply: reply_timeout, ..params.timeouts },
@@ -294,6 +299,7 @@ impl Config {
         if min_validity >= most {
             return Err(InvalidRequest::MinValidityTooLong { min_validity, ttl, most });
         }
+
         // A derived timeout adapts to a short TTL. A timeout that was set must fit.
         let left = most - min_validity;
         let Timeouts { reply, limit } = self.timeouts(ttl);
@@ -307,6 +313,7 @@ impl Config {
                 left,
             });
         }
+
         Ok(Params {
             quorum,
             ttl: checked,

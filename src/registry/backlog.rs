@@ -74,6 +74,7 @@ impl Backlog {
         let own_waker = leaving.and_then(|ticket| state.take_waker(ticket));
         let earlier_backlog = state.admission.backlog();
         let result = change(&mut state.admission);
+
         let mut admitted = SmallVec::<[Waker; 2]>::new();
         while let Some(ticket) = state.admission.poll_admitted() {
             admitted.extend(state.take_waker(ticket));
@@ -81,6 +82,7 @@ impl Backlog {
         let backlog = state.admission.backlog();
         let is_earlier = state.admission.poll_timeout().is_some_and(|due| state.arm(due));
         drop(state);
+
         if is_earlier {
             self.has_earlier_timeout.notify_one();
         }
@@ -106,6 +108,7 @@ impl Backlog {
         {
             return Poll::Ready(());
         }
+
         let earlier =
             state.sleepers.insert(ticket, Sleeper { waker: cx.waker().clone(), deadline });
         let mut is_earlier = false;
@@ -115,6 +118,7 @@ impl Backlog {
         }
         drop(state);
         drop(earlier);
+
         if is_earlier {
             self.has_earlier_timeout.notify_one();
         }

@@ -123,10 +123,12 @@ impl ListsInUse {
         let mut seen = self.seen.lock();
         let Some(place) = seen.get_mut(node.index()) else { return };
         place.name = name.map(|name| (name, now));
+
         // Not every probe reads the record.
         let Some(record) = record.map(Arc::new) else { return };
         place.reread = self.takes_locks.load(Ordering::Relaxed);
         let before = place.record.replace(record.clone());
+
         if self.quorum.is_joint() {
             let mine = self.mine(&seen, now);
             let in_use = seen
@@ -135,6 +137,7 @@ impl ListsInUse {
                 .any(|record| record.is_next_in_use(&mine));
             self.next_in_use.store(in_use, Ordering::Relaxed);
         }
+
         let Some(before) = before else { return };
         if self.warned.get().is_some() {
             return;

@@ -613,6 +613,7 @@ impl RawNode {
             node_table: crate::registry::NodeTable::new(quorum),
             lists_in_use: crate::registry::ListsInUse::new(quorum, Vec::new(), false),
         };
+
         let id = settings.node;
         let waiter_hints = Arc::default();
         let (node, inbox) = crate::node::node(
@@ -623,6 +624,7 @@ impl RawNode {
             waiter_hints,
             settings.node_table.clone(),
         );
+
         let shutdown = tokio_util::sync::CancellationToken::new();
         tokio::spawn(serve(inbox, settings, shutdown.clone()));
         // The sender is in the node, so waiting cannot fail.

@@ -174,6 +174,7 @@ fn not_connected(
         "to start before the nodes are ready, use `Redlock::builder()` with `build_lazy()`";
     let known =
         trouble.faults.iter().filter_map(|fault| Some((fault, describe_fault(*fault)?))).min();
+
     write!(f, "connected to {connected} of {nodes} nodes")?;
     match known {
         // Neither more time nor a lazy start would help.

@@ -112,6 +112,7 @@ fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<String> {
         .quorum
         .all()
         .filter(|node| table.last_eligibility(*node).objection(failed.round.started()).is_some());
+
     young.map(|node| table.server_info(node)).find_map(|server_info| {
         match (server_info.delayed_by?, server_info.active_eviction()) {
             _ if server_info.uptime.is_none() => Some(

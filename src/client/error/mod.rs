@@ -146,6 +146,7 @@ mod tests {
             sources.fold(error.to_string(), |text, source| format!("{text}: {source}"))
         };
         let trouble = || NodeTroubles::new("n1 10.0.0.1:6379: down".into());
+
         let within = std::time::Duration::from_secs(1);
         let connected = 0;
         let nodes = 1;
@@ -154,10 +155,13 @@ mod tests {
             BuildError::NotConnected { connected, nodes, needed, within, trouble: trouble() };
         let text = "connected to 0 of 1 nodes within 1s, need 1: n1 10.0.0.1:6379: down";
         assert_eq!((printed(&unbuilt), format!("{unbuilt:#}")), (text.into(), text.into()));
+
         let unchanged = ChangeError::Unusable(unbuilt);
         assert!(printed(&unchanged).ends_with(text), "{}", printed(&unchanged));
+
         let unvoted = ChangeError::NoVotes { waited: within, nodes: trouble() };
         assert_eq!(printed(&unvoted), format!("{unvoted:#}"));
+
         let invalid = InvalidRequest::EmptyKey;
         assert_eq!(
             printed(&AcquireError::from(invalid.clone())),

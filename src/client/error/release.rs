@@ -91,6 +91,7 @@ impl fmt::Display for ReleaseError {
                 )?;
             }
         }
+
         if let Some(hint) = self.report().hint() {
             write!(f, "; {hint}")?;
         }

@@ -58,12 +58,14 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
         .into_iter()
         .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
     let slots: Arc<[Key]> = slots.collect();
+
     let is_quorum = |replies: &[Reply], test: fn(&Reply) -> bool| {
         epoch.quorum.is_reached_by(nodes_where(replies, test))
     };
     let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
     let probe = Broadcast::send(epoch, epoch.quorum.all(), key, Auxiliary::Probe(slots.clone()));
     let probed = probe.until(is_probed).await;
+
     let mut taken = Vec::new();
     if is_probed(&probed) {
         let shows = |reply: &Reply, slot: usize| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true));
@@ -84,6 +86,7 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
     } else {
         return Err(no_quorum(epoch, key, &probed));
     }
+
     let inspect = async |slot: usize| (slot, inspection(epoch, &slots[slot]).await);
     let mut found = join_all(taken.into_iter().map(inspect)).await;
     found.retain(|(_, slot)| !slot.is_gone());
@@ -100,6 +103,7 @@ pub(crate) async fn inspection(epoch: &Epoch, key: &Key) -> Inspection {
     };
     let (mut replies, others) =
         join(inspect::inspect(epoch, key), inspect::inspect(epoch, &other_queue)).await;
+
     let is_writer_waiting = is_writer_waiting(epoch.quorum, &replies, &others);
     let has_queue =
         replies.iter().any(|reply| matches!(reply, Reply::Found(found) if found.waiting > 0));
@@ -108,6 +112,7 @@ pub(crate) async fn inspection(epoch: &Epoch, key: &Key) -> Inspection {
             lock.waiting = lock.waiting.saturating_add(other.waiting);
         }
     }
+
     let mut inspection = Inspection::new(key, replies.clone(), epoch);
     inspection.is_writer_waiting = is_writer_waiting;
     inspection.is_writer_unqueued = is_writer_waiting && !has_queue;

@@ -149,6 +149,7 @@ impl ListRequest {
         if epoch.is_shut_down() {
             return Err(ListError::Closed);
         }
+
         let started = epoch.clock.now();
         let results = Mutex::default();
         let ends =
@@ -165,6 +166,7 @@ impl ListRequest {
                 ListError::Forbidden { nodes }
             });
         }
+
         let ScanResults { locks: candidates, gates, truncated, .. } =
             std::mem::take(&mut *results.lock());
         // A writer may have the gate of a key that nobody holds.
@@ -172,6 +174,7 @@ impl ListRequest {
             .keys()
             .filter_map(|gate| key_of_auxiliary(gate, &epoch.config.prefix, GATE_SUFFIX));
         let mut unsettled: Vec<_> = gated.filter(|key| !candidates.contains_key(key)).collect();
+
         let mut locks = Vec::new();
         for (key, Candidate { mut replies, info }) in candidates {
             (epoch.quorum.all() - scanned)
@@ -192,13 +195,16 @@ impl ListRequest {
                 unsettled.push(key);
             }
         }
+
         for keys in unsettled.chunks(INSPECT_BATCH) {
             let inspected = join_all(keys.iter().map(|key| inspection(epoch, key).boxed())).await;
             locks.extend(inspected.into_iter().filter(|lock| !lock.is_gone()));
         }
+
         locks.sort_by(|a, b| a.key().cmp(b.key()));
         let truncated = truncated || locks.len() > self.limit;
         locks.truncate(self.limit);
+
         let unscanned = (scanned != epoch.quorum.all())
             .then(|| NodeTroubles::except(scanned, &ends, &epoch.nodes));
         let marked_keys_as_used = scanned
@@ -220,6 +226,7 @@ impl ListRequest {
         let only = [NodeId::new(node)].into_iter().collect();
         let mut cursor = 0;
         let mut count = MAX_STEP;
+
         loop {
             let request = Auxiliary::Scan { pattern: self.pattern.clone(), cursor, count };
             let reply =
@@ -233,6 +240,7 @@ impl ListRequest {
                         .for_each(|lock| results.add(lock, node, epoch.nodes.len(), self.limit));
                     results.examined += u64::from(count);
                     self.progress.iter().for_each(|progress| progress(results.examined));
+
                     if *next == 0 {
                         return reply;
                     }
@@ -259,6 +267,7 @@ impl ScanResults {
         if !is_gate && RESERVED_SUFFIXES.iter().any(|suffix| key.ends_with(suffix.as_bytes())) {
             return;
         }
+
         let map = if is_gate { &mut self.gates } else { &mut self.locks };
         let free = || Candidate {
             replies: vec![Reply::Found(Found { holder: None, waiting: 0 }); nodes],
@@ -269,6 +278,7 @@ impl ScanResults {
         if let (None, Some(record), Some(holder)) = (&candidate.info, record, &found.holder) {
             candidate.info = HolderInfo::decode(record, &holder.value);
         }
+
         if map.len() > limit {
             map.pop_last();
             self.truncated |= !is_gate;

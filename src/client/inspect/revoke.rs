@@ -89,6 +89,7 @@ impl Redlock {
         if epoch.is_shut_down() {
             return Err(RevokeError::Closed);
         }
+
         let failure = |replies: &[Reply]| {
             let key = key.clone();
             let nodes = NodeTroubles::of(replies, &epoch.nodes);
@@ -105,6 +106,7 @@ impl Redlock {
                 RevokeError::Unconfirmed { key, nodes }
             }
         };
+
         let mut replies = inspect_voters(epoch, &key).await;
         let target = match revocation::target(quorum, &replies, value) {
             Ok(target) => target,
@@ -115,6 +117,7 @@ impl Redlock {
             }
             Err(Obstacle::NoQuorum) => return Err(failure(&replies)),
         };
+
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 epoch.clock.pause(RETRY_PAUSE).await;

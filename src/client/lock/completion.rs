@@ -210,6 +210,7 @@ where
             slot.replace(Completion::Finished(result));
         }
     };
+
     crate::task::spawn(runtime, Box::pin(task.in_current_span())).map(move |joined| {
         let completion = slot.replace(Completion::Delivered);
         if let Err(Ok(panic)) = joined.map_err(JoinError::try_into_panic) {

@@ -262,6 +262,7 @@ impl LockGuard {
         if driver.release_postponed().is_some() {
             return Ok(());
         }
+
         driver.release();
         drop(gate);
         let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
@@ -269,6 +270,7 @@ impl LockGuard {
         if released == Released::Confirmed {
             return Ok(());
         }
+
         let follow_up = FollowUp::of(released, &driver.round());
         // Boxed, so that the usual release does not pay for their size.
         let released = match follow_up {
@@ -284,6 +286,7 @@ impl LockGuard {
             }
             Some(FollowUp::Repeat(_)) | None => released,
         };
+
         let report = Report::new(&driver.round(), &epoch.nodes).of_a_release();
         let report = report.with_failover(cause::lost_in_failover(&driver.round(), &epoch));
         Err(match released {
@@ -341,6 +344,7 @@ impl LockGuard {
         if self.epoch.is_shut_down() && self.lost_now().is_none() {
             return Err(ExtendError::Closed { key: self.key.clone(), remaining: self.remaining() });
         }
+
         let began = self.epoch.clock.now();
         let mut event = self.extension_round(ttl).await;
         let mut retries = Retries::default();
@@ -358,6 +362,7 @@ impl LockGuard {
                 Retry::No => break,
             }
         }
+
         let key = self.key.clone();
         match self.watched().view().extension_result(event, self.epoch.clock.now()) {
             Ok(()) => Ok(()),

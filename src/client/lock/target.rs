@@ -72,6 +72,7 @@ impl Target {
         if self.options.wait == Some(Wait::No) {
             epochs.first_connections().await;
         }
+
         let started = epochs.clock().now();
         let mut metered = metrics::Acquire::begin(self.options.metrics_kind, || started);
         loop {
@@ -83,6 +84,7 @@ impl Target {
                     return log.end(Err(invalid.into()));
                 }
             };
+
             let ttl = spec.params.ttl;
             let first_guarded = spec.target.first_guarded();
             let admission = backlog::enter(&running.epoch, &spec, started).await;
@@ -92,6 +94,7 @@ impl Target {
                 // ones.
                 continue;
             }
+
             let lease = leases.as_ref().map(|leases| leases[first_guarded].lease());
             metered.end(lease.map_err(AcquireError::label), || epochs.clock().now());
             return Ok(self.guards(log.end(leases)?, ttl, is_renewed, &running));
@@ -147,6 +150,7 @@ impl Target {
             driver.releases_in_background = self.options.releases_in_background;
             LockGuard::new(running, driver, is_renewed.then_some(ttl))
         };
+
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
         if let Some(driver) = gate {
@@ -175,6 +179,7 @@ impl Target {
             _ => &self.name,
         };
         let key = config.key(name)?;
+
         let (params, keeping) = options.params(config, epoch.quorum)?;
         if let Some(length) =
             self.metadata.as_deref().map(str::len).filter(|length| *length > MAX_METADATA)
@@ -188,6 +193,7 @@ impl Target {
                 return Err(InvalidRequest::MinHoldTooLong { min_hold: options.min_hold, maximum });
             }
         }
+
         let gate = || auxiliary_key(&key, &config.prefix, GATE_SUFFIX);
         let target = match &self.kind {
             Kind::Plain | Kind::Campaign | Kind::Job => request::Target::Lock(key),
@@ -205,6 +211,7 @@ impl Target {
             Kind::Read => request::Target::Read { gate: gate(), key },
             Kind::Write => request::Target::Write { gate: gate(), key },
         };
+
         let is_campaign = matches!(self.kind, Kind::Campaign);
         let default_wait = if is_campaign { Wait::Unlimited } else { config.wait() };
         let spec = Spec {

@@ -29,6 +29,7 @@ pub(crate) async fn watched<T>(
     let mut lost = pin!(any_lost(guard.locks(), Process::HasClientTasks));
     let clock = &guard.locks()[0].epoch().clock;
     let mut valid_until = Instant::default();
+
     poll_fn(|cx| {
         // Also check the clock: after a suspend, this task may be polled before any timer has
         // fired.
@@ -47,6 +48,7 @@ pub(crate) async fn watched<T>(
         if let Some(reason) = reason {
             return Poll::Ready(Err(lost_to(guard, reason, None)));
         }
+
         work.as_mut().poll(cx).map(|output| judge(guard, output))
     })
     .await

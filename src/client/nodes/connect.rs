@@ -112,6 +112,7 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
         let timeout = clock.sleep_until(clock.now().after(epoch.config.connect_timeout()));
         select(pin!(epoch.first_connections()), pin!(timeout)).await;
     }
+
     let first = lists.records();
     let until = clock.now().after(ENTRY_LIFETIME + GRACE_FOR_RECORDS);
     let mut is_told = epoch.config.allow_other_lists;
@@ -126,6 +127,7 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
             }
             Compatibility::Undecided => {}
         }
+
         if !std::mem::replace(&mut is_told, true) {
             Hazard::RecentOtherLists.report(
                 Details::default(),
@@ -136,6 +138,7 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
         epoch.node_table.request_probes();
         clock.pause(READ_RECORDS_EVERY).await;
     }
+
     if let Some(last) = lists.missed_migration(clock.now()) {
         Hazard::MissedNodeChange.report(
             Details { nodes: Some(&lists.given()), others: Some(&last), ..Details::default() },
@@ -159,6 +162,7 @@ fn not_connected(epoch: &Epoch, nodes: &Snapshot, within: Duration) -> BuildErro
             address,
         };
     }
+
     let mut troubles = Vec::new();
     let mut faults = Vec::new();
     if epoch.quorum.is_joint() {
@@ -178,6 +182,7 @@ fn not_connected(epoch: &Epoch, nodes: &Snapshot, within: Duration) -> BuildErro
         faults.push(trouble.fault());
         troubles.push(format!("n{} {}: {trouble}", index + 1, node.address()));
     }
+
     BuildError::NotConnected {
         connected: epoch.nodes.len() - faults.len(),
         nodes: epoch.nodes.len(),

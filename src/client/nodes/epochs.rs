@@ -103,6 +103,7 @@ impl RunningEpoch {
             pauses.next(&epoch.clock).await;
             idle = epoch.open_work.is_idle(until);
         }
+
         // Work that stops when it is told drops its guard now, and that release needs the
         // connections. So does one that a late wake-up causes. The wait is bounded, since other
         // work may go on until its validity ends.
@@ -119,6 +120,7 @@ impl RunningEpoch {
             idle = released => idle,
             () = epoch.clock.pause(LINGER) => epoch.open_work.is_idle(until),
         };
+
         epoch.shut_down();
         idle && !epoch.open_work.leaves_keys_to_expire(epoch.clock.now())
     }
@@ -229,6 +231,7 @@ impl Epochs {
         if self.has_earlier_locks(|running| !running.lists.has_a_list_of(lists))? {
             return Ok(false);
         }
+
         // On failure or cancellation the new epoch is dropped, which shuts it down.
         let next = RunningEpoch::start(&self.settings, lists.clone(), Some(&present));
         if let Err(error) = connected(&next.epoch, self.config().connect_timeout()).await {
@@ -238,6 +241,7 @@ impl Epochs {
             let has_ended = next.epoch.nodes.iter().any(Node::has_ended);
             return Err(if has_ended { ChangeError::RuntimeEnded } else { error.into() });
         }
+
         self.until_it_votes(&present, &next.epoch).await?;
         self.replace(next)?;
         Ok(true)
@@ -283,6 +287,7 @@ impl Epochs {
         // The probe interval also covers the few seconds for which a new group waits in addition.
         let longest = delay.saturating_add(PROBE_INTERVAL).saturating_add(config.connect_timeout());
         let until = clock.now().after(longest);
+
         let mut pauses = Pauses::new();
         loop {
             still_serves(&self.present())?;
@@ -295,6 +300,7 @@ impl Epochs {
             if enough && nodes.iter().all(|node| node.may_decide() || is_away(node)) {
                 return Ok(());
             }
+
             if clock.now() >= until {
                 let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
                 let nodes = NodeTroubles::new(nodes);

@@ -102,6 +102,7 @@ impl Lists {
         }
         refuse_duplicates(&present)?;
         refuse_duplicates(&next)?;
+
         let of_present = NodeSet::first(present.len());
         let mut addresses: Vec<Address> =
             present.into_iter().map(NodeAddress::into_address).collect();
@@ -116,11 +117,13 @@ impl Lists {
                 let next = address.name().to_string();
                 return Err(BuildError::OtherDatabase { present, next });
             }
+
             of_next.insert(NodeId::new(known.unwrap_or(addresses.len())));
             if known.is_none() {
                 addresses.push(address);
             }
         }
+
         let quorum = if of_next.is_empty() {
             Quorum::of_list(of_present)
         } else {
@@ -226,11 +229,13 @@ mod tests {
             assert_eq!(mine.has_a_list_of(theirs), expected, "{mine}, {theirs}");
             assert_eq!(theirs.has_a_list_of(mine), expected, "{theirs}, {mine}");
         }
+
         let again = lists(&["redis://B", "redis://user:secret@a:6379"], &[]).unwrap();
         assert!(again.has_a_list_of(&old) && old.has_a_list_of(&again));
         assert!(!again.is_same_as(&old) && old.is_same_as(&lists(&one, &one).unwrap()));
         let renewed = lists(&["redis://user:new@a", "redis://b"], &[]).unwrap();
         assert!(!renewed.is_same_as(&old), "another password needs other connections");
+
         let [short, of_both, of_new] = [&old, &both, &new].map(|lists| lists.short_names(b""));
         assert_eq!(of_both, format!("{short}+{of_new}"));
         let prefixed = both.short_names(b"app:");
@@ -239,6 +244,7 @@ mod tests {
         );
         assert_eq!((again.short_names(b""), short.len()), (short, 8));
         assert_eq!(both.to_string(), "a:6379 b:6379 and next b:6379 c:6379");
+
         let more = lists(&["redis://a", "redis://b", "redis://c"], &[]).unwrap();
         assert!(
             !more.has_a_list_of(&old) && !old.has_a_list_of(&more),

@@ -67,12 +67,14 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
     let others = names[1..].iter().map(|name| split_database(name).0.trim_start_matches("tls://"));
     let others: Vec<_> = others.map(|seed| format!("addr={seed}")).collect();
     let query = if others.is_empty() { String::new() } else { format!("?{}", others.join("&")) };
+
     let groups = epoch.node_table.group({ nodes }.next()?).monitored?;
     let (group, choices) = match groups.as_slice() {
         [group] => (&**group, String::new()),
         [] => ("NAME", String::new()),
         groups => ("NAME", format!(", where NAME is one of {}", groups.join(", "))),
     };
+
     let are = if nodes.len() == 1 { "is a Sentinel" } else { "are Sentinels" };
     Some(format!(
         "{} {are} and cannot store locks. Use the one address \

@@ -19,6 +19,7 @@ pub(super) fn warn_if_uneven(nodes: &[ConnectionInfo]) {
     if differences.is_empty() {
         return;
     }
+
     let scheme = if nodes.iter().any(has_tls) { "rediss" } else { "redis" };
     let user = if nodes.iter().any(|node| node.redis_settings().username().is_some()) {
         "USER"
@@ -28,6 +29,7 @@ pub(super) fn warn_if_uneven(nodes: &[ConnectionInfo]) {
     let login =
         if nodes.iter().any(has_password) { format!("{user}:PASSWORD@") } else { String::new() };
     let database = if nodes.iter().any(has_database) { "/DATABASE" } else { "" };
+
     tracing::warn!(
         differences = %differences.join("; "),
         "the addresses of a list do not share their settings: write each in full, as in \

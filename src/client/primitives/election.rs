@@ -108,6 +108,7 @@ impl Election {
             if epoch.closes() || epoch.is_shut_down() {
                 return Err(LeaderError::Closed);
             }
+
             let replies = match admitted(&epoch, 1, || inspect_voters(&epoch, &key)).await {
                 Ok(replies) => replies,
                 Err(unasked) => {
@@ -117,6 +118,7 @@ impl Election {
                     });
                 }
             };
+
             let error = match Occupancy::of(epoch.quorum, &replies) {
                 Occupancy::Unknown => {
                     LeaderError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &epoch.nodes) }
@@ -131,6 +133,7 @@ impl Election {
                 }
                 Occupancy::Vacant | Occupancy::Held(_) => return Ok(None),
             };
+
             if reads.next().is_none() {
                 return Err(error);
             }
@@ -158,6 +161,7 @@ impl Election {
                             .await
                     }
                 }
+
                 let seen = election.leader().await;
                 let term = if let Ok(Some(leader)) = &seen { leader.term } else { highest };
                 let is_same = |last: &Observation| {

@@ -151,6 +151,7 @@ impl Inspection {
             Some(value) => may_be_owner(value),
             None => told.iter().filter_map(value_in).all(may_be_owner),
         };
+
         let on_node = |told| match told {
             Reply::Found(Found { holder, waiting }) => Ok(NodeState {
                 remaining: holder.as_ref().and_then(|holder| holder.remaining),
@@ -167,6 +168,7 @@ impl Inspection {
             address: node.address().clone(),
             state: on_node(told),
         });
+
         Self {
             key: key.clone(),
             quorum,
@@ -299,6 +301,7 @@ impl fmt::Display for Inspection {
         let is_complete = self.nodes.iter().all(|node| node.state.is_ok());
         let scope = if is_complete { "" } else { " on the nodes that replied" };
         writeln!(f, "lock \"{}\": {state}, {} waiting{scope}", self.key, self.waiting())?;
+
         for (index, NodeInspection { address, state }) in self.nodes.iter().enumerate() {
             write!(f, "n{} {address}: ", index + 1)?;
             match state {
@@ -631,6 +634,7 @@ impl fmt::Display for Report {
         for (kind, count) in kinds.into_iter().filter(|(_, count)| *count > 0) {
             write!(f, ", {count} {kind}")?;
         }
+
         write!(f, " of {} nodes, {} needed (", self.nodes.len(), self.quorum)?;
         for (index, node) in self.nodes.iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };
@@ -638,12 +642,14 @@ impl fmt::Display for Report {
             node.tell(f, self.done)?;
         }
         f.write_str(")")?;
+
         // The holders and TTLs that they name may be long gone.
         if let Some(age) = self.nodes.iter().find_map(|node| node.round_age)
             && self.count(|outcome| *outcome != Outcome::Pending) > 1
         {
             write!(f, ". The other replies are {age:.1?} old")?;
         }
+
         // Advice for developers. A service may show the error's own text to its callers, and error
         // libraries do not pass `#` on, but they do print this source.
         if self.is_too_young {
@@ -712,6 +718,7 @@ mod tests {
         let b = held(Some("b"));
         let unnamed = held(None);
         let pending = Outcome::Pending;
+
         for (outcomes, split) in [
             ([&granted, &granted, &a, &a, &b], true),
             ([&granted, &a, &a, &a, &granted], false),

@@ -259,6 +259,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         time.zip(marker_date).map(|(time, date)| Duration::from_micros(time.saturating_sub(date)));
     let state = node.state().borrow().clone();
     let group = epoch.node_table.group(id);
+
     NodeStatus {
         address: node.address().clone(),
         health: match &state {

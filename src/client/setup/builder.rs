@@ -651,12 +651,14 @@ mod tests {
             "| `max_hold` | No limit |".to_owned(),
             format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
         ];
+
         assert_eq!(Config::default().keeping, KeepAlive { alive: false, max_hold: None });
         assert_eq!(
             (renewal::INTERVAL_DIVISOR, renewal::JITTER_DIVISOR),
             (3, 3),
             "a third, or up to a third earlier"
         );
+
         let table = include_str!("../../../docs/defaults.md");
         let without_description = |line: &str| match line.split(" | ").collect::<Vec<_>>()[..] {
             [setting, _, default] => format!("{setting} | {default}"),

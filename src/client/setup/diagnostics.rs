@@ -93,6 +93,7 @@ impl RedlockBuilder {
         if let Some(password) = info.redis_settings().password() {
             address = address.with_credentials(None, password);
         }
+
         let asker = Asker {
             address: &address,
             options: &self.config.connection,
@@ -101,6 +102,7 @@ impl RedlockBuilder {
         };
         let mut seeds = ask_all(asker).await;
         let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
+
         let primaries: Vec<_> =
             seeds.iter().filter_map(|seed| Some(&seed.reply()?.primary)).collect();
         let reports = seeds.iter().filter_map(|seed| {

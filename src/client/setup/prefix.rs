@@ -112,6 +112,7 @@ mod tests {
                 &["${APP}:", "$APP:", "a:$(APP):", "%APP%:", "{{ .Values.app }}:", "{${APP}}:"],
             ),
         ];
+
         for (expected, prefixes) in cases {
             for prefix in prefixes {
                 assert_eq!(StrayText::in_prefix(prefix), expected, "{prefix:?}");

@@ -128,6 +128,7 @@ impl Settings {
             (self.reply_timeout, RedlockBuilder::reply_timeout),
             (self.fencing_retention, RedlockBuilder::fencing_retention),
         ];
+
         let mut builder = RedlockBuilder::new()
             .nodes(&self.nodes)
             .next_nodes(&self.next_nodes)
@@ -137,6 +138,7 @@ impl Settings {
                 builder = set(builder, *duration);
             }
         }
+
         #[cfg(feature = "tls-isolated-no-provider")]
         {
             builder = self.with_tls_files(builder);
@@ -153,6 +155,7 @@ impl Settings {
         if let Some(attempts) = self.max_in_flight {
             builder = builder.max_in_flight(attempts);
         }
+
         if self.without_restart_delay {
             builder = builder.without_restart_delay();
         }
@@ -162,6 +165,7 @@ impl Settings {
         if self.keep_alive {
             builder = builder.keep_alive();
         }
+
         if self.lazy { builder.connect_in_background() } else { builder }
     }
 

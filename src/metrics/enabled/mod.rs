@@ -152,6 +152,7 @@ pub(crate) fn answered(node: &Arc<str>, operation: &'static str, reply: &Reply) 
         Reply::NotSent(_) => "not_sent",
         Reply::Unknown(_) => "unknown",
     };
+
     let operation = if operation == "hand over" { "hand_over" } else { operation };
     Series::of_node("redquorum_node_answers_total", node)
         .label("operation", operation)
@@ -246,6 +247,7 @@ impl Hold {
         if let Some(validity) = lease.validity() {
             self.told = Some((validity.until().before(early), validity.until() >= lease.limit()));
         }
+
         match (self.began, self.ended, lease.validity(), lease.end()) {
             (None, _, Some(_), _) => {
                 let now = now();
@@ -259,6 +261,7 @@ impl Hold {
                 self.ended = Some(now);
                 Series::of_kind("redquorum_locks_held", self.kind).add(-1.0);
                 Series::of_kind("redquorum_hold_seconds", self.kind).record(now.since(began));
+
                 let lost = match end {
                     End::Lost => "forgotten",
                     End::Expired => "expired",
@@ -287,6 +290,7 @@ impl Hold {
                 .label("outcome", outcome)
                 .count(1);
         };
+
         match event {
             Event::Extended(_) => extended("extended"),
             Event::NotExtended(NotExtended::Unconfirmed) => extended("unconfirmed"),

@@ -81,6 +81,7 @@ impl NodeTable {
         if cell.is_alternating.load(Ordering::Acquire) {
             return Eligibility::Several;
         }
+
         match cell.same_as.load(Ordering::Acquire) {
             NO_DUPLICATE
                 if cell.checked_invalidations.load(Ordering::Acquire)

@@ -114,12 +114,14 @@ impl NodeTable {
             record.marker_as_replica = server_info.marker.as_deref().map(Id::of);
         }
         record.server_info = server_info;
+
         let identities: Vec<_> = records.iter().map(|record| record.identity()).collect();
         for (index, entry) in self.entries.iter().enumerate() {
             let found = double(&identities, index);
             let (Some(found), true) = (found, entry.eligibility.set_double(found)) else {
                 continue;
             };
+
             let node = NodeId::new(index);
             let other = NodeId::new(found.other());
             match found {

@@ -90,12 +90,14 @@ async fn keep_time(backlog: &Backlog, node_table: &NodeTable, clock: &Clock) {
             () = clock.sleep_until(due) => tokio::task::yield_now().await,
             () = backlog.notified() => continue,
         }
+
         let now = clock.now();
         backlog.pass_deadlines(now);
         let overload = backlog.change(None, |admission| {
             admission.handle_timeout(now);
             admission.is_overloaded(now).then(|| (admission.backlog(), admission.limit()))
         });
+
         if let Some((waiting, limit)) = overload
             && now >= next_warning
         {

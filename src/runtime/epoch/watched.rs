@@ -88,6 +88,7 @@ impl Watched {
                     HolderView::Over(lost) => return lost,
                     HolderView::Until(validity, _) => validity.until(),
                 };
+
                 tokio::select! {
                     biased;
                     () = changed => {}

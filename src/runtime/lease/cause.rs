@@ -34,6 +34,7 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
     let unconfirmed =
         group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
     let quoted = unconfirmed.as_ref().and_then(Kind::of_message);
+
     let is_delayed = epoch.node_table.last_eligibility(node).objection(epoch.clock.now()).is_some();
     let server = epoch.node_table.server_info(node);
     let uptime =
@@ -46,6 +47,7 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         .is_some_and(|(at, delay)| epoch.clock.now().since(at) < delay.min_age());
     // Clients replace the marker after a failover, so it is then no evidence of a flush.
     let evidence = server.delayed_by.filter(|_| is_delayed && !(group.is_group && has_failed_over));
+
     let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
         (Kind::CannotWrite(fault) | Kind::Unusable(fault) | Kind::Unconnected(fault), ..) => {
             describe_fault(fault).unwrap_or("has failed")

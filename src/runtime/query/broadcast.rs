@@ -109,6 +109,7 @@ impl<'a> Broadcast<'a> {
                 answers = poll_fn(|cx| self.mailbox.poll_replies(cx, None)) => answers,
                 () = clock.sleep_until(started.after(self.timeouts.of_round(quorum_replied))) => break,
             };
+
             for answer in answers {
                 self.pending.remove(answer.node);
                 self.replies[answer.node.index()] = if self.voters_only {
@@ -117,6 +118,7 @@ impl<'a> Broadcast<'a> {
                     answer.reply
                 };
             }
+
             let quorum = self.epoch.quorum;
             let replied =
                 quorum.all().filter(|node| self.replies[node.index()].is_an_answer()).collect();

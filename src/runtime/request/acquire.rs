@@ -32,6 +32,7 @@ pub(crate) fn acquire(
         // Without a connected node a request fails immediately. Yield, so that a retry loop cannot
         // starve the tasks that reconnect.
         consume_budget().await;
+
         let mut comes_from_places = false;
         loop {
             running.host.check()?;
@@ -41,6 +42,7 @@ pub(crate) fn acquire(
                 continue;
             }
             comes_from_places = false;
+
             let Running { request, host } = &mut *running;
             match request.poll_outcome() {
                 Some(Outcome::Acquired) => return Ok(host.take_leases()),
@@ -49,6 +51,7 @@ pub(crate) fn acquire(
                 }
                 None => {}
             }
+
             let timer = running.prepare_to_wait(metadata);
             let Running { request, host } = &mut *running;
             tokio::select! {

@@ -184,6 +184,7 @@ impl RequestHost {
                 progress = Poll::Ready(());
             }
         }
+
         for index in 0..self.leases.len() {
             let Some(Some(running)) = self.leases.get_mut(index) else { continue };
             let Poll::Ready(event) = running.driver.poll(cx) else { continue };
@@ -197,11 +198,13 @@ impl RequestHost {
             request.handle_lease(index, event, self);
             progress = Poll::Ready(());
         }
+
         if let Some(Poll::Ready(replies)) = self.query.as_mut().map(|query| query.poll_unpin(cx)) {
             self.query = None;
             request.handle_query(&replies, self);
             progress = Poll::Ready(());
         }
+
         if let Some(Poll::Ready(news)) =
             self.waiting.as_ref().map(|waiting| waiting.mailbox.poll_news(cx))
         {
@@ -241,10 +244,12 @@ impl RequestHost {
         if let Some(holder) = &position.holder {
             epoch.check_holder_value(key, &holder.value);
         }
+
         if position.entered {
             tracing::debug!(%key, ahead = position.before, "queued");
             metrics::queue_position(position.before.saturating_add(1));
         }
+
         let is_own =
             || position.holder.as_ref().is_some_and(|holder| epoch.open_work.holds(&holder.value));
         let Some(waiting) = &mut self.waiting else { return };

@@ -128,6 +128,7 @@ impl SharedPlaces {
             let mut place =
                 poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait)))
                     .await;
+
             // Read first, so that a wait which is over by this time has had its restart delay
             // added.
             let now = epoch.clock.now();
@@ -144,6 +145,7 @@ impl SharedPlaces {
                 newest.recheck_grant(epoch);
                 return newest;
             }
+
             let timer = if place.step(is_due) {
                 Some(place.running.prepare_to_wait(metadata))
             } else {
@@ -158,6 +160,7 @@ impl SharedPlaces {
                 }
                 return running;
             };
+
             // The caller may move to a dormant place without being woken, so its timer must cover
             // its own wait.
             let timer = timer.at_most(wait_end);
@@ -240,6 +243,7 @@ impl Caller<'_> {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         };
+
         if std::mem::replace(&mut pair.place.caller, self.id) != self.id {
             adopt(&mut running);
         }
@@ -334,6 +338,7 @@ impl Caller<'_> {
         let mut state = self.group.state.lock();
         let removed = remove(&mut state.places)?;
         state.active.remove(&removed.id);
+
         let mut changed = Vec::new();
         if let Some(shifted) = removed.shifted {
             changed.extend(state.active.range(shifted));
@@ -346,6 +351,7 @@ impl Caller<'_> {
             changed.into_iter().filter_map(|place| state.notify(place)).collect();
         let is_empty = state.places.is_empty();
         drop(state);
+
         if is_empty {
             let mut groups = self.places.groups.lock();
             let is_current =

@@ -40,6 +40,7 @@ pub(crate) async fn run(
         if must_check {
             renewer.check_all(clock.now());
         }
+
         let changes = watched.iter_mut().map(|(state, watch)| {
             Box::pin(async {
                 // The sender is in `nodes`, so waiting cannot fail.

@@ -46,8 +46,10 @@ pub(crate) async fn run(
             () = node_table.stall_noted() => {}
             () = clock.doze_until(review.unwrap_or_default()), if review.is_some() => {}
         }
+
         let usable = node_table.quorum().all().filter(|node| nodes[node.index()].is_usable());
         review = node_table.judge_stalls(usable.collect(), clock.now());
+
         for (index, report) in reported.iter_mut().enumerate() {
             let node = NodeId::new(index);
             let address = nodes[index].address();

@@ -35,6 +35,7 @@ pub(crate) async fn run(
     let balance = Published(balance);
     let mut queue = CleanupQueue::default();
     let mailbox = Mailbox::new();
+
     loop {
         // Drain all input first, so that one pass over the cleanup queue covers it.
         while let Ok(notice) = notices.try_recv() {
@@ -46,6 +47,7 @@ pub(crate) async fn run(
             let reply = queue.weighed(id, answer.reply, answer.eligibility);
             queue.handle_reply(id, answer.connection, &reply, clock.now());
         }
+
         settle(&mut queue, &nodes, &mailbox, clock.now());
         publish(&balance, &queue);
         // Mark the notices as arrived only after publishing, so that a cleanup is always counted in
@@ -67,6 +69,7 @@ pub(crate) async fn run(
             () = clock.sleep_until(wake), if wake != Instant::FAR_FUTURE => {}
         }
     }
+
     // The connections still wait for their last replies. A release that gets none becomes a
     // cleanup.
     while !nodes.iter().all(Node::is_idle) {
@@ -113,6 +116,7 @@ fn settle(queue: &mut CleanupQueue, nodes: &[Node], mailbox: &Arc<Mailbox>, now:
             queue.handle_congestion(NodeId::new(index));
         }
     }
+
     while let Some(settlement) = queue.poll_send(now) {
         let Some(node) = nodes.get(settlement.node.index()) else { continue };
         let request = Outgoing {

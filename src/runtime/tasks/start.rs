@@ -94,6 +94,7 @@ pub(crate) fn start(
     let shutdown = CancellationToken::new();
     let mut tasks =
         Tasks { closing: closing.clone(), shutdown: shutdown.clone(), futures: Vec::new() };
+
     let (cleanups, from_nodes) = CleanupChannel::channel();
     let waiter_hints = Arc::new(WaiterHints::default());
     let random = Random::for_nodes(&nodes);
@@ -103,6 +104,7 @@ pub(crate) fn start(
     let quorum = node_table.quorum();
     let addresses = nodes.iter().map(Address::name).collect();
     let lists_in_use = ListsInUse::new(quorum, addresses, !config.allow_other_lists);
+
     let mut handles = Vec::with_capacity(nodes.len());
     for (index, address) in nodes.into_iter().enumerate() {
         let id = NodeId::new(index);
@@ -115,6 +117,7 @@ pub(crate) fn start(
             node_table.clone(),
         );
         handles.push(handle);
+
         let clock = clock.clone();
         let shutdown = shutdown.clone();
         let timeouts = config.timeouts(config.ttl);
@@ -148,6 +151,7 @@ pub(crate) fn start(
         }
     }
     let nodes: Arc<[Node]> = handles.into();
+
     let (balance, balance_seen) = watch::channel(CleanupCounts::default());
     let janitor_task = janitor::run(
         nodes.clone(),
@@ -162,10 +166,12 @@ pub(crate) fn start(
     let janitor_task =
         janitor::report_leftovers(janitor_task, quorum, closing.clone(), leftovers.clone());
     tasks.add(janitor_task);
+
     let stop_waiting = closing.child_token();
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     tasks.add(waiter_timers::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
+
     let backlog = Arc::new(Backlog::new(config.max_in_flight));
     tasks.add(backlog::run(
         backlog.clone(),
@@ -180,6 +186,7 @@ pub(crate) fn start(
         clock.clone(),
         stop_waiting.clone(),
     ));
+
     let (renewer, orders) = Renewer::channel(clock.clone());
     tasks.add(renewal::task::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching = data_loss::run(
@@ -190,12 +197,14 @@ pub(crate) fn start(
         shutdown.clone(),
     );
     tasks.add(watching);
+
     tasks.add(erratic_nodes::run(
         nodes.clone(),
         node_table.clone(),
         clock.clone(),
         stop_waiting.clone(),
     ));
+
     let open_work = OpenWork {
         leases: AtomicUsize::new(0),
         held,
@@ -233,6 +242,7 @@ pub(crate) fn start(
         executor: settings.executor.clone(),
     };
     let epoch = Arc::new(epoch);
+
     settings.executor.register(LastReleases::of(&epoch));
     settings.executor.spawn_all(tasks.futures);
     (epoch, renewer)

@@ -58,10 +58,12 @@ impl AcquireError {
                 })
                 .and_then(NonZeroU16::new);
         }
+
         // Any keys are then those of other requests, which must fail too.
         if let Some(cause) = hint::misrouted(epoch) {
             return Self::NoQuorum { key, report: report.with_hint(Some(cause)) };
         }
+
         report.is_too_young = matches!(failed.failure, Failure::TooYoung { .. });
         let report = report.with_hint(hint::of(failed, params, epoch));
         match failed.failure {

@@ -129,6 +129,7 @@ impl fmt::Display for AcquireError {
                 write!(f, "the operating system gave no random bytes: {why}")?
             }
         }
+
         if let Some(hint) =
             self.report().and_then(Report::hint).filter(|_| !matches!(self, Self::TimedOut { .. }))
         {

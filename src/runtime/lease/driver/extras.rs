@@ -39,12 +39,14 @@ impl Driver {
     pub(super) fn postpone_release(&mut self) {
         let Some(until) = self.release_postponed() else { return };
         let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };
+
         let lease = self.lease.clone();
         let owner = lease.owner();
         self.epoch.open_work.minimum_holds.lock().insert(owner, until);
         self.mutate(|lease, _| lease.transfer());
         let mailbox = self.mailbox.take();
         let hold = std::mem::take(&mut self.hold);
+
         let epoch = Arc::downgrade(&self.epoch);
         let clock = self.epoch.clock.clone();
         let shutdown = self.epoch.shutdown.clone();
@@ -55,6 +57,7 @@ impl Driver {
                     return;
                 }
                 let Some(epoch) = epoch.upgrade() else { return };
+                // Dropping a driver releases its lease.
                 let mut driver = Self::new(lease, hold, epoch.clone());
                 driver.mailbox = mailbox;
                 drop(driver);

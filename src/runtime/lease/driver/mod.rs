@@ -254,6 +254,7 @@ impl Driver {
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.lease.poll_event()?;
         self.hold.happened(event, || self.epoch.clock.now());
+
         match event {
             Event::Held(_) => self.granted_at = self.epoch.clock.now(),
             Event::Extended(_) => {
@@ -287,6 +288,7 @@ impl Driver {
             Event::Failed(_) if self.lease.end().is_some() => self.listening = None,
             _ => {}
         }
+
         if matches!(event, Event::NotExtended(NotExtended::Lost | NotExtended::Expired)) {
             self.log_loss();
         }
@@ -375,6 +377,7 @@ impl Driver {
         {
             mailbox.end();
         }
+
         // Read the clock once for all calls. The send time of the later calls is then slightly
         // early, by far less than a cleanup's margin.
         let mut now = None;
@@ -390,6 +393,7 @@ impl Driver {
                     || Box::new(self.epoch.wakeups.listen(*owner, key.clone(), Mailbox::new()));
                 self.listening.get_or_insert_with(listen);
             }
+
             let cleanup = send.cleanup.map(Box::new);
             let overwrite_ttl = Some(self.lease.overwrite_ttl());
             let traffic = Traffic::of_lease(&self.lease, &operation);
@@ -417,6 +421,7 @@ impl Drop for Driver {
         {
             self.report_unreleased();
         }
+
         let loss = self.take_loss();
         let was_held = self.lease.validity().is_some();
         self.abandon();
@@ -424,12 +429,14 @@ impl Drop for Driver {
             let now = self.epoch.clock.now();
             self.epoch.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
         }
+
         // Only now may `close` stop waiting for the lease, as its releases have been handed to the
         // nodes.
         if self.is_registered {
             self.epoch.open_work.held.lock().remove(&self.lease.owner());
         }
         self.counted = None;
+
         if let Some(loss) = loss {
             self.log_late_loss(loss);
         }

@@ -27,6 +27,7 @@ impl Driver {
         let deadline = healing.writes_due(timeout);
         self.lease.stop_healing();
         self.withdraw_name().await;
+
         let nodes = self.lease.queue_entries();
         if !nodes.is_empty() {
             let request =
@@ -39,6 +40,7 @@ impl Driver {
                 () = epoch.clock.sleep_until(epoch.clock.now().after(timeout.saturating_mul(2))) => {}
             }
         }
+
         let mailbox = self.mailbox();
         self.take_answers();
         while !self.lease.is_answered() {
@@ -58,6 +60,7 @@ impl Driver {
             self.take_answers();
             // For the metrics, the log and the holder record.
             self.poll_event();
+
             now = now.max(epoch.clock.now());
             let connections = connections(&epoch);
             let timeout = epoch.timeouts().reply;
@@ -66,6 +69,7 @@ impl Driver {
             else {
                 return healing;
             };
+
             tokio::select! {
                 biased;
                 () = poll_fn(|cx| self.poll_replies(cx)) => {}

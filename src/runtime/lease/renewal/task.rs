@@ -57,6 +57,7 @@ async fn work(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: Cancel
         result_senders: HashMap::new(),
         closed: false,
     };
+
     loop {
         // Process orders and replies first, so that neither a released lease nor a just-confirmed
         // one is extended.
@@ -69,10 +70,12 @@ async fn work(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: Cancel
             work.process(id);
             taken += 1;
         }
+
         if work.pass() || taken >= MAX_INPUTS_PER_PASS {
             tokio::task::yield_now().await;
             continue;
         }
+
         let wake = work.next_timeout();
         tokio::select! {
             biased;
@@ -156,6 +159,7 @@ impl Work {
         if self.closed || !matches!(order, Order::Reschedule | Order::Release { .. }) {
             self.adopt_fresh_leases();
         }
+
         match order {
             Order::Reschedule => {}
             Order::Extend { id, ttl, result_sender } => {
@@ -235,6 +239,7 @@ impl Work {
         if self.adoption_due() <= now {
             self.adopt_fresh_leases();
         }
+
         while let Some((_, id)) = self.in_flight.first().copied().filter(|(at, _)| *at <= now) {
             self.reschedule(id, Due::Nothing);
             if let Some(entry) = self.leases.get(&id)
@@ -246,6 +251,7 @@ impl Work {
             }
             self.process(id);
         }
+
         // Leases that are nearly due may join a batch, but only one that is due starts it.
         if self.due.first().is_none_or(|(at, _)| *at > now) {
             return false;
@@ -258,6 +264,7 @@ impl Work {
             .min(MAX_EXTENSIONS_PER_PASS);
         let batch: Vec<LeaseId> =
             self.due.iter().take_while(may_start).take(room).map(|(_, id)| *id).collect();
+
         let cork = Cork::new(&self.nodes);
         for id in &batch {
             if let Some(entry) = self.leases.get_mut(id)
@@ -271,6 +278,7 @@ impl Work {
             }
         }
         drop(cork);
+
         batch.iter().for_each(|id| self.process(*id));
         batch.len() == MAX_EXTENSIONS_PER_PASS
     }
@@ -282,6 +290,7 @@ impl Work {
         else {
             return;
         };
+
         let waits_for = slot.driver.lock().as_mut().map_or(Due::Nothing, |driver| {
             let _entered = span.clone().entered();
             let waker = Waker::from(Arc::new(ReplyWaker(id, self.replied.clone())));
@@ -291,6 +300,7 @@ impl Work {
                 // No event will follow, so drop the channel on which a guard may be waiting.
                 self.result_senders.remove(&id);
             }
+
             if let Some(event) = driver.poll_event() {
                 if event == Event::NotExtended(NotExtended::Unconfirmed) {
                     tracing::debug!(key = %driver.lease().key(), "extension not confirmed, trying again");
@@ -304,6 +314,7 @@ impl Work {
                     schedule.hasten(driver.lease(), leases, driver.jitter());
                 }
             }
+
             // Late replies can end a lease without an event.
             if driver.lease().end().is_some() {
                 driver.log_loss();
