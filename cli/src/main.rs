@@ -58,10 +58,12 @@ fn parse_and_run() -> u8 {
     {
         return code;
     }
+
     let cli = match usage::parse_args() {
         Ok(cli) => cli,
         Err(code) => return code,
     };
+
     let global = &cli.global;
     let verbosity = match (&cli.command, global.verbose) {
         (Command::Run(run), _) if run.quiet => Verbosity::Quiet,
@@ -75,6 +77,7 @@ fn parse_and_run() -> u8 {
         cli.command.shown_warnings(),
         cli.command.takes_locks(),
     );
+
     if let Some(key) =
         cli.command.key().filter(|key| key.ends_with('\r') || key.starts_with('\u{feff}'))
     {
@@ -84,6 +87,7 @@ fn parse_and_run() -> u8 {
             "the lock name has an invisible character: check for Windows line endings"
         );
     }
+
     dispatch(&cli, &output).unwrap_or_else(|failure| {
         output.failure(&failure, cli.command.key());
         failure.code

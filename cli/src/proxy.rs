@@ -95,6 +95,7 @@ async fn forward(
 ) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let mut request = vec![0; 16 * 1024];
     let mut reply = vec![0; 16 * 1024];
     let mut dropped = false;
@@ -106,6 +107,7 @@ async fn forward(
         if now == Mode::Refuse || (now != Mode::DropReplies && dropped) {
             return Ok(());
         }
+
         let due = delayed.front().map(|(due, _)| *due);
         tokio::select! {
             Ok(()) = mode.changed() => {}
@@ -125,5 +127,6 @@ async fn forward(
             else => break,
         }
     }
+
     client.write_all(&delayed.into_iter().flat_map(|(_, bytes)| bytes).collect::<Vec<_>>()).await
 }

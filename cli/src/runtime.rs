@@ -42,6 +42,7 @@ pub fn start_runtime(mut runtime: Builder) -> Result<Runtime, Failure> {
         Failure::system(format!("the system allows too few {what}{error}"))
             .next(format!("raise the limit, for instance with `{limit}`"))
     };
+
     #[cfg(unix)]
     {
         use std::os::fd::AsFd;
@@ -49,6 +50,7 @@ pub fn start_runtime(mut runtime: Builder) -> Result<Runtime, Failure> {
         let opened = (0..MIN_DESCRIPTORS).map(open).collect::<Result<Vec<_>, _>>();
         opened.map_err(|error| lacking("files", &format!(": {error}"), "ulimit -n 1024"))?;
     }
+
     let start = move || -> io::Result<Runtime> {
         let runtime = runtime.enable_all().thread_keep_alive(Duration::MAX).build()?;
         // Start the first blocking thread, used for DNS lookups, now. Once it exists, tokio
@@ -56,6 +58,7 @@ pub fn start_runtime(mut runtime: Builder) -> Result<Runtime, Failure> {
         runtime.spawn_blocking(|| ());
         Ok(runtime)
     };
+
     // A panic here means that no thread could be spawned, so keep the hook from reporting it as a
     // bug.
     let hook = panic::take_hook();

@@ -59,10 +59,12 @@ pub async fn refusal(
         }
         other => &*other,
     };
+
     let lock = match cause {
         AcquireError::Held { key, .. } => inspect(redlock, &key[prefix.len()..]).await,
         _ => None,
     };
+
     // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so only the
     // inspection shows that readers hold it.
     let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());

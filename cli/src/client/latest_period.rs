@@ -47,15 +47,18 @@ impl LatestPeriod {
             JobResult::Succeeded => Some(run.clone()),
             _ => redlock.lock(key).once_per(&run.period, Duration::from_secs(1)).success().await,
         };
+
         let newest = runs.first()?;
         let is_pending = newest.result == JobResult::Unknown
             && newest.attempt == 1
             && may_hold(newest, lock)
             && success(newest).await.is_none();
+
         // Use the later of the local clock and the nodes' clock, since a clock that is behind would
         // hide an overdue job.
         let now = timestamp(node_time(redlock).into_iter().fold(SystemTime::now(), Ord::max));
         let last_run = of_latest_period(&runs[usize::from(is_pending)..], now)?.clone();
+
         let success = success(&last_run).await;
         let delay = success.as_ref().and_then(|success| backfill_delay(success, runs));
         let success_age = success.map(|run| {

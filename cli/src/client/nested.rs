@@ -72,6 +72,7 @@ pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Resu
     if enclosing_values.is_empty() {
         return Ok(());
     }
+
     let is_enclosing = |lock: &LockView| {
         lock.value().is_some_and(|holder| enclosing_values.iter().any(|value| value == holder))
     };
@@ -89,6 +90,7 @@ pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Resu
         }
     };
     let Some(obstacle) = obstacle else { return Ok(()) };
+
     let what = format!(
         "lock \"{}\" {obstacle} a `redquorum run` around this command: it would wait for itself",
         sanitize(key)

@@ -119,6 +119,7 @@ impl NodeProbe {
             NodeVote::Unconfirmed => ("unconfirmed", None),
             _ => ("none", None),
         };
+
         json::Node {
             node: format!("n{number}"),
             address: node.address.to_string(),
@@ -210,6 +211,7 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
     // clients.
     let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
     let redlock = one.build().await.ok()?;
+
     let mut refusal = None;
     // Retry timeouts, since a busy machine may miss a single reply.
     for _ in 0..SAMPLES {
@@ -221,6 +223,7 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
             }
             Err(error) => error.report().and_then(|report| report.nodes().first().cloned()),
         };
+
         let fault = failed.as_ref().and_then(|node| node.fault()).unwrap_or(NodeFault::Other);
         let outcome = failed.map(|node| node.outcome);
         let is_late = matches!(outcome, Some(Outcome::Unknown(_)));
@@ -234,6 +237,7 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
             break;
         }
     }
+
     redlock.close(CLOSE_TIMEOUT).await;
     refusal
 }

@@ -74,6 +74,7 @@ pub fn print_result(
         }),
         false => fencing_token.map_or(Ok(()), |token| output.line(token.to_string())),
     };
+
     if let Err(failure) = printed {
         output.remark(
             &Event::NotTold,

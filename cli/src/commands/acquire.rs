@@ -62,13 +62,16 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let config = Config::find(global)?;
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let wait = config.wait(args.wait);
+
     // Check that the file can be written before acquiring, since nobody could release the lock
     // without it.
     let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     check_overwrite(&args.parts, &args.key)?;
+
     let redlock = config.client(ttl, wait).await?;
     warn_about_rejected_connections(&redlock);
     refuse_nested(&redlock, &args.key, Access::Exclusive).await?;
+
     let mut request = wait
         .of(redlock.lock(&args.key), began)
         .without_keep_alive()
@@ -76,6 +79,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if args.fenced {
         request = request.fenced();
     }
+
     let taken = match request.await {
         Ok(guard) => {
             let token = guard.fencing_token().map(u64::from);

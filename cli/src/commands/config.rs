@@ -42,6 +42,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     let duration = |duration: Duration| format!("{duration:?}");
     let timeout = |timeout: Option<Duration>| timeout.map_or("adaptive".to_owned(), duration);
     let pem = |file: &Option<PemFile>| file.as_ref().map(|file| file.path.display().to_string());
+
     let ttl = config.ttl.unwrap_or(TTL);
     let wait = match config.wait(Default::default()) {
         Wait::AtMost(limit) => duration(limit),
@@ -57,6 +58,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     let retry = config
         .retry_delay
         .map_or("20ms to 250ms".to_owned(), |range| range.map(duration).join(" to "));
+
     vec![
         ("nodes", list(&config.nodes)),
         ("next-nodes", list(&config.next)),

@@ -42,6 +42,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
+
     let bar = if output.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
     let spinner = bar.clone();
     let began = Instant::now();
@@ -55,6 +56,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         redlock.list(&args.pattern).limit(args.limit as usize).on_progress(progress).await;
     bar.finish_and_clear();
     let listing = listing?;
+
     let nodes = redlock.nodes();
     // A pattern without wildcards may be the name of a semaphore.
     let permits = if is_name(&args.pattern) {
@@ -76,6 +78,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let mut locks: Vec<_> = locks.chain(permits).collect();
     let truncated = listing.truncated || locks.len() > args.limit as usize;
     locks.truncate(args.limit as usize);
+
     if output.json {
         let locks = locks.into_iter().map(entry).collect();
         output.value(&json::List { locks, may_miss_locks: listing.may_miss_locks, truncated })?;
@@ -86,6 +89,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     } else {
         output.show_records(&table(locks))?;
     }
+
     if let Some(nodes) = listing.unscanned {
         output.remark(
             &Event::Warning,
@@ -121,6 +125,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             "more locks match: narrow the pattern, or raise --limit",
         );
     }
+
     Ok(exit::OK)
 }
 

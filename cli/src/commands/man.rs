@@ -43,6 +43,7 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
     let title = title(command);
     let man =
         Man::new(command.clone()).title(title.to_uppercase()).section("1").manual("redquorum");
+
     let mut text = Vec::new();
     man.render_title(&mut text)?;
     man.render_name_section(&mut text)?;
@@ -53,6 +54,7 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
     if is_root {
         man.render_subcommands_section(&mut text)?;
     }
+
     let mut rest = String::new();
     // Each block of the text after the help's options becomes a section. The exit codes are
     // skipped, because they are listed in full below.
@@ -64,6 +66,7 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
             None => section(&mut rest, "Notes", block),
         }
     }
+
     let codes = CODES.iter().map(|(code, meaning)| format!("  {code:<6} {meaning}"));
     section(&mut rest, "Exit status", &codes.collect::<Vec<_>>().join("\n"));
     let others = if is_root {
@@ -72,6 +75,7 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
         "redquorum(1)"
     };
     section(&mut rest, "See also", others);
+
     text.extend(rest.bytes());
     Ok(text)
 }

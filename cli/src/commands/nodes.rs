@@ -78,12 +78,14 @@ All clients of a lock need the same nodes and prefix, and a restart delay that c
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
+
     // With `--check` alone, nothing is printed and a quorum is enough. The other nodes are awaited
     // only if a node of that quorum refuses locks.
     let is_silent = args.check && args.metrics.is_none() && !output.json;
     if is_silent && require_quorum(&probe_nodes(&config, &redlock).await).is_ok() {
         return Ok(exit::OK);
     }
+
     try_all_nodes(&redlock).await;
     for _ in 0..SAMPLES {
         let _ = redlock.inspect("redquorum-nodes").await;
@@ -96,6 +98,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if let Some(path) = &args.metrics {
         AtomicFile::new(path, MODE_PUBLIC)?.finish(metrics(&nodes).as_bytes())?;
     }
+
     if output.json {
         let voting = nodes.iter().filter(|node| node.votes()).count();
         let nodes: Vec<_> = (1..).zip(&nodes).map(|(number, node)| node.value(number)).collect();
@@ -109,6 +112,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         show(output, &config, &nodes)?;
         ages.show(output)?;
     }
+
     for (index, node) in nodes.iter().enumerate().filter(|_| !args.check) {
         if let NodeVote::SameServer { earlier } = node.status.vote {
             let text = describe_duplicate(&nodes, index + 1, earlier);
@@ -122,6 +126,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             );
         }
     }
+
     let Err(failure) = require_quorum(&nodes) else { return Ok(exit::OK) };
     Err(match topology_error(&config, &nodes).await {
         Some(cause) => Failure { what: format!("{}: {cause}", failure.what), ..failure },
@@ -170,6 +175,7 @@ fn metrics(nodes: &[NodeProbe]) -> String {
         .collect();
     let needed = needed.iter().map(|(labels, needed)| (&labels[..], *needed));
     text.add("redquorum_nodes_needed", "How many nodes of a list decide", needed);
+
     let labels: Vec<_> = (1..)
         .zip(nodes)
         .map(|(number, node)| {
@@ -181,6 +187,7 @@ fn metrics(nodes: &[NodeProbe]) -> String {
         .zip(nodes)
         .map(|(labels, node)| (&labels[..], f64::from(u8::from(node.votes()))));
     text.add("redquorum_node_votes", "Whether the grants of a node count now", votes);
+
     let trips = labels
         .iter()
         .zip(nodes)
@@ -195,6 +202,7 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
     let mut table = Table::new(&heads[..if is_changing { 8 } else { 7 }]);
     let none = || "-".to_owned();
     let addresses: Vec<_> = config.all_nodes().collect();
+
     for (index, NodeProbe { status: node, refused }) in nodes.iter().enumerate() {
         let (state, tone) = match (&node.health, refused) {
             (Health::Up, Some(_)) => ("refuses locks".to_owned(), Tone::Bad),
@@ -203,6 +211,7 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
         };
         let (vote, vote_tone) =
             if refused.is_some() { ("-".to_owned(), Tone::Faint) } else { vote(node) };
+
         let cells = [
             plain(format!("n{}", index + 1)),
             match addresses.get(index).filter(|address| address.is_group()) {
@@ -220,6 +229,7 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
         table.row(cells.into_iter().chain(is_changing.then(|| plain(list))));
     }
     output.show(&table)?;
+
     // Group addresses and server errors are too long for a column, so they follow the table.
     for (number, NodeProbe { status: node, refused }) in (1..).zip(nodes) {
         let mut label = format!("n{number}");
@@ -227,6 +237,7 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
         if let Some(address) = address.filter(|address| **address != *node.address) {
             output.line(format!("{:<4}{address}", std::mem::take(&mut label)))?;
         }
+
         let (why, tone) = match (&node.health, refused, &node.group) {
             (Health::Down(why), ..) | (Health::Up, Some(why), _) => (strip_errno(why), Tone::Bad),
             (.., Some(group)) if group.unconfirmed.is_some() => (group.to_string(), Tone::Bad),

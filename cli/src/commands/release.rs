@@ -34,6 +34,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let saved = read_parts(&args.parts)?;
     let ttl = Duration::from_millis(saved.ttl_ms);
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
+
     let began = Instant::now();
     let released = match redlock.resume(saved.parts.clone()).ttl(ttl).without_keep_alive().await {
         Ok(guard) => match guard.release().await {
@@ -51,6 +52,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         }
         Err(error) => Err(resume_error(&saved.key, error)),
     };
+
     // If a quorum has confirmed the release, wait only briefly for the other nodes, since a key
     // left there blocks nobody.
     let limit = if matches!(released, Ok(true)) { straggler_grace(began) } else { CLOSE_TIMEOUT };
@@ -59,11 +61,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         true => Ok(()),
         false => Err(unconfirmed_error(&saved.key)),
     });
+
     // Remove the file if the lock was released or lost. After an unconfirmed release, keep it for a
     // retry.
     if released.as_ref().err().is_none_or(|failure| failure.code == exit::LOST) {
         fs::remove_file(&args.parts)?;
     }
+
     released?;
     print_result(output, "released", &saved.key, Duration::ZERO, None);
     Ok(exit::OK)

@@ -47,11 +47,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
+
     let (key, found) = choose(&redlock, args, output).await?;
     let stored_key = format!("{}{key}", config.prefix);
     let holder = holder_to_revoke(args, &stored_key, &found)?;
     let revoked = redlock.revoke(&key, holder).await;
     redlock.close(Duration::ZERO).await;
+
     let endpoints: Vec<_> = config.all_nodes().filter_map(|node| config.endpoint(node)).collect();
     let deletion = Deletion::of(&endpoints, &stored_key, &found, holder);
     let free_in = match revoked {
@@ -70,11 +72,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         }
         Err(error) => return Err(error.into()),
     };
+
     let mut restore_commands = Vec::new();
     if !is_own_format(original(holder)) {
         restore_commands
             .extend(endpoints.iter().map(|node| node.restore_revoked(stored_key.as_bytes())));
     }
+
     if output.json {
         output.value(&json::Revoke {
             key,
@@ -156,6 +160,7 @@ async fn choose(
     {
         return Ok((permit.name.clone(), permit.lock.clone()));
     }
+
     let is_undecided = lock.value().is_none() && (permits.is_empty() || args.holder.is_some());
     let unknown = permits
         .unknown
@@ -171,9 +176,11 @@ async fn choose(
     if let Some(what) = unknown.or(unread).filter(|_| is_undecided) {
         return Err(Failure::new(Kind::Unknown, what).next("`redquorum doctor` checks each node"));
     }
+
     let Some(first) = permits.held.first().filter(|_| lock.value().is_none()) else {
         return Ok((args.key.clone(), lock));
     };
+
     if !output.json {
         output.show_records(&permits.table())?;
     }

@@ -103,6 +103,7 @@ impl Named {
         for permit in &permits.unknown {
             show_lock(output, config, &permit.name, &permit.lock)?;
         }
+
         self.ages.show(output)?;
         if let Some(runs) = history.as_ref().filter(|runs| !runs.is_empty()) {
             output.line("")?;
@@ -153,6 +154,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         found = Named::fetch(&redlock, &config, &args.key).await?;
     }
     redlock.close(Duration::ZERO).await;
+
     match output.json {
         true => output.value(&value(&args.key, &found))?,
         false if args.succeeded_within.is_some() => {}
@@ -161,6 +163,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if found.lock.state() == State::Held && !found.permits.is_empty() {
         output.remark(&Event::Warning, Some(&args.key), &namesake_warning(&args.key));
     }
+
     if let Some(limit) = args.succeeded_within {
         return found.check_job(output, &args.key, limit);
     }
@@ -185,6 +188,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
     if let Some(description) = found.description() {
         output.line(format!("holder: {description}"))?;
     }
+
     let mut table = Table::new(&["", "node", "holder", "remaining", "waiting"]);
     let mut endless = Vec::new();
     for (index, NodeInspection { address, state, .. }) in found.nodes().iter().enumerate() {
@@ -212,6 +216,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
         }
     }
     output.show(&table)?;
+
     if !endless.is_empty() {
         output.line(if found.looks_like_lock() {
             "\nA key without an expiry stays until it is deleted. Only if its holder is gone, \
@@ -248,6 +253,7 @@ fn value(
             trouble: node.state.as_ref().err().cloned(),
         }
     };
+
     let held = match named.state() {
         State::Held => Some(true),
         State::Free => Some(false),

@@ -129,6 +129,7 @@ fn parse(text: &str) -> Result<Entries, String> {
         };
         format!("line {number}: {}{hint}", error.message())
     })?;
+
     let mut entries = Entries::new();
     for (key, value) in table {
         let line = line_at(key.span().start);
@@ -144,6 +145,7 @@ fn parse(text: &str) -> Result<Entries, String> {
                 KEYS.join(", ")
             ));
         };
+
         if let Some((other, _)) = entries.insert(key, (line, value)) {
             return Err(format!("line {line}: `{key}` is also set on line {other}"));
         }
@@ -223,11 +225,13 @@ mod tests {
             "[[nodes]]",
             "\"\"\"",
         ];
+
         let count = std::env::var("REDQUORUM_FUZZ")
             .map_or(20_000, |count| count.parse().expect("a number"));
         let mut random = StdRng::seed_from_u64(1);
         let mut good = 0;
         let mut bad = 0;
+
         for number in 0..count {
             let mut text: Vec<char> = VALID.chars().collect();
             for _ in 0..random.random_range(0..5) {
@@ -237,6 +241,7 @@ mod tests {
                 text.splice(at..end, piece.chars().take(random.random_range(0..30)));
             }
             let text: String = text.into_iter().collect();
+
             match parse(&text) {
                 Ok(_) => good += 1,
                 Err(why) => {
@@ -249,6 +254,7 @@ mod tests {
                 }
             }
         }
+
         assert!(good > 0 && bad > 0, "{good} were read, {bad} refused");
     }
 }

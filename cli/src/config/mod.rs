@@ -92,10 +92,12 @@ impl Config {
         if resolver.origins.of("nodes") < Source::File {
             resolver.ignore_in_file("next-nodes");
         }
+
         let delay = resolver.get("restart-delay", global.restart_delay)?;
         let is_off = resolver.get("no-restart-delay", global.no_restart_delay.then_some(true))?
             == Some(true)
             && resolver.origins.of("no-restart-delay") <= resolver.origins.of("restart-delay");
+
         let config = Self {
             nodes,
             next: resolver.nodes("next-nodes", &global.next_nodes)?,
@@ -139,6 +141,7 @@ impl Config {
     fn check_prefix(&self, json: bool) -> Result<(), Failure> {
         let prefix = &self.prefix;
         let Some(stray) = StrayText::in_prefix(prefix) else { return Ok(()) };
+
         let origin = self.origins.describe("prefix");
         let is_padded = prefix.trim().trim_matches(['"', '\'']) != prefix;
         let refused = match self.origins.of("prefix") {
@@ -155,6 +158,7 @@ impl Config {
                 return Ok(());
             }
         };
+
         let what = format!(
             "{origin}: the prefix {prefix:?} has {refused}, so other clients would not see its \
              locks"
@@ -241,6 +245,7 @@ impl Config {
         if self.no_address_check {
             builder = builder.without_address_check();
         }
+
         builder = match self.delay {
             RestartDelay::Default => builder,
             RestartDelay::Of(delay) => builder.restart_delay(delay),
@@ -253,6 +258,7 @@ impl Config {
         if let Some(timeout) = self.reply_timeout {
             builder = builder.reply_timeout(timeout);
         }
+
         // The library requires the restart delay to cover the TTL. Read-only commands acquire no
         // locks, so lower the default TTL if the configured delay is shorter.
         let shorter = match self.delay {
@@ -262,6 +268,7 @@ impl Config {
         if let Some(ttl) = self.ttl.or(shorter) {
             builder = builder.ttl(ttl);
         }
+
         if self.allow_other_lists {
             builder = builder.allow_other_lists();
         }

@@ -73,6 +73,7 @@ impl Resolver {
         // A blank variable counts as unset, except for the prefix.
         let variable = variable(key)
             .filter(|value| key == "prefix" || !value.to_string_lossy().trim().is_empty());
+
         let (source, value) = if let Some(value) = flag {
             (Source::Flag, value)
         } else if let Some(value) = variable {
@@ -89,6 +90,7 @@ impl Resolver {
         } else {
             return Ok(None);
         };
+
         self.origins.sources.insert(key, source);
         Ok(Some(value))
     }

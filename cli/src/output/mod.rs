@@ -80,11 +80,13 @@ impl Output {
         if self.json {
             return print_json_error(failure, key);
         }
+
         // Contention is not a fault, so it gets one line without advice, or nothing with --quiet.
         let is_fault = failure.kind != Kind::Held;
         if !is_fault && self.verbosity == Verbosity::Quiet {
             return;
         }
+
         let verbose = self.verbosity == Verbosity::Verbose;
         let mut text = escape_controls(&failure.what);
         if let Some(nodes) = failure.nodes.as_ref().filter(|_| verbose) {

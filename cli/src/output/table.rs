@@ -46,6 +46,7 @@ impl Table {
 
     pub fn lines(&self, width: u16, coloured: bool) -> Vec<String> {
         let mut table = self.0.clone();
+
         // Allow one extra gap, because the padding after the last column is trimmed from the
         // output.
         let room = width.saturating_add(GAP);
@@ -59,6 +60,7 @@ impl Table {
         if width < u16::MAX && wanted > room.into() {
             table.set_content_arrangement(ContentArrangement::Dynamic).set_width(room);
         }
+
         for column in table.column_iter_mut() {
             // Keep a column as wide as its longest word, so that an address is not split while
             // other columns can wrap at spaces.
@@ -73,6 +75,7 @@ impl Table {
                 .set_padding((0, GAP))
                 .set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(min_width)));
         }
+
         if coloured {
             // `--color always` overrides NO_COLOR.
             ratatui::crossterm::style::force_color_output(true);

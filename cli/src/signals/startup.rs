@@ -86,6 +86,7 @@ pub async fn until_terminated(
         }));
     }
     unblock();
+
     // `select_all` panics on an empty list.
     let ended = async {
         match listening.is_empty() {
@@ -99,6 +100,7 @@ pub async fn until_terminated(
         signal = ended => signal,
         done = &mut work => return done,
     };
+
     if IGNORES_TERMINATION.load(Ordering::Relaxed) {
         return work.await;
     }
@@ -106,6 +108,7 @@ pub async fn until_terminated(
         flag.store(true, Ordering::Relaxed);
         (&mut work).await?;
     }
+
     drop(work);
     ctrl_c::record_interruption(signal);
     // Dropping the work has started background releases of the locks that it held or was acquiring.

@@ -196,6 +196,7 @@ async fn slow_down(
     else {
         return Ok(None);
     };
+
     let port = Proxy::start(target, Mode::DelayReplies(args.slow)).await?.port();
     let slow = info.set_addr(ConnectionAddr::Tcp("127.0.0.1".to_owned(), port));
     let mut settings = config.settings();

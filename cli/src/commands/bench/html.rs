@@ -188,6 +188,7 @@ fn add_contention(body: &mut String, Measured { contended, contenders, .. }: &Me
         ),
         &both(|size| ridges(&[&contended.gaps, &contended.wait], "hand-over", size)),
     );
+
     if contended.shares.len() <= 16 {
         section(
             body,
@@ -317,6 +318,7 @@ fn document(mut body: String, nodes: &[NodeStatus]) -> String {
     if nodes.len() == 1 {
         section(&mut body, "TTL", ONE_NODE, "");
     }
+
     let count = format::count(nodes.len(), "node");
     let servers = nodes.iter().enumerate().map(|(index, node)| {
         let server = node.version.as_deref().unwrap_or("unknown");
@@ -337,6 +339,7 @@ fn document(mut body: String, nodes: &[NodeStatus]) -> String {
         servers.collect::<Vec<_>>().join("; "),
         env!("CARGO_PKG_VERSION")
     );
+
     format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width, initial-scale=1\"><title>Locks on \

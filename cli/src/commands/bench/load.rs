@@ -79,6 +79,7 @@ impl LoadArgs {
                 rates.len()
             )));
         }
+
         let schedule = |rate| Schedule {
             rate,
             duration: self.duration,
@@ -114,13 +115,16 @@ pub async fn measure(
     output: &Output,
 ) -> Result<Load, Failure> {
     static MUST_END: AtomicBool = AtomicBool::new(false);
+
     until_connected_nodes_vote(redlock).await;
     #[cfg(unix)]
     crate::signals::startup::wind_down_on_termination(&MUST_END);
+
     let duration = schedules.first().map_or(Duration::ZERO, |schedule| schedule.duration);
     let total = duration * schedules.len() as u32;
     let mut next_line = PROGRESS_INTERVAL;
     let bar = bar(output, total.as_millis() as u64);
+
     let mut runs = Vec::new();
     for schedule in schedules.iter().take_while(|_| !MUST_END.load(Ordering::Relaxed)) {
         let rate = schedule.rate;
@@ -138,12 +142,14 @@ pub async fn measure(
                 next_line += PROGRESS_INTERVAL;
             }
         };
+
         runs.push(
             open_loop::run(redlock, format!("{key}:{rate}"), *schedule, &MUST_END, progress)
                 .await?,
         );
     }
     bar.finish_and_clear();
+
     let nodes = redlock.nodes();
     let is_clean = redlock.close(CLOSE_TIMEOUT).await;
     let steps = runs.into_iter().map(|run| Step::of(run, &nodes)).collect();
@@ -179,12 +185,14 @@ impl Load {
         if let Some(notice) = self.partial_notice() {
             show_wrapped(output, Tone::Bad, notice)?;
         }
+
         let nodes = count(self.nodes.len(), "node");
         let needed = self.nodes.len() / 2 + 1;
         output.line(format!(
             "{nodes}, quorum {needed}; {} at each rate, latency from the scheduled start\n",
             time(self.duration)
         ))?;
+
         let mut table = Table::new(&Step::head());
         for step in &self.steps {
             let tone = if step.is_sustained() { Tone::Plain } else { Tone::Warning };
@@ -192,12 +200,14 @@ impl Load {
         }
         output.show(&table)?;
         output.line("")?;
+
         self.notes().iter().try_for_each(|note| show_wrapped(output, Tone::Bad, note))?;
         output.line(match self.highest() {
             Some(step) => format!("Highest sustained rate: {}/s", step.rate()),
             None if self.interrupted => "No rate was sustained to its end.".to_owned(),
             None => "No rate was sustained.".to_owned(),
         })?;
+
         match self.what_if() {
             _ if self.nodes.len() == 1 => show_wrapped(output, Tone::Plain, ONE_NODE),
             Some((rate, what_if)) => show_what_if(output, &format!("what if, {rate}/s"), what_if),

@@ -130,6 +130,7 @@ pub async fn uncontended(
         if began.elapsed() >= pace.limit || monitor.is_stopped() {
             break;
         }
+
         let key = format!("{key}:{number}");
         let at = began.elapsed();
         match monitor.until_stopped(redlock.try_acquire(&key)).await {
@@ -151,6 +152,7 @@ pub async fn uncontended(
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
+
         while open.len() > MAX_OPEN_LOCKS || open.front().is_some_and(OpenLock::has_all_replies) {
             let Some(first) = open.pop_front() else { break };
             measured.end(first, began, monitor).await;
@@ -245,6 +247,7 @@ pub async fn contended(
                     failed += u64::from(matches!(monitor.cause(), Some(Cause::Failure(_))));
                     break;
                 };
+
                 match acquired {
                     Ok(guard) => {
                         let held = began.elapsed();

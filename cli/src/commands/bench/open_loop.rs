@@ -89,6 +89,7 @@ pub async fn run(
         samples: Mutex::default(),
         failed_releases: AtomicU64::new(0),
     });
+
     let pacer = shared.clone();
     let runtime = Handle::current();
     let finished = async {
@@ -103,6 +104,7 @@ pub async fn run(
         paced
     };
     tokio::pin!(finished);
+
     let mut interrupted = None;
     let (lag, held_back) = loop {
         if let Ok(paced) = tokio::time::timeout(TICK, &mut finished).await {
@@ -113,6 +115,7 @@ pub async fn run(
             interrupted = Some(shared.began.elapsed());
         }
     };
+
     let mut samples =
         std::mem::take(&mut *shared.samples.lock().unwrap_or_else(PoisonError::into_inner));
     samples.sort_unstable_by_key(|sample| sample.scheduled);
@@ -129,6 +132,7 @@ impl Shared {
         // The time at which the in-flight limit last let a blocked request start. A request that
         // was due before then is late because of that limit, not because the client is slow.
         let mut unblocked = Duration::ZERO;
+
         for number in 0..self.schedule.requests() {
             let due = self.schedule.due(number);
             while let Some(left) =
@@ -136,6 +140,7 @@ impl Shared {
             {
                 std::thread::sleep(left.min(TICK));
             }
+
             let mut permit = None;
             while permit.is_none()
                 && !self.is_stopped()
@@ -149,6 +154,7 @@ impl Shared {
                     waited.ok()?.ok()
                 });
             }
+
             let now = self.began.elapsed();
             if self.is_stopped() {
                 // After an interruption, also record the requests that were due but had not
@@ -160,6 +166,7 @@ impl Shared {
                 }
                 break;
             }
+
             held_back += u64::from(due < unblocked);
             lag.add(due, now.saturating_sub(due.max(unblocked)));
             match permit {
@@ -169,6 +176,7 @@ impl Shared {
                 }
             }
         }
+
         (lag, held_back)
     }
 
@@ -183,9 +191,11 @@ impl Shared {
             acquired = self.schedule.wait.of(request, self.began + scheduled) => acquired.map_err(|error| failure_kind(&error)),
             () = async { drop(stop.wait_for(|stop| *stop).await) } => Err(INTERRUPTED),
         };
+
         let outcome = acquired.as_ref().map_or_else(|kind| *kind, |_| GRANTED);
         let mut sample =
             Sample { scheduled, ..Sample::new(started, self.began.elapsed(), outcome) };
+
         if let Ok(guard) = acquired {
             // Stop waiting for slow nodes once half of the in-flight slots are in use, so that new
             // requests are not delayed.
@@ -199,6 +209,7 @@ impl Shared {
                 tokio::time::sleep(pause).await;
                 (waited, pause) = (waited + pause, TICK.min(2 * pause));
             }
+
             let report = guard.report();
             if is_complete(&report) || waited >= STRAGGLER_TIMEOUT {
                 sample.votes = votes(&report);
@@ -206,6 +217,7 @@ impl Shared {
             self.failed_releases
                 .fetch_add(u64::from(guard.release().await.is_err()), Ordering::Relaxed);
         }
+
         self.record(sample);
     }
 

@@ -161,6 +161,7 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
                  {p99}</text>"
             );
         }
+
         if series.len() == 0 {
             let _ = write!(
                 svg,
@@ -170,6 +171,7 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
             );
             continue;
         }
+
         let _ = write!(
             svg,
             "<path class=\"base\" d=\"M{:.1} {base:.1}H{:.1}\"/><path class=\"ridge {class}\" \

@@ -103,6 +103,7 @@ pub fn value(measured: &Measured) -> json::Bench {
         failed: uncontended.failed,
         last_error: uncontended.last_error.clone(),
     };
+
     let contended = &measured.contended;
     json::Bench {
         nodes: (1..)

@@ -156,6 +156,7 @@ pub fn shortfalls(measured: &Measured) -> Vec<String> {
             notes.push(format!("{part}: {} acquires failed, the last: {why}", uncontended.failed));
         }
     }
+
     if measured.contended.failed > 0 {
         notes.push(format!(
             "{} contenders: {} acquires failed",

@@ -49,6 +49,7 @@ impl Step {
                 *failures.entry(sample.outcome).or_default() += 1;
             }
         }
+
         // Measure the duration up to the last grant, so that a backlog lowers the achieved rate.
         // Subtract the minimum latency, which is not backlog.
         let last = latency.points.iter().map(|(at, took)| *at + *took).max().unwrap_or_default();
@@ -60,6 +61,8 @@ impl Step {
             planned.max(Duration::from_secs(run.samples.len() as u64) / run.schedule.rate.max(1));
         let achieved =
             latency.len() as f64 / planned.max(last.saturating_sub(latency.min())).as_secs_f64();
+
+        // An interrupted request counts with its wait so far, but not toward the achieved rate.
         for sample in run.samples.iter().filter(|sample| sample.outcome == INTERRUPTED) {
             latency.add(sample.scheduled, sample.latency());
         }
@@ -150,6 +153,7 @@ impl Step {
                 max_ms: figure(100.0),
             }
         };
+
         let samples = &self.run.samples;
         json::Rate {
             per_second: self.rate(),

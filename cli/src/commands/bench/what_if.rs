@@ -84,18 +84,22 @@ impl WhatIf {
         if rounds.is_empty() {
             return None;
         }
+
         let replay = |without: Vec<usize>, step: usize| {
             Scenario::of(lists, without, rounds.iter().step_by(step))
         };
         let without_each: Vec<_> = (0..nodes).map(|node| replay(vec![node], 1)).collect();
+        // Pairs are compared on a sample of the rounds. Only the worst is replayed in full.
         let pairs = (0..nodes).flat_map(|second| (0..second).map(move |first| vec![first, second]));
         let worst_pair = pairs
             .map(|pair| replay(pair, rounds.len().div_ceil(MAX_PAIR_ROUNDS)))
             .max_by_key(Scenario::harm);
+
         let mut deciding = vec![0; nodes];
         for (_, node) in rounds.iter().filter_map(|round| deciding_vote(lists, &[], round)) {
             deciding[node] += 1;
         }
+
         let granted = samples.iter().filter(|sample| sample.outcome == GRANTED);
         let measured = granted.map(|sample| sample.ended.saturating_sub(sample.started));
         let slowest =
@@ -106,10 +110,12 @@ impl WhatIf {
                 sample.outcome == INTERRUPTED && shortest_ttl(sample.latency()) <= *ttl
             })
         };
+
         let stalled = samples.iter().filter(|sample| {
             deciding_vote(lists, &[], &round(sample))
                 .is_some_and(|(took, _)| sample.latency() >= took + STALL)
         });
+
         Some(Self {
             all: replay(Vec::new(), 1),
             without_each,
@@ -186,6 +192,7 @@ impl WhatIf {
                     long wait."
                 .to_owned();
         };
+
         let advice = format!(
             "The nodes' latency alone needs a TTL of at least {}. That is {TTL_RULE}. A busy \
              machine can pause a process for seconds, so keep the default TTL unless a crash must \

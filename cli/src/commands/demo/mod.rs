@@ -40,6 +40,7 @@ pub async fn play(addresses: &[Endpoint]) -> u8 {
             return 2;
         }
     };
+
     match tour(&demo).await.and(clean_up(&demo, &prefix).await) {
         Ok(()) => {
             let verdict = format!("All checks passed in {}.", time(began.elapsed()));
@@ -77,6 +78,7 @@ async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
         1 | 2 => return Err("it needs at least three nodes to show failures".into()),
         _ => Nodes::real(addresses).await?,
     };
+
     let console = Console::new();
     show!(
         "{}",
@@ -99,6 +101,7 @@ async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
              keys start with \"{prefix}\", and the restart delay is off."
         ),
     });
+
     let builder = nodes.builder().prefix(prefix);
     let a = connect(&console, &builder).await?;
     let b = connect(&console, &builder).await?;

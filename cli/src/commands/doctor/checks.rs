@@ -644,6 +644,7 @@ mod tests {
             let lists = ("aa".to_owned(), next.map(str::to_owned));
             Survey { lists, is_changing_nodes: next.is_some(), ..survey(server) }
         };
+
         let joint = Some("bb");
         for (next, clients, expected) in [
             (joint, &["a@aa+bb", "b@bb+aa"][..], &[][..]),
@@ -661,6 +662,7 @@ mod tests {
         ] {
             assert_eq!(names(&with(next, clients)), expected, "{clients:?}");
         }
+
         let open = client_checks::step_open(&with(joint, &["a@aa+bb", "b@aa"]));
         assert_eq!(open[0].what, "1 client has the present list only (b at 10.0.0.7)");
     }
@@ -734,6 +736,7 @@ mod tests {
             ..with_info(&[])
         };
         let accurate = || clock(0.0, 0.0, 100.0, 0.001);
+
         assert_eq!(
             names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 100.0, 0.001)])),
             ["clock-rate", "clock-offset"]
@@ -742,6 +745,7 @@ mod tests {
             names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 2e6, 0.02)])),
             [""; 0]
         );
+
         // Fencing tokens are at risk if a quorum of the nodes' clocks is behind another node's. If
         // all are equally far behind the client's, only the client is reported.
         let behind = |uncertainty| clock(-11e6, 0.0, uncertainty, 0.001);

@@ -21,12 +21,14 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     let mut not_checked = Vec::new();
     let mut completed = 0;
     let mut gaps: BTreeMap<_, Vec<_>> = BTreeMap::new();
+
     // A check of a step must not pass only because this command lacks the clients' prefix.
     let checks_a_step = selects_a_step(only);
     let is_selected = |check: &Check| {
         only.is_empty() || is_named(only, check) || (checks_a_step && check.name == "other-prefix")
     };
     let checks_availability = only.iter().any(|name| name == availability::NAME);
+
     for check in CHECKS.iter().filter(|check| {
         is_selected(check) || (checks_availability && availability::includes(check))
     }) {
@@ -35,9 +37,11 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
             is_selected(check) || availability::is_affected(survey, check, finding)
         });
         findings.extend(found.into_iter().map(|finding| (check, finding)));
+
         if is_named(ignore, check) {
             continue;
         }
+
         let is_requested = is_named(only, check);
         let lacking = nodes_lacking(survey, check.needs, is_requested);
         if lacking.is_empty() {
@@ -45,6 +49,7 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
             continue;
         }
         not_checked.push(check.name);
+
         // A trial lock shows whether a node is available, even if it hides its settings.
         if !is_selected(check) {
             continue;
@@ -55,6 +60,7 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
                 Needs::Info("role" | "maxmemory-policy") => check.level == Level::Danger,
                 _ => false,
             };
+
         let is_reachable = survey.reachable().any(|(index, ..)| lacking.contains(&index));
         // Report the check as incomplete, unless only unreachable nodes lack the information. Those
         // are already reported by `unreachable` or `denied`, except under `--only`.
@@ -65,6 +71,7 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
             gaps.entry((!is_required, explanation, lacking)).or_default().push(check.name);
         }
     }
+
     for ((is_optional, (missing, advice), nodes), checks) in gaps {
         let nodes: Vec<_> = nodes.iter().map(|index| format!("n{}", index + 1)).collect();
         let what =
@@ -72,6 +79,7 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
         let check = if is_optional { &LIMITED_ACCESS } else { &UNCHECKED };
         findings.push((check, Finding { node: None, what, fix: Fix::advice(advice) }));
     }
+
     let (ignored, findings): (Vec<_>, Vec<_>) =
         findings.into_iter().partition(|(check, _)| is_named(ignore, check));
     Diagnosis { findings, completed, not_checked, ignored: ignored.len() }
@@ -93,6 +101,7 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
         Needs::Samples => server.is_one_of_several.is_some(),
         Needs::Scan => server.has_all_counters,
     };
+
     let servers = survey.servers.iter().enumerate();
     // Clocks, clients and counters are checked on primaries only.
     let concerns_replicas = matches!(needs, Needs::Info(_) | Needs::Setting(_));
@@ -102,6 +111,7 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
     let lacking =
         servers.filter(|(index, server)| !provides(server) || has_lacking_replica(*index));
     let lacking: Vec<_> = lacking.map(|(index, _)| index).collect();
+
     // Every working client is connected to a majority of its nodes. So all clients are still seen
     // if only a minority denies `CLIENT LIST`.
     let is_minority = lists(survey.probes.iter().enumerate(), |(_, node)| node.status.list)

@@ -33,6 +33,7 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
     if survey.endpoints.len() > 1 {
         return Vec::new();
     }
+
     each_group(survey, |index, group| {
         let mut outage = ELECTION;
         let mut causes = Vec::new();
@@ -52,9 +53,11 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
                 (copy > 0).then(|| format!("an estimated {copy} s to copy the data to a replica")),
             );
         }
+
         let factor =
             if group.confirm > Some(0) { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
         let ttl = (outage.as_secs_f64() * factor).ceil();
+
         let causes = causes.join(" and ");
         let what = match (&detection, causes.is_empty()) {
             (Some(_), _) => {
@@ -66,6 +69,7 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
                 if is_empty { String::new() } else { format!(" with {causes}") }
             ),
         };
+
         let advice = match detection {
             Some(_) if survey.ttl.as_secs_f64() >= ttl => {
                 format!("nothing: the TTL of {:?} is enough", survey.ttl)
@@ -140,6 +144,7 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
         };
         let quorums: Vec<_> = seeds.iter().filter_map(|seed| seed.quorum).collect();
         let is_sentinel = seeds.iter().any(|seed| seed.down_after.is_some());
+
         let (cause, fix) = match quorums.first() {
             Some((needed, known)) if quorums.iter().all(|(needed, known)| needed > known) => (
                 format!("its quorum is {needed}, but it has {known} Sentinels"),

@@ -42,6 +42,7 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
             }),
             _ => None,
         });
+
     match &survey.topology_error {
         Some(error) => {
             let what = "the addresses do not fit the servers' replication".to_owned();
@@ -139,6 +140,7 @@ fn unexamined_replicas(survey: &Survey, is_discovered: bool, advice: &str) -> Ve
         .filter(|(_, members)| members.seeds.is_empty() != is_discovered);
     let replicas = nodes
         .flat_map(|(index, members)| members.replicas.iter().map(move |replica| (index, replica)));
+
     let found = replicas.filter_map(|(index, (endpoint, server))| {
         let (ProbeError::Unreachable(why)
         | ProbeError::Rejected(why, _)
@@ -242,6 +244,7 @@ pub fn optional_permissions(survey: &Survey) -> Vec<Finding> {
         (!names.is_empty())
             .then(|| (what, Fix::advice("allow +client|list on every server of the group")))
     });
+
     let seeds = each_group(survey, |index, _| {
         let seeds = survey
             .members
@@ -255,5 +258,6 @@ pub fn optional_permissions(survey: &Survey) -> Vec<Finding> {
             "allow +sentinel|master on Sentinels, or +cluster|myid and +cluster|nodes in a cluster";
         (!names.is_empty()).then(|| (what, Fix::advice(fix)))
     });
+
     [links, seeds].concat()
 }

@@ -22,6 +22,7 @@ impl Members {
         if !endpoint.node.is_group() {
             return Self::default();
         }
+
         let builder = config.settings();
         let timeout = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
         let replicas = primary.replicas().into_iter().map(async |(host, port)| {
@@ -39,6 +40,7 @@ impl Members {
             }
             (replica, server)
         });
+
         let (seeds, replicas) = tokio::join!(
             builder.diagnose_seeds(&endpoint.node, &endpoint.info, timeout),
             join_all(replicas)

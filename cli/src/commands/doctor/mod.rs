@@ -100,6 +100,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     // The restart delay defaults to the TTL, so the client must be built with the TTL under test.
     let config = &Config { ttl: Some(ttl), ..config.clone() };
+
     let probing = async {
         // A configuration that the library rejects is an error here too, except for a duplicate
         // node, which `same-server` reports.
@@ -111,6 +112,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         try_all_nodes(&redlock).await;
         let probes = probe_nodes(config, &redlock).await;
         redlock.close(Duration::ZERO).await;
+
         let name = redlock.client_name();
         let (_, lists, prefix) = client_checks::parse_client_name(&name).unwrap_or_default();
         let (present, next) =
@@ -118,6 +120,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         Ok((probes, (present.to_owned(), next.map(str::to_owned)), prefix.to_owned()))
     };
     let (probes, lists, prefix_fingerprint) = probing.await?;
+
     let endpoints = config.all_nodes().filter_map(|node| config.endpoint(node)).enumerate();
     let endpoints: Vec<_> =
         endpoints.map(|(index, endpoint)| at_primary(endpoint, probes.get(index))).collect();
@@ -125,6 +128,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         endpoints.iter().map(|endpoint| probe::probe_with_timeout(endpoint, config, args.clocks)),
     )
     .await;
+
     for ((server, node), address) in servers.iter_mut().zip(&probes).zip(config.all_nodes()) {
         // If no primary was found, the probe has reached a seed or a Sentinel. Discard its results,
         // since they do not describe the node.
@@ -138,12 +142,14 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
             *server = ServerInfo { error: Some(error(why.clone())), ..ServerInfo::default() };
         }
     }
+
     let members = endpoints
         .iter()
         .zip(&servers)
         .map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
     let members = join_all(members).await;
     let topology_error = topology_error(config, &probes).await;
+
     // The default reply timeout adapts to the round trip. Accept up to a quarter of the TTL, so
     // that a lock can still be renewed in time.
     let max_adaptive_timeout = ttl / 4;

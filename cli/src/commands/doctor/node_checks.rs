@@ -136,6 +136,7 @@ fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]
             .collect::<Vec<_>>()
             .join("\", \"")
     };
+
     if server.refused.iter().any(|(name, why)| *name == "CONFIG GET" && is_unknown(why)) {
         // A server that restarts with `appendonly` newly enabled loads the empty AOF instead of its
         // snapshot.
@@ -153,6 +154,7 @@ fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]
         };
         return Fix::advice(format!("{first} \"{}\" {then}", lines())).and(RESTART);
     }
+
     let cli = admin(endpoint, server);
     let commands = settings
         .iter()
@@ -207,6 +209,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
             }
             ProbeError::Denied(_) | ProbeError::NoPrimary(_) => return None,
         };
+
         let has_replied = matches!(error, ProbeError::Rejected(..));
         // Without a reply, prefer the library's error, which is more specific for some failures
         // such as TLS.
@@ -217,6 +220,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
             why = trouble;
             fault = node.status.fault.unwrap_or(fault);
         }
+
         if has_replied || rejects_connections(fault) {
             let fix = Fix::advice(advice_on_refusal(fault));
             return Some(Finding {
@@ -225,6 +229,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
                 fix,
             });
         }
+
         let fix = Fix::advice(
             advice_on_connection(fault)
                 .unwrap_or("start the server, or check the firewall and the route"),
@@ -698,6 +703,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
                 || named.as_deref() == Some(&endpoint.name)
         };
         let listed = survey.distinct().filter(|(.., other)| is_replica(other) && follows(other));
+
         let Some(all) = info_number(server, "connected_slaves") else {
             let what = "may have replicas, which its INFO hides, and its address has no confirm"
                 .to_owned();
@@ -707,6 +713,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             let is_primary = info(server, "role") == Some("master");
             return (is_primary && !endpoint.node.has_confirm()).then(|| (what, Fix::advice(fix)));
         };
+
         let all = all.saturating_sub(server.backups());
         let count = all.saturating_sub(u64::try_from(listed.count()).unwrap_or(u64::MAX));
         let noun = if count == 1 { "replica" } else { "replicas" };
@@ -728,6 +735,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             (format!("has {count} {noun}, but its address has no confirm"), Fix::advice(fix))
         })
     });
+
     unless(found, |index| survey.confirm(index).is_some())
 }
 
@@ -835,6 +843,7 @@ fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec
                         fix: Fix::advice("wait; this ends by itself"),
                     });
                 }
+
                 let what = format!("does not vote {left}: it is new, restarted or lost data");
                 Some(Finding { node: Some(index), what, fix: Fix::advice(WAIT_FOR_RESTART_DELAY) })
             }

@@ -225,6 +225,7 @@ async fn probe(
     let mut connection = usable_connection(endpoint, config).await?;
     let began = Instant::now();
     let first = clock(&mut connection, began).await;
+
     let info: Result<String, _> = query(&mut connection, &["INFO"]).await;
     // Each further command would wait behind this one.
     if info.as_ref().is_err_and(RedisError::is_timeout) {
@@ -233,6 +234,7 @@ async fn probe(
         )));
     }
     server.info = info.as_deref().map(fields).unwrap_or_default();
+
     let settings = SETTINGS.map(|name| ["CONFIG", "GET", name]);
     for found in
         pipeline::<HashMap<String, String>>(&connection, settings.iter().map(|words| &words[..]))
@@ -243,11 +245,13 @@ async fn probe(
             .settings
             .extend(found.map(|(name, value)| (sanitize(&name), endpoint.sanitize(&value))));
     }
+
     // The reply contains the password in plain text, so only record whether there is one.
     let password =
         query::<HashMap<String, String>>(&mut connection, &["CONFIG", "GET", "requirepass"]).await;
     server.reveals_password =
         password.is_ok_and(|found| found.values().any(|value| !value.is_empty()));
+
     let marker = format!("{}redquorum:node", config.prefix);
     let stored = query(&mut connection, &["GET", &marker]).await;
     let is_redirected = stored.as_ref().is_err_and(|error| error.code() == Some("MOVED"));
@@ -257,6 +261,7 @@ async fn probe(
     server.has_other_shards =
         cluster.get("cluster_size").and_then(|size| size.parse().ok()) > Some(1_u32);
     server.is_shard = is_redirected || server.has_other_shards;
+
     server.round_trip = round_trip(&mut connection, &marker).await;
     server.refused = refused(&connection, endpoint, &config.settings(), &config.prefix).await;
     // On a blocked or closed connection, every further command would look unsupported.
@@ -264,12 +269,14 @@ async fn probe(
         server.stalls_on_writes = error.is_timeout() && server.round_trip.is_some();
         connection = usable_connection(endpoint, config).await?;
     }
+
     let time = query::<Value>(&mut connection, &["TIME"]).await;
     server.refuses_time = time.is_err_and(|error| matches!(error.code(), Some("ERR" | "NOPERM")));
     let wait = query::<Value>(&mut connection, &["WAIT", "0", "1"]).await;
     server.wait_error = wait.err().map(|error| endpoint.redacted(&error));
     server.hides_replica_connections =
         query::<Value>(&mut connection, &["CLIENT", "LIST", "TYPE", "replica"]).await.is_err();
+
     let settings =
         endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
     let resp3 =
@@ -283,7 +290,9 @@ async fn probe(
         Err(_) if is_rejected => None,
         Err(_) => Some("it speaks RESP2 only".into()),
     };
+
     server.administrator = administrator(&mut connection, endpoint, config).await;
+
     let mut patient = connection.clone();
     patient.set_response_timeout(CLIENT_LIST_TIMEOUT);
     let list = query::<String>(&mut patient, &["CLIENT", "LIST"]).await;
@@ -295,12 +304,15 @@ async fn probe(
         .ok()
         .filter(|list| list.contains(&format!("name={CLIENT_NAME}")))
         .map(|list| clients(&list));
+
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
     let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
     server.is_one_of_several = config
         .settings()
         .leads_to_several_servers(&endpoint.node, &endpoint.info, &connection, within)
         .await;
+
+    // The clock's rate comes from two readings, and is more exact the further apart they are.
     tokio::time::sleep(clocks.saturating_sub(began.elapsed())).await;
     let second = clock(&mut connection, began).await;
     server.clock = first.zip(second).map(|(first, second)| compare(first, second));
@@ -372,9 +384,12 @@ async fn administrator(
             Err(_) => false,
         };
     }
+
     if is_client {
         return Administrator::Client;
     }
+
+    // Connect without credentials to learn whether the default user has a password.
     let settings = redis::RedisConnectionInfo::default();
     let open = match connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config)
         .await
@@ -419,18 +434,21 @@ async fn counters(
     let pattern = [pattern.as_bytes(), b"*", COUNTER_SUFFIX].concat();
     let mut cursor = 0_u64;
     let mut found = HashMap::new();
+
     for _ in 0..MAX_SCAN_CALLS {
         let mut scan = redis::cmd("SCAN");
         scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000);
         let Ok((next, names)) = scan.query_async::<(u64, Vec<Vec<u8>>)>(connection).await else {
             break;
         };
+
         // Pipeline the reads, since the server may be far away.
         let requests = names.into_iter().map(|name| {
             let mut connection = connection.clone();
             async move { counter(&mut connection, &name).await.ok().map(|number| (name, number)) }
         });
         found.extend(futures::future::join_all(requests).await.into_iter().flatten());
+
         cursor = next;
         if cursor == 0 || found.len() >= MAX_COUNTERS {
             return (found, cursor == 0);
@@ -448,11 +466,13 @@ async fn counter(
     if let Some(number) = score(connection, name).await? {
         return Ok(Some(number));
     }
+
     let text: Vec<u8> =
         match redis::cmd("GETRANGE").arg(name).arg(0).arg(63).query_async(connection).await {
             Err(error) if error.code() == Some("WRONGTYPE") => Vec::new(),
             text => text?,
         };
+
     let text = String::from_utf8_lossy(&text);
     let is_owner =
         |owner: &str| !owner.is_empty() && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -582,6 +602,7 @@ async fn refused(
     });
     let mut refused: Vec<_> =
         futures::future::join_all(probes).await.into_iter().flatten().collect();
+
     // A real `SUBSCRIBE` would change the connection's mode. If `ACL DRYRUN` is denied, this
     // permission stays untested.
     let dry_run =
@@ -591,6 +612,7 @@ async fn refused(
         let why = ServerMessage::new(NodeFault::of_reply("", &reply), endpoint.sanitize(&reply));
         refused.push(("SUBSCRIBE", why));
     }
+
     refused.retain(|(_, why)| is_denial(why) || is_unknown(why) || stops_writes(why));
     refused
 }

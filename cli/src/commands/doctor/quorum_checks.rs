@@ -55,6 +55,7 @@ pub fn copied_data(survey: &Survey) -> Vec<Finding> {
         .filter(|(.., server)| !is_replica(server))
         .filter_map(|(index, endpoint, server)| Some((index, endpoint, server.marker.as_ref()?)))
         .collect();
+
     let copies = marked.iter().enumerate().filter_map(|(number, (index, endpoint, marker))| {
         let (first, ..) = marked.iter().take(number).find(|(.., earlier)| earlier == marker)?;
         Some(Finding {
@@ -116,6 +117,7 @@ pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
     // The median is itself a measurement, so allow for the largest error of any clock.
     let median_uncertainty =
         read.iter().map(|(_, clock)| clock.rate_uncertainty).fold(0.0, f64::max);
+
     let off = read.into_iter().filter_map(|(index, clock)| {
         let off = clock.drift - median;
         (off.abs() > MAX_DRIFT + clock.rate_uncertainty + median_uncertainty).then(|| Finding {
@@ -129,6 +131,7 @@ pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
         })
     });
     let mut findings: Vec<_> = off.collect();
+
     // The median hides the drift of a single node, and a drift that all nodes share.
     if median.abs() > MAX_DRIFT + median_uncertainty {
         let way = if median > 0.0 { "faster" } else { "slower" };
@@ -187,6 +190,7 @@ pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
     let max_offset =
         survey.distinct().filter_map(|(.., server)| Some(server.clock?.offset)).fold(0.0, f64::max);
     let max_valid = now.as_micros() as f64 + max_offset + MAX_COUNTER_LEAD_MICROS;
+
     let mut findings = Vec::new();
     for (index, endpoint, server) in survey.distinct() {
         let mut invalid: Vec<_> = server
@@ -195,6 +199,7 @@ pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
             .filter(|(_, number)| number.is_none_or(|number| number as f64 > max_valid))
             .collect();
         invalid.sort();
+
         for (name, number) in invalid.into_iter().take(MAX_COUNTERS_SHOWN) {
             let others = survey.distinct().filter(|(_, _, server)| {
                 server
@@ -210,6 +215,7 @@ pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
                     "give the lock another name, with a resource that has seen none of its tokens",
                 ),
             };
+
             let name = sanitize(&String::from_utf8_lossy(name));
             let what = match *number {
                 Some(number) => {
@@ -272,6 +278,7 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
                 ),
             });
         }
+
         let fix = match node.status.fault {
             Some(NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::HandshakeTimeout) => {
                 "set a longer connect timeout, or use a nearer node"
@@ -307,6 +314,7 @@ fn no_majority_of(survey: &Survey, label: ListRole, probes: &[&NodeProbe]) -> Ve
     if voting >= needed {
         return Vec::new();
     }
+
     // The time until each healthy node can vote, or `Duration::MAX` if it is unknown.
     let mut waits: Vec<_> = probes
         .iter()
@@ -318,6 +326,7 @@ fn no_majority_of(survey: &Survey, label: ListRole, probes: &[&NodeProbe]) -> Ve
         })
         .collect();
     waits.sort();
+
     let hides_age = survey.reachable().any(|(.., server)| server.hides_age());
     match waits.get(needed - 1) {
         Some(wait) => {

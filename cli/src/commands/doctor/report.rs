@@ -31,6 +31,7 @@ fn merge(survey: &Survey, findings: &[(&'static Check, Finding)]) -> Vec<Merged>
         .find(|(fault, _)| fault.name == "no-majority")
         .filter(|_| survey.probes.iter().all(|node| is_young(node.status.vote)))
         .map(|(_, finding)| &finding.fix);
+
     let mut merged: Vec<Merged> = Vec::new();
     for (fault, finding) in findings {
         if fault.name == "too-young" && covered_advice == Some(&finding.fix) {
@@ -40,6 +41,7 @@ fn merge(survey: &Survey, findings: &[(&'static Check, Finding)]) -> Vec<Merged>
             Some(alike) if fault.name == "too-young" && young.len() > 1 => alike,
             _ => finding,
         };
+
         let equal = merged.iter_mut().find(|it| {
             it.fault.name == fault.name
                 && it.finding.what == finding.what
@@ -66,6 +68,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     let mut explained = "";
     let mut last_advice = "";
     let findings = merge(survey, findings);
+
     for Merged { fault, finding, nodes } in &findings {
         let (tone, mark) = match fault.level {
             Level::Danger => (Tone::Bad, "danger "),
@@ -83,6 +86,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
                 _ => output.line(format!("        {}", output.paint(Tone::Strong, &line)))?,
             }
         }
+
         // Explain a fault once, even if several nodes have it.
         let why = if explained == fault.name { "" } else { fault.why };
         explained = fault.name;
@@ -97,6 +101,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
             )?;
         }
         show_field(output, Tone::Faint, "why: ", &wrap(why, width - 14))?;
+
         // Likewise, do not repeat identical advice.
         let advice = if why.is_empty() && last_advice == finding.fix.advice {
             ""
@@ -114,11 +119,13 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         show_field(output, Tone::Good, note, &wrap(&escape_controls(advice), width - 15))?;
         output.line("")?;
     }
+
     if survey.is_changing_nodes {
         show_clients(output, survey, width)?;
     }
     survey.ages.show(output)?;
     show_margin(output, survey)?;
+
     let nodes = count(survey.endpoints.len(), "node");
     let of = |level: Level| findings.iter().filter(|it| it.fault.level == level).count();
     let dangers = of(Level::Danger);
@@ -141,6 +148,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         checks => format!("; {} could not be completed", count(checks, "check")),
     };
     output.line(verdict + &ignored + &skipped)?;
+
     if survey.delay_is_off {
         output.line(
             output.paint(Tone::Faint, "The restart delay was not checked (--no-restart-delay)."),
@@ -197,6 +205,7 @@ pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
         mend: finding.fix.advice.clone(),
         commands: finding.fix.commands.clone(),
     };
+
     json::Doctor {
         nodes: survey.endpoints.len(),
         looked_for: completed,

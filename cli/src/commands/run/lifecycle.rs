@@ -48,9 +48,11 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     let config = Config::find(global)?;
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let deadlines = Deadlines::new(ttl, args.grace)?;
+
     let runtime = start_runtime(tokio::runtime::Builder::new_current_thread())?;
     // Start the watchdog early, so that its startup overlaps with the acquisition.
     let watchdog = Watchdog::start();
+
     let began = Instant::now();
     let job = Job {
         args,
@@ -64,9 +66,11 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
         open_attempt: Cell::new(None),
     };
     job.warn_of_suspect_flags();
+
     let code = runtime.block_on(job.run(watchdog));
     // A normal shutdown would block on a DNS lookup that is still in progress.
     runtime.shutdown_background();
+
     if let Some(path) = &args.metrics {
         sigttou::blocked(|| write_metrics(&job, path, &code, began.elapsed()));
     }
@@ -98,6 +102,7 @@ impl Job<'_> {
             Ok(redlock) => redlock,
             Err(stopped) => return self.stopped(stopped),
         };
+
         let guard = match until_signal(&mut signals, self.acquire(&redlock, wait, began)).await {
             Ok(Some(guard)) => guard,
             Ok(None) => {
@@ -111,6 +116,7 @@ impl Job<'_> {
                 return self.stopped(stopped);
             }
         };
+
         let token = guard.named(&self.config.prefix, &self.args.key).fencing_token().map(u64::from);
         let valid = guard.remaining();
         let after = began.elapsed();
@@ -125,6 +131,7 @@ impl Job<'_> {
             },
             &format!("lock \"{}\" acquired after {}{fenced}", self.args.key, time(after)),
         );
+
         let (code, ..) = tokio::join!(
             self.hold(&redlock, guard, watchdog, &mut signals),
             self.warn_of_namesake(&redlock),
@@ -132,6 +139,7 @@ impl Job<'_> {
             self.warn_of_other_spelling(&redlock)
         );
         self.report_failed_attempt();
+
         if code.as_ref().is_err_and(|failure| matches!(failure.kind, Kind::StillRunning { .. })) {
             // The command survived SIGKILL. Its lock must stay until it expires, so there is no
             // release to wait for.
@@ -186,6 +194,7 @@ impl Job<'_> {
                 None
             }
         };
+
         let named = |key| guard.named(&self.config.prefix, key);
         let tokens: Vec<_> = self
             .args
@@ -197,6 +206,7 @@ impl Job<'_> {
         let others =
             guard.locks().iter().filter_map(LockGuard::value).filter(|value| *value != mark);
         let marks: Vec<_> = enclosing_locks().chain(others).chain([mark.clone()]).collect();
+
         let environment = [
             ("REDQUORUM_KEY", Some(self.args.key.clone())),
             ("REDQUORUM_TTL_MS", Some(self.ttl.as_millis().to_string())),
@@ -216,6 +226,7 @@ impl Job<'_> {
             .then(|| (READERS_MARKER, Some(readers_marker(redlock, &self.args.key))));
         let environment: Vec<_> =
             environment.into_iter().chain(nodes).chain(period).chain(reader).collect();
+
         // Earlier messages should appear before the command's output.
         stderr::flush(FLUSH_TIMEOUT);
         let mut terminal = Terminal::open();
@@ -230,6 +241,7 @@ impl Job<'_> {
         if let Some(terminal) = &mut terminal {
             terminal.lend_unless_piped(group.id());
         }
+
         let target = Target {
             group: group.id().as_raw(),
             leader_start: group.leader_start,
@@ -242,6 +254,7 @@ impl Job<'_> {
         if let Some(watchdog) = &mut watchdog {
             watchdog.set_target(&target);
         }
+
         let supervisor = supervisor::Supervisor::new(
             self,
             &guard,
@@ -252,6 +265,7 @@ impl Job<'_> {
         );
         let outcome = supervisor.run(&launch, signals).await;
         drop(terminal);
+
         let ended = group.ended.map_or(exit::SYSTEM, Ended::code);
         match outcome {
             supervisor::End::Finished => match launch.failure() {
@@ -268,6 +282,7 @@ impl Job<'_> {
                     let _ = guard.release().await;
                     return Err(failure);
                 }
+
                 // Dropping the guard removes the remaining keys without waiting for replies.
                 drop(guard);
                 Err(failure)
@@ -293,6 +308,7 @@ impl Job<'_> {
                         lock (--wait-for-all keeps it)";
             self.event(Event::Left, text);
         }
+
         let (code, result) = self.judge(ended, signals.stop_requested());
         let finished = async {
             if let Lock::Once(guard) = &guard {

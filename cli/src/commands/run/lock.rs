@@ -57,6 +57,7 @@ impl Lock {
         let key = &args.key;
         let options = Options { args, wait, began };
         let wait_hint = if wait == Wait::No { "" } else { WAIT_LONGER };
+
         let acquired: Result<_, AcquireError> = if let Some(period) = &job.period {
             let request = job.once_per(redlock, period, options.apply(redlock.lock(key))).await;
             match request.clone().begin().await {
@@ -96,6 +97,7 @@ impl Lock {
         } else {
             options.apply(redlock.lock_all(args.keys())).await.map(Self::All)
         };
+
         match (acquired, args.permits) {
             (Ok(lock), _) => Ok(Some(lock)),
             (Err(error), Some(permits)) if error.is_contention() => {

@@ -80,6 +80,7 @@ pub fn draw(frame: &mut Frame, model: &Model, since: Duration) {
     let parts =
         [length(plan.nodes), length(plan.locks), length(plan.events), Constraint::Length(1)];
     let [nodes_at, locks_at, events_at, foot_at] = Layout::vertical(parts).areas(area);
+
     if plan.nodes > 0 {
         nodes(frame, model, nodes_at, plan.framed, is_narrow);
     }
@@ -89,6 +90,7 @@ pub fn draw(frame: &mut Frame, model: &Model, since: Duration) {
     if plan.events > 0 {
         events(frame, model, events_at, plan.framed);
     }
+
     let voting = model.nodes.iter().filter(|node| votes(node)).count();
     let needed = model.nodes.len() / 2 + 1;
     let tone = if voting >= needed { Tone::Good } else { Tone::Bad };
@@ -131,6 +133,7 @@ impl Columns {
             cells.chain([length(self.head[index])]).max().unwrap_or_default()
         };
         let mut widths: Vec<_> = (0..self.head.len()).map(column).collect();
+
         // Subtract the border, its padding and the gaps between columns.
         let edges = if title.is_some() { 4 } else { 0 };
         let gap = if at.width < MIN_FULL_WIDTH { 1 } else { 2 };
@@ -144,6 +147,7 @@ impl Columns {
                 *text = (self.truncate)(text, flexible);
             }
         }
+
         let rows = self.rows.into_iter().map(|row| {
             Row::new(
                 row.into_iter().map(|(tone, text)| Cell::from(Span::styled(text, style(tone)))),
@@ -196,6 +200,7 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
     // Reserve a line for the number of hidden locks.
     let shown = if total > room { room.saturating_sub(1) } else { total };
     let above = model.above.min(total - shown);
+
     let widest = usize::from(at.width) / 2;
     let row = |lock: &Lock| {
         let (holder, tone) = match (lock.state, &lock.who) {
@@ -217,6 +222,7 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
         cells.into_iter().take(if is_narrow { 3 } else { 4 }).collect()
     };
     let mut rows: Vec<Vec<_>> = model.locks.iter().skip(above).take(shown).map(row).collect();
+
     if shown < total {
         let before = above;
         let after = total - shown - above;
@@ -227,6 +233,7 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
         };
         rows.push(vec![(Tone::Warning, more)]);
     }
+
     let head = match is_narrow {
         true => vec!["lock", "", "left"],
         false => vec!["lock", "holder", "remaining", "waiting"],

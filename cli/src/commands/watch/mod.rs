@@ -63,15 +63,18 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             "in scripts, poll instead: redquorum --json status KEY, redquorum --json nodes",
         ));
     }
+
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
     if global.color == Colours::Never {
         ratatui::crossterm::style::force_color_output(false);
     }
     let mut log = args.events.as_deref().map(Log::open).transpose()?;
+
     let mut terminal = ratatui::try_init()?;
     let _terminal_guard = TerminalGuard;
     let mut input = keys()?;
+
     let mut model = Model::default();
     let began = Instant::now();
     let mut ticks = tokio::time::interval(args.every.max(Duration::from_millis(20)));
@@ -94,6 +97,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         }
         terminal.draw(|frame| draw::draw(frame, &model, began.elapsed()))?;
     }
+
     redlock.close(Duration::ZERO).await;
     Ok(exit::OK)
 }
@@ -156,6 +160,7 @@ fn keys() -> std::io::Result<mpsc::Receiver<Input>> {
                 Ok(true) => event::read(),
                 Err(_) => return,
             };
+
             let action = match input {
                 Ok(Event::Key(key)) if key.kind == KeyEventKind::Press => {
                     let interrupted = key.code == KeyCode::Char('c')
@@ -174,6 +179,7 @@ fn keys() -> std::io::Result<mpsc::Receiver<Input>> {
                 Ok(_) => continue,
                 Err(_) => return,
             };
+
             if sender.blocking_send(action).is_err() {
                 return;
             }

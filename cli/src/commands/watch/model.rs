@@ -115,6 +115,7 @@ impl Model {
                 events.push((Tone::Warning, of(), "was restarted or replaced".to_owned()));
             }
         }
+
         for after in &locks {
             // Skip rows that are new. A semaphore's permits have a row only while they are in use.
             let Some(before) = self.locks.iter().find(|before| before.key == after.key) else {
@@ -124,6 +125,7 @@ impl Model {
             events
                 .extend(changes.map(|(tone, text)| (tone, Subject::Lock(after.key.clone()), text)));
         }
+
         let count = events.len();
         let at = timestamp();
         for (tone, of, text) in events {
@@ -149,12 +151,14 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
         (false, true) => Some((Tone::Good, "is known again".to_owned())),
         _ => None,
     };
+
     let both = before.is_known() && after.is_known();
     let holder = (both && before.holder != after.holder).then(|| match (&before.who, &after.who) {
         (_, None) => (Tone::Plain, "is free".to_owned()),
         (None, Some(holder)) => (Tone::Good, format!("is held by {holder}")),
         (Some(last), Some(holder)) => (Tone::Good, format!("went from {last} to {holder}")),
     });
+
     // The remaining TTL can only grow through an extension.
     let longer =
         |(before, after): (Duration, Duration)| after > before + Duration::from_millis(100);
@@ -165,6 +169,7 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
     let extended = ttls
         .filter(|pair| both && before.holder == after.holder && longer(*pair))
         .map(|(_, left)| (Tone::Faint, format!("was extended, {} left", time(left))));
+
     let waiting =
         (both && before.waiting.seen != after.waiting.seen).then(|| match after.waiting {
             Waiters::NONE => (Tone::Plain, "has 0 waiting".to_owned()),
@@ -173,6 +178,7 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
             }
             waiters => (Tone::Plain, format!("has {waiters}")),
         });
+
     known.into_iter().chain(holder).chain(extended).chain(waiting)
 }
 

@@ -21,6 +21,7 @@ pub fn schema() -> Value {
         .with_transform(plain_numbers)
         .with_transform(RecursiveTransform(unwrap_description))
         .into_generator();
+
     let commands = [
         ("acquire", generator.subschema_for::<Step>()),
         ("extend", generator.subschema_for::<Step>()),
@@ -37,10 +38,13 @@ pub fn schema() -> Value {
     ];
     generator.subschema_for::<Envelope<'_>>();
     generator.subschema_for::<Event>();
+
     let mut definitions = generator.take_definitions(true);
     for (name, schema) in commands {
         definitions.entry(name).or_insert(schema.to_value());
     }
+
+    // Each variant of `Event` becomes a definition of its own, which refers to the shared fields.
     let events = definitions.remove("Event").unwrap_or_default();
     for mut event in events["oneOf"].as_array().into_iter().flatten().cloned() {
         let name =
@@ -48,6 +52,7 @@ pub fn schema() -> Value {
         event["$ref"] = "#/$defs/event".into();
         definitions.insert(name, event);
     }
+
     json!({
         "$schema": generator.settings().meta_schema,
         "title": "The output of `redquorum --json`",

@@ -53,6 +53,7 @@ impl Crontab {
             text if text.contains("TZ=") => return Err("give the time zone with --zone".to_owned()),
             text => text,
         };
+
         let [minutes, hours, days, months, weekdays] =
             text.split_whitespace().collect::<Vec<_>>()[..]
         else {
@@ -66,6 +67,7 @@ impl Crontab {
                         it may start, such as 28-31 for the last one"
                 .to_owned());
         }
+
         let weekday_values =
             Field { name: "day of week", min: 0, max: 7, names: WEEKDAYS }.parse(weekdays)?;
         let crontab = Self {
@@ -80,6 +82,7 @@ impl Crontab {
                 field.split(',').all(|item| !matches!(item, "*" | "?" | "*/1" | "?/1"))
             }),
         };
+
         let fires = crontab.sample_dates().next().is_some();
         fires
             .then_some(crontab)

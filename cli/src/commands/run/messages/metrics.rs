@@ -25,6 +25,7 @@ pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, t
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let held = waited.map_or(Duration::ZERO, |waited| took.saturating_sub(waited));
     let wait = waited.unwrap_or(took);
+
     for (name, help, value) in [
         ("end_time_seconds", "When the last run ended, since 1970", now.as_secs_f64()),
         ("exit_code", "The exit code of the last run", f64::from(code)),
@@ -35,6 +36,7 @@ pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, t
     ] {
         metrics.add(&format!("redquorum_run_{name}"), help, [(&labels[..], value)]);
     }
+
     let path = path.to_owned();
     let (done, written) = mpsc::channel();
     let write = move || {

@@ -28,6 +28,7 @@ impl Job<'_> {
                  again: write {seconds}d for days, or {seconds}s"
             ));
         }
+
         if let Some(id) =
             self.args.once.as_deref().filter(|id| id.trim() != *id || id.contains(needs_escape))
         {
@@ -36,6 +37,7 @@ impl Job<'_> {
                  without it runs the job again"
             ));
         }
+
         if let Some(id) = self.args.once.as_deref().filter(|id| is_in_future(id)) {
             // `--quiet` hides this one, since a job may be named after the day that it prepares.
             let text = format!(
@@ -44,6 +46,7 @@ impl Job<'_> {
             );
             self.event(Event::Warning, &text);
         }
+
         let Some(Period { id, retention, calendar }) = &self.period else { return };
         if named_length(id).is_some_and(|length| *retention < length) {
             self.warn(&format!(
@@ -51,6 +54,7 @@ impl Job<'_> {
                  it: leave it out"
             ));
         }
+
         if let Some(name) =
             calendar.as_ref().filter(|_| self.args.zone.is_none()).and_then(other_cron_zone)
         {
@@ -67,6 +71,7 @@ impl Job<'_> {
         let Some(Period { id, calendar: Some(Calendar { zone, .. }), .. }) = &self.period else {
             return;
         };
+
         if let Some((direction, by)) = clock_error(redlock) {
             self.warn(&format!(
                 "this host's clock is {} {direction} the nodes', so \"{id}\" may be the wrong \
@@ -74,12 +79,14 @@ impl Job<'_> {
                 time(by)
             ));
         }
+
         let this_runner = self.args.identity();
         let is_this_run = |run: &&JobRun| run.period == *id && this_runner.starts_with(&run.runner);
         let history = redlock.history(&self.args.key).await.unwrap_or_default();
         let previous =
             history.iter().filter(|run| !is_this_run(run)).find(|run| run.utc_offset.is_some());
         let foreign = previous.and_then(|run| Some((run, foreign_offset(run, zone)?)));
+
         let ours = zone.to_offset(Timestamp::now());
         let has_same_periods = |theirs| {
             self.args

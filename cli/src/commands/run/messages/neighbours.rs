@@ -27,6 +27,7 @@ impl Job<'_> {
             );
             return self.event(waiting_event(state, holder, permits.waiters()), &text);
         }
+
         let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
         // With several keys, this process may already hold some of them. The key that it is waiting
         // for is the one with a non-empty queue.
@@ -36,6 +37,7 @@ impl Job<'_> {
         else {
             return;
         };
+
         let state = found.state().name();
         let holder = found.value().map(str::to_owned);
         let text = match found.details().metadata == Some(self.args.identity()) {

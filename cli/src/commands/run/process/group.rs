@@ -83,6 +83,7 @@ impl ProcessGroup {
         let is_subreaper = become_subreaper();
         let own = Pid::this();
         let has_other_children = children(own).into_iter().any(|pid| Some(pid) != watchdog);
+
         let (child, launch) = Launch::start(command, environment)?;
         let leader = Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX));
         let mark = (has_other_children || own.as_raw() == 1).then(|| mark.to_owned());
@@ -199,12 +200,14 @@ impl ProcessGroup {
                 Err(rustix::io::Errno::INTR) => continue,
                 _ => return changes,
             };
+
             if Some(pid) == self.watchdog && !status.stopped() {
                 self.watchdog = None;
             }
             if !status.stopped() {
                 self.stopping_daemons.remove(&pid);
             }
+
             if pid != self.leader {
                 continue;
             }
@@ -212,10 +215,12 @@ impl ProcessGroup {
                 changes.extend(Signal::try_from(signal).map(Change::Stopped));
                 continue;
             }
+
             let by = status.terminating_signal().map(Ended::Signal);
             let Some(ended) = by.or(status.exit_status().map(Ended::Code)) else { continue };
             self.ended = Some(ended);
             self.leader_start = None;
+            // Latch an empty group now, before its ID can be reused.
             let _ = self.is_empty();
             changes.push(Change::Ended(ended));
         }
@@ -266,6 +271,7 @@ impl ProcessGroup {
         if let Some(mark) = &self.mark {
             Marked::find(mark, self.leader).kill(&mut Vec::new());
         }
+
         loop {
             self.signal(Signal::SIGKILL);
             // Orphans are reparented to this process and only it can reap them, so none of these
@@ -273,6 +279,7 @@ impl ProcessGroup {
             for pid in self.adopted() {
                 let _ = kill(pid, Signal::SIGKILL);
             }
+
             self.reap();
             if !self.has_survivors() {
                 return true;
@@ -466,14 +473,17 @@ mod tests {
             is_subreaper: true,
             ended,
         };
+
         assert!(
             is_pid_reused(leader, group.leader_start) && !is_pid_reused(leader, start_time(leader))
         );
         assert!(!group.has_survivors());
+
         group.stop_members(Signal::SIGTERM);
         group.signal(Signal::SIGKILL);
         std::thread::sleep(Duration::from_millis(50));
         assert!(matches!(unrelated.try_wait(), Ok(None)), "it was killed");
+
         unrelated.kill().expect("a process");
         unrelated.wait().expect("a process");
     }
@@ -506,16 +516,19 @@ mod tests {
                 std::thread::sleep(Duration::from_millis(1));
             }
         };
+
         wait_for_mark(true);
         assert!(
             !has_mark(pid, "abc")
                 && !has_mark(pid, "abcde")
                 && !has_mark(Pid::from_raw(i32::MAX), "abcd")
         );
+
         let mut killed = Vec::new();
         let mut kill = |mark, group| Marked::find(mark, group).kill(&mut killed);
         assert!(!kill("abc", pid) && !kill("abcd", getpgid(Some(pid)).expect("it is there")));
         assert!(kill("abcd", Pid::from_raw(1)) && !kill("abcd", Pid::from_raw(1)));
+
         // The process is now a zombie.
         wait_for_mark(false);
         marked.wait().expect("a process");

@@ -101,6 +101,7 @@ fn not_run(program: &OsStr, error: &io::Error) -> Failure {
         }
         _ => (NOT_RUN, "check that it may be executed"),
     };
+
     Failure::new(
         Kind::NotRun { code },
         format!("{} cannot be run: {error}", program.to_string_lossy()),

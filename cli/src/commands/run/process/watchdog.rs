@@ -183,6 +183,7 @@ pub fn run() -> u8 {
     // The watchdog mostly sleeps, but must run promptly at the deadline even on a busy machine.
     // Raising the priority needs privileges, so failure is ignored.
     let _ = rustix::process::setpriority_process(None, NICE_VALUE);
+
     let mut state = State::default();
     let mut scan = None;
     let mut line = Vec::new();
@@ -200,6 +201,7 @@ pub fn run() -> u8 {
             }
             return exit::LOST;
         }
+
         let mut timeout = MAX_SLEEP;
         if let (Some(target), Some(deadline)) = (&state.target, state.deadline) {
             let left = deadline.saturating_sub(now());
@@ -209,16 +211,19 @@ pub fn run() -> u8 {
             }
             timeout = timeout.min(if scan.is_some() { left } else { left - lead_time });
         }
+
         let ready =
             poll(&mut [PollFd::new(&std::io::stdin(), PollFlags::IN)], Some(&timespec(timeout)));
         if !matches!(ready, Ok(1..)) {
             continue;
         }
+
         // Bypass the standard library's buffer, whose contents `poll` cannot see.
         let length = rustix::io::read(std::io::stdin(), &mut bytes).unwrap_or(0);
         if length == 0 {
             break;
         }
+
         // A new message has probably moved the deadline, so discard the early scan and start
         // another one later.
         scan = None;
@@ -232,6 +237,7 @@ pub fn run() -> u8 {
             return exit::OK;
         }
     }
+
     if let Some(target) = &state.target {
         target.stop_orphan(state.deadline);
     }

@@ -184,12 +184,14 @@ impl<'a> Supervisor<'a> {
         if self.job.deadlines.stop_at(self.valid_until) <= now() {
             return self.abort_launch();
         }
+
         // The watchdog may have been killed while `run` waited for the lock.
         self.handle_children();
         if self.restart_watchdog_at.is_some() {
             self.restart_watchdog();
         }
         launch.begin();
+
         let lost = self.lock.lost();
         let mut lost = pin!(lost);
         let mut loss_handled = false;
@@ -199,6 +201,7 @@ impl<'a> Supervisor<'a> {
             if self.has_exited() {
                 return self.handle_exit();
             }
+
             let pause = self.next_deadline().saturating_sub(now());
             tokio::select! {
                 biased;
@@ -268,6 +271,7 @@ impl<'a> Supervisor<'a> {
         if let Some(end) = self.kill_if_overdue() {
             return Some(end);
         }
+
         self.refresh_validity();
         let now = now();
         if self.restart_watchdog_at.is_some_and(|at| at <= now) {
@@ -276,6 +280,7 @@ impl<'a> Supervisor<'a> {
         if self.leftovers.announce_at.take_if(|at| *at <= now).is_some() {
             self.announce_draining();
         }
+
         if let Some(stopping) = &self.stopping {
             return (stopping.kill_at <= now).then(|| self.kill());
         }
@@ -327,6 +332,7 @@ impl<'a> Supervisor<'a> {
                         Lost::Forgotten => KEY_MISSING_ADVICE.to_owned(),
                         _ => outage_advice(),
                     };
+
                     let is_urgent = reason == Lost::Forgotten && self.job.args.grace.is_none();
                     let why = StopReason::Lock { reason: cause, next };
                     self.request_stop_within(
@@ -357,6 +363,7 @@ impl<'a> Supervisor<'a> {
         // A second request must not postpone a SIGKILL that is already scheduled.
         let kill_at =
             self.stopping.as_ref().map_or(kill_at, |stopping| stopping.kill_at.min(kill_at));
+
         let reason = match &cause {
             StopReason::Lock { reason, .. } => format!("the lock is being lost: {reason}"),
             StopReason::NoTerminal => NO_TERMINAL.to_owned(),
@@ -379,6 +386,7 @@ impl<'a> Supervisor<'a> {
             validity_ms: millis(self.valid_until.saturating_sub(now)),
         };
         self.job.event(event, &text);
+
         self.stopping = Some(Stopping { cause, kill_at });
         self.send_stop_signal();
     }
@@ -460,6 +468,7 @@ impl<'a> Supervisor<'a> {
             watchdog.disarm();
         }
         let Some(Stopping { cause, .. }) = self.stopping.take() else { return End::Finished };
+
         let now = now();
         // After a pause, only the watchdog knows when the command was killed.
         let killed = self
@@ -470,6 +479,7 @@ impl<'a> Supervisor<'a> {
         let ended_at = killed.unwrap_or(now);
         let left = self.valid_until.saturating_sub(ended_at);
         let late = ended_at.saturating_sub(self.valid_until);
+
         let event = Event::Gone {
             reason: cause.name(),
             by: if killed.is_some() { "guardian" } else { "tool" },
@@ -477,6 +487,7 @@ impl<'a> Supervisor<'a> {
             late_ms: millis(late),
         };
         self.job.progress(event, "the command has ended");
+
         let key = self.lost_key();
         let when = match late.is_zero() {
             true => format!("{} before the end of validity", time(left)),

@@ -103,6 +103,7 @@ impl Supervisor<'_> {
         let setting = setting(self.terminal.as_ref());
         let has_terminal =
             self.terminal.as_ref().and_then(Terminal::foreground) == Some(self.group.id());
+
         let may_follow_job_control = || {
             forwarded.is_some()
                 || (has_terminal && self.group.handles_ctrl_z())
@@ -112,6 +113,7 @@ impl Supervisor<'_> {
         if by == Signal::SIGSTOP && may_follow_job_control() {
             by = policy::nested_suspension(forwarded, setting.place, has_terminal);
         }
+
         match policy::on_suspension(by, forwarded == Some(by), setting) {
             Reaction::Wait => {}
             Reaction::Resume => self.resume_command(),

@@ -284,6 +284,7 @@ mod tests {
         for id in unexpanded {
             assert!(parse_id(id).is_err(), "{id}");
         }
+
         for id in [
             "2027-01-31T02:00+01:00",
             "report-29876543",

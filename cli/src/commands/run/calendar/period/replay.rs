@@ -42,6 +42,7 @@ fn each_scheduled_time_of_a_year_runs_once() {
                 let retention = crontab.longest_gap() + Duration::from_secs(2 * HOUR);
                 covering_retention(crontab.longest_gap(), Some(retention)).unwrap();
                 let schedule = Schedule { crontab: &crontab, zone: &zone };
+
                 let mut records = HashMap::new();
                 // In 2029, clocks change on 1 April in Lord Howe.
                 for day in date(2029, 1, 1).series(step).take_while(|day| day.year() == 2029) {
