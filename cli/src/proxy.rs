@@ -62,21 +62,23 @@ async fn listen(
     let address = listener.local_addr()?;
     loop {
         tokio::select! {
-                    accepted = listener.accept() => {
-                        let (client, _) = accepted?;
-        let target = target.clone();
-        let mode = mode.clone();
-                        tokio::spawn(async move { forward(admit(client).await?, TcpStream::connect(target).await?, mode).await });
-                    }
-                    Ok(()) = mode.changed() => if *mode.borrow_and_update() == Mode::Refuse {
-                        // Close the listener but keep the port bound, so that connections are
-                        // refused and no other process can take the port.
-                        drop(listener);
-                        let socket = bind(address)?;
-                        let _ = mode.wait_for(|mode| *mode != Mode::Refuse).await;
-                        listener = socket.listen(64)?;
-                    },
-                }
+            accepted = listener.accept() => {
+                let (client, _) = accepted?;
+                let target = target.clone();
+                let mode = mode.clone();
+                tokio::spawn(async move {
+                    forward(admit(client).await?, TcpStream::connect(target).await?, mode).await
+                });
+            }
+            Ok(()) = mode.changed() => if *mode.borrow_and_update() == Mode::Refuse {
+                // Close the listener but keep the port bound, so that connections are refused and
+                // no other process can take the port.
+                drop(listener);
+                let socket = bind(address)?;
+                let _ = mode.wait_for(|mode| *mode != Mode::Refuse).await;
+                listener = socket.listen(64)?;
+            },
+        }
     }
 }
 

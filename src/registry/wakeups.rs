@@ -84,12 +84,16 @@ impl Wakeups {
             if !self.told_dropped.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     %node, %owner,
-                    "dropped a wake-up that is not for this client, or one too many; further ones are dropped without a warning"
+                    "dropped a wake-up that is not for this client, or one too many; further ones \
+                     are dropped without a warning"
                 );
             }
         }
         if let Some(cleanup) = cleanup {
-            tracing::debug!(%node, key = %cleanup.key, %owner, "woken for a waiter that is gone: passed on");
+            tracing::debug!(
+                %node, key = %cleanup.key, %owner,
+                "woken for a waiter that is gone: passed on"
+            );
             self.cleanups.send(Notice::Cleanup(cleanup));
         }
     }

@@ -30,7 +30,12 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// The most locks to show
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 10_000,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     pub limit: u32,
 
     /// The names to list, without the prefix: * matches any text, ? one byte

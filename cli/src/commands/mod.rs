@@ -33,7 +33,13 @@ use crate::runtime::{multi_threaded, single_threaded};
 /// lock, `doctor` finds what is wrong with your nodes, `bench` measures them, and `watch` shows
 /// them live.
 #[derive(Debug, Parser)]
-#[command(name = "redquorum", version, max_term_width = 100, after_help = EXAMPLES, after_long_help = long_help_trailer())]
+#[command(
+    name = "redquorum",
+    version,
+    max_term_width = 100,
+    after_help = EXAMPLES,
+    after_long_help = long_help_trailer()
+)]
 pub struct Cli {
     #[command(flatten)]
     pub global: GlobalArgs,

@@ -35,7 +35,14 @@ pub struct GlobalArgs {
 
     /// How long a node does not vote after it lost data. Must cover the longest TTL that any client
     /// uses for the same lock names [default: the TTL]
-    #[arg(long, global = true, alias = "restart-guard", value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
+    #[arg(
+        long,
+        global = true,
+        alias = "restart-guard",
+        value_name = "TIME",
+        value_parser = parse_duration,
+        help_heading = "Nodes"
+    )]
     pub restart_delay: Option<Duration>,
 
     /// Lets nodes vote at once. Unsafe outside tests: a node that restarts empty may grant a held
@@ -50,11 +57,23 @@ pub struct GlobalArgs {
     pub no_restart_delay: bool,
 
     /// How long an attempt to connect may take [default: adapts to the network]
-    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "TIME",
+        value_parser = parse_duration,
+        help_heading = "Nodes"
+    )]
     pub connect_timeout: Option<Duration>,
 
     /// How long a request waits for replies [default: adapts to the network]
-    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "TIME",
+        value_parser = parse_duration,
+        help_heading = "Nodes"
+    )]
     pub reply_timeout: Option<Duration>,
 
     /// Root certificates for rediss:// addresses, as a PEM file. They replace the system's
@@ -81,7 +100,13 @@ pub struct GlobalArgs {
     /// A longer interval saves commands, but weakens safety. If a node goes back to a backup that
     /// is newer than the last check, the client does not notice, and a lock can get a second
     /// holder.
-    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "TIME",
+        value_parser = parse_duration,
+        help_heading = "Nodes"
+    )]
     pub probe_interval: Option<Duration>,
 
     /// Skips the check for several servers behind one address, which opens eight brief connections

@@ -32,7 +32,14 @@ impl Wait {
 pub struct WaitArgs {
     /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or
     /// `forever` [default: 30s, plus up to 3m of restart delay]
-    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
+    #[arg(
+        short,
+        long,
+        visible_alias = "timeout",
+        value_name = "TIME",
+        value_parser = parse_wait,
+        default_value_if("nonblock", "true", "0")
+    )]
     pub(super) wait: Option<Wait>,
 
     // Like `flock -n`, but without a short form, since `-n` means `--nodes`.

@@ -73,7 +73,10 @@ pub fn shell_quote(word: &str) -> String {
 
 /// Whether `character` is a control code, or is invisible or changes the direction of text.
 pub fn needs_escape(character: char) -> bool {
-    let hidden = matches!(character, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
+    let hidden = matches!(
+        character,
+        '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}'
+    );
     character.is_control() || hidden
 }
 

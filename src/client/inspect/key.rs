@@ -68,7 +68,12 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
 
     let mut taken = Vec::new();
     if is_probed(&probed) {
-        let shows = |reply: &Reply, slot: usize| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true));
+        let shows = |reply: &Reply, slot: usize| {
+            matches!(
+                reply,
+                Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true)
+            )
+        };
         taken
             .extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
     } else if probed.iter().any(|reply| {

@@ -272,9 +272,10 @@ mod tests {
     fn an_overlong_list_is_refused_before_its_nodes_are_compared() {
         let many = ["redis://a"; MAX_NODES + 1];
         for (present, next) in [(&many[..], &[][..]), (&many[..1], &many[..])] {
-            assert!(
-                matches!(lists(present, next), Err(BuildError::TooManyNodes { given, .. }) if given == many.len())
-            );
+            assert!(matches!(
+                lists(present, next),
+                Err(BuildError::TooManyNodes { given, .. }) if given == many.len()
+            ));
         }
     }
 }

@@ -442,7 +442,12 @@ impl Report {
 
     fn holder_kind(&self) -> Option<HolderKind> {
         let name = self.holder()?;
-        let names_it = |node: &&NodeReport| matches!(&node.outcome, Outcome::Held { holder: Some(holder), .. } if holder == name);
+        let names_it = |node: &&NodeReport| {
+            matches!(
+                &node.outcome,
+                Outcome::Held { holder: Some(holder), .. } if holder == name
+            )
+        };
         self.nodes.iter().find(names_it)?.holder_kind
     }
 

@@ -36,7 +36,12 @@ impl Store {
                 Reply::Held(Holder { remaining: None, ..holder })
             }
             (ReaderAction::Claim { ttl, gate }, _) => {
-                let is_writer = |holder: &Holder| matches!(holder.value, HolderValue::Owner(owner) if OwnerKind::of(owner) == OwnerKind::Writer);
+                let is_writer = |holder: &Holder| {
+                    matches!(
+                        holder.value,
+                        HolderValue::Owner(owner) if OwnerKind::of(owner) == OwnerKind::Writer
+                    )
+                };
                 match gate.as_ref().and_then(|gate| self.holder(gate, now)).filter(is_writer) {
                     Some(writer) if !is_member => Reply::Held(writer),
                     _ => self.join(key, owner, *ttl, now),

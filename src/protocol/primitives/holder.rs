@@ -103,7 +103,11 @@ pub fn is_writer_waiting(quorum: Quorum, lock: &[Reply], gate: &[Reply]) -> bool
         matches!(Occupancy::of(quorum, lock), Occupancy::Held(value) if !value.is_shared());
     let gate = Occupancy::of(quorum, gate);
     !is_exclusive
-        && matches!(gate, Occupancy::Held(HolderValue::Owner(owner)) if OwnerKind::of(owner) == OwnerKind::Writer)
+        && matches!(
+            gate,
+            Occupancy::Held(HolderValue::Owner(owner))
+                if OwnerKind::of(owner) == OwnerKind::Writer
+        )
 }
 
 /// The value that one node's reply to an inspection shows.

@@ -96,7 +96,11 @@ impl Semaphore {
     pub fn candidates(&self, quorum: Quorum, replies: &[Reply], random: u32) -> Vec<u8> {
         let ranked = self.slots().filter_map(|slot| {
             let taken = nodes_where(replies, |reply| {
-                matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(usize::from(slot)) == Some(&true))
+                matches!(
+                    reply,
+                    Reply::Data(Data::Taken(taken))
+                        if taken.get(usize::from(slot)) == Some(&true)
+                )
             });
             // Clients that probe at the same time must not try the same slots in the same order.
             let shuffled = (u32::from(slot) ^ random).wrapping_mul(random | 1);

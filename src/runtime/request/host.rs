@@ -227,7 +227,10 @@ impl RequestHost {
             Event::Failed(failure) => tracing::debug!(%key, %failure, "not acquired"),
             Event::Held(validity) => {
                 let holder = self.lease(index)?.owner();
-                tracing::debug!(%key, %holder, remaining = ?validity.remaining(self.now()), "acquired")
+                tracing::debug!(
+                    %key, %holder, remaining = ?validity.remaining(self.now()),
+                    "acquired"
+                )
             }
             _ => {}
         }
@@ -260,7 +263,8 @@ impl RequestHost {
         {
             tracing::info!(
                 %key,
-                "waiting for 10 s for a lock that this client holds itself: if the same task has it, the task waits for itself"
+                "waiting for 10 s for a lock that this client holds itself: if the same task has \
+                 it, the task waits for itself"
             );
         }
     }
@@ -455,7 +459,10 @@ impl Host for RequestHost {
                 self.handle_position(waiter.key(), position)
             }
             RequestEvent::QueueUnavailable(key, reply) => {
-                tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
+                tracing::debug!(
+                    %key, %reply,
+                    "no node keeps a queue, asking again at random moments"
+                );
             }
             RequestEvent::StoodAside(key) => {
                 tracing::debug!(%key, "no quorum is reachable, letting other waiters pass")

@@ -57,9 +57,9 @@ pub(crate) async fn run(
             if is_erratic && report.is_none() {
                 *report = Some(Reported::new(address));
                 tracing::warn!(
-                    %node,
-                    %address,
-                    "node is erratic: it keeps stalling, which can delay waiters; check its network, CPU and disk"
+                    %node, %address,
+                    "node is erratic: it keeps stalling, which can delay waiters; check its \
+                     network, CPU and disk"
                 );
             } else if !is_erratic && report.is_some() {
                 *report = None;

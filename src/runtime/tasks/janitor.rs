@@ -98,7 +98,10 @@ pub(crate) async fn report_leftovers(
 fn take(queue: &mut CleanupQueue, wakeups: &Wakeups, notice: Notice, now: Instant) {
     match notice {
         Notice::Cleanup(cleanup) => {
-            tracing::debug!(node = %cleanup.node, key = %cleanup.key, owner = %cleanup.owner, "a release or undo has no answer yet, it is repeated");
+            tracing::debug!(
+                node = %cleanup.node, key = %cleanup.key, owner = %cleanup.owner,
+                "a release or undo has no answer yet, it is repeated"
+            );
             queue.push(cleanup, now);
         }
         Notice::Usable(node) => {

@@ -40,19 +40,44 @@ pub struct LoadArgs {
     /// The percentiles cover only granted requests. A rate is called sustained if every request was
     /// granted, and at least 95 % of the rate was achieved. One run can make at most 2,000,000
     /// requests, for which it needs up to 1 GB of memory.
-    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate, allow_negative_numbers = true, conflicts_with_all = ["count", "contenders", "slow"])]
+    #[arg(
+        long,
+        value_name = "N",
+        value_delimiter = ',',
+        value_parser = parse_rate,
+        allow_negative_numbers = true,
+        conflicts_with_all = ["count", "contenders", "slow"]
+    )]
     pub rate: Vec<u32>,
 
     /// How long each rate is kept up
-    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_length, requires = "rate")]
+    #[arg(
+        long,
+        default_value = "10s",
+        value_name = "TIME",
+        value_parser = parse_length,
+        requires = "rate"
+    )]
     duration: Duration,
 
     /// The most requests in flight; further ones wait, which counts as latency
-    #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000), requires = "rate")]
+    #[arg(
+        long,
+        default_value_t = 1000,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(1..=100_000),
+        requires = "rate"
+    )]
     in_flight: u32,
 
     /// How long a request may retry before it counts as failed; 0 for one attempt
-    #[arg(long, default_value = "5s", value_name = "TIME", value_parser = parse_wait, requires = "rate")]
+    #[arg(
+        long,
+        default_value = "5s",
+        value_name = "TIME",
+        value_parser = parse_wait,
+        requires = "rate"
+    )]
     wait: Wait,
 }
 

@@ -65,11 +65,21 @@ pub struct Args {
     ///
     /// The part with a slowed node may have fewer. It lasts at most twice as long as the first
     /// part, or 5 s if that is longer.
-    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
+    #[arg(
+        short,
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(10..=1_000_000)
+    )]
     pub count: Option<u32>,
 
     /// How many clients contend for one lock
-    #[arg(long, default_value_t = 4, value_name = "N", value_parser = clap::value_parser!(u32).range(2..=256))]
+    #[arg(
+        long,
+        default_value_t = 4,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(2..=256)
+    )]
     pub contenders: u32,
 
     /// The delay that is added to the slowed node's replies

@@ -57,11 +57,23 @@ pub struct Args {
     /// For monitoring, `availability` selects the checks for faults that keep a node from granting
     /// locks. It tries keys of its own, and not the names of your locks. So its ACL user needs
     /// every key under the prefix. Otherwise it exits with 2, even if your locks work.
-    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = PossibleValuesParser::new(names(CHECKS.iter()).chain([availability::NAME])), hide_possible_values = true)]
+    #[arg(
+        long,
+        value_name = "FAULT",
+        value_delimiter = ',',
+        value_parser = PossibleValuesParser::new(names(CHECKS.iter()).chain([availability::NAME])),
+        hide_possible_values = true
+    )]
     pub only: Vec<String>,
 
     /// Leaves out the findings of these checks, separated by commas
-    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = PossibleValuesParser::new(names(all_checks())), hide_possible_values = true)]
+    #[arg(
+        long,
+        value_name = "FAULT",
+        value_delimiter = ',',
+        value_parser = PossibleValuesParser::new(names(all_checks())),
+        hide_possible_values = true
+    )]
     pub ignore: Vec<String>,
 
     /// Lists all checks

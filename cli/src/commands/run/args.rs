@@ -43,7 +43,11 @@ use crate::exit::Failure;
 /// that the resource can store it and refuse older ones. If the command reads before it writes, the
 /// resource must store the token at that read too.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = MORE, after_long_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
+#[command(
+    after_help = MORE,
+    after_long_help = RUN_EXAMPLES,
+    override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>..."
+)]
 pub struct Args {
     /// How long the lock stays held after a crash. Every client of this lock needs a
     /// --restart-delay of at least this time [default: 10s]
@@ -58,7 +62,14 @@ pub struct Args {
     pub fenced: bool,
 
     /// The signal that stops the command when the lock is lost: TERM, INT, HUP, … or a number
-    #[arg(short, long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalName, hide_possible_values = true)]
+    #[arg(
+        short,
+        long,
+        value_name = "SIGNAL",
+        default_value = "TERM",
+        value_parser = SignalName,
+        hide_possible_values = true
+    )]
     pub signal: String,
 
     /// Sends signals, including --signal, only to the command's own process: for a server that
@@ -102,7 +113,13 @@ pub struct Args {
     /// Exit code if another client holds the lock
     ///
     /// Use 0 with care: the holder may have crashed, and then nobody does the work.
-    #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "CODE", default_value_t = crate::exit::HELD)]
+    #[arg(
+        short = 'E',
+        long,
+        alias = "conflict-exit-code",
+        value_name = "CODE",
+        default_value_t = crate::exit::HELD
+    )]
     pub held_code: u8,
 
     /// Prints only errors, the processes that `run` stops, and a scheduled job's own warnings.
@@ -133,7 +150,13 @@ pub struct Args {
     /// REDQUORUM_SLOT
     ///
     /// A `run` without this flag does not count towards N, even under the same name.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), group = "kind", help_heading = KINDS)]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u16).range(1..=256),
+        group = "kind",
+        help_heading = KINDS
+    )]
     pub permits: Option<u16>,
 
     /// Shares the lock with other --shared commands, as a reader
@@ -149,28 +172,59 @@ pub struct Args {
     /// Skips the command, with exit code 0, if it has succeeded for the latest time of this crontab
     /// schedule, such as '30 20 * * *' or @daily. It starts nothing: give the schedule of the cron
     /// job or timer that calls it. Each job needs its own KEY
-    #[arg(long, value_name = "CRON", value_parser = Crontab::parse, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
+    #[arg(
+        long,
+        value_name = "CRON",
+        value_parser = Crontab::parse,
+        groups = ["kind", "period", "calendar"],
+        help_heading = JOBS
+    )]
     pub schedule: Option<Crontab>,
 
     /// Like --schedule, with the current hour, day, week or month as the period
-    #[arg(long, value_name = "UNIT", hide_possible_values = true, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
+    #[arg(
+        long,
+        value_name = "UNIT",
+        hide_possible_values = true,
+        groups = ["kind", "period", "calendar"],
+        help_heading = JOBS
+    )]
     pub every: Option<Every>,
 
     /// Like --schedule, with a period that you name, such as a date. The command finds the period
     /// in REDQUORUM_PERIOD
-    #[arg(long, value_name = "PERIOD-ID", value_parser = parse_id, groups = ["kind", "period"], help_heading = JOBS)]
+    #[arg(
+        long,
+        value_name = "PERIOD-ID",
+        value_parser = parse_id,
+        groups = ["kind", "period"],
+        help_heading = JOBS
+    )]
     pub once: Option<String>,
 
     /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's
     /// [default: TZ, or else the host's zone]
     ///
     /// Zones other than UTC need tzdata.
-    #[arg(long, value_name = "ZONE", value_parser = parse_zone, requires = "calendar", conflicts_with = "once", help_heading = JOBS)]
+    #[arg(
+        long,
+        value_name = "ZONE",
+        value_parser = parse_zone,
+        requires = "calendar",
+        conflicts_with = "once",
+        help_heading = JOBS
+    )]
     pub zone: Option<TimeZone>,
 
     /// Starts the command at most N times in the period, on all hosts together; then exits with 79
     /// [default: no limit]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "period", help_heading = JOBS)]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(1..),
+        requires = "period",
+        help_heading = JOBS
+    )]
     pub attempts: Option<u32>,
 
     /// Runs the command even if the period has succeeded or has no attempt left
@@ -183,7 +237,13 @@ pub struct Args {
     ///
     /// A value that is too short for the schedule is refused. With --once, the default is guessed
     /// from the period's ID.
-    #[arg(long, value_name = "TIME", value_parser = parse_retention, requires = "period", help_heading = JOBS)]
+    #[arg(
+        long,
+        value_name = "TIME",
+        value_parser = parse_retention,
+        requires = "period",
+        help_heading = JOBS
+    )]
     pub retention: Option<Retention>,
 
     /// Counts exit code 0 as a success even after a stop signal: for a command that finishes its
@@ -201,7 +261,12 @@ pub struct Args {
     pub key: String,
 
     /// The command and its arguments, after `--`
-    #[arg(last = true, required = true, value_name = "COMMAND", value_hint = ValueHint::CommandWithArguments)]
+    #[arg(
+        last = true,
+        required = true,
+        value_name = "COMMAND",
+        value_hint = ValueHint::CommandWithArguments
+    )]
     pub command: Vec<OsString>,
 }
 

@@ -156,7 +156,10 @@ fn roots() -> io::Result<RootCertStore> {
     if unusable > 0 || first_error.is_some() {
         let unread = found.errors.len();
         WARNED.call_once(|| {
-            tracing::warn!(unusable, unread, trouble = ?first_error, "some root certificates of the platform are not used");
+            tracing::warn!(
+                unusable, unread, trouble = ?first_error,
+                "some root certificates of the platform are not used"
+            );
         });
     }
     Ok(roots)

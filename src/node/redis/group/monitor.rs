@@ -222,7 +222,10 @@ impl<'a> Monitor<'a> {
         let address = address.name();
         match (before.flatten(), unconfirmed) {
             (None, Some(why)) => {
-                tracing::warn!(%node, %address, %why, "this group's primary is not confirmed: it does not vote")
+                tracing::warn!(
+                    %node, %address, %why,
+                    "this group's primary is not confirmed: it does not vote"
+                )
             }
             (Some(_), None) => tracing::info!(%node, %address, "this group's primary is confirmed"),
             _ => {}

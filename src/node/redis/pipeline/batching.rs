@@ -174,5 +174,8 @@ impl Pipeline<'_> {
 }
 
 fn is_truncated_value(reply: &Value) -> bool {
-    matches!(reply.as_sequence(), Some([Value::BulkString(value), ..]) if value.len() >= TRUNCATED_LEN)
+    matches!(
+        reply.as_sequence(),
+        Some([Value::BulkString(value), ..]) if value.len() >= TRUNCATED_LEN
+    )
 }

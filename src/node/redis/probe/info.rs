@@ -201,7 +201,6 @@ impl Info {
         } else {
             at_least(self.redis, (8, 4)).then_some(NativeDelete::Delex)
         };
-        // Every Valkey reports a Redis version of 7.2 or newer here.
         let set_ifeq = if self.valkey.is_some() {
             at_least(self.valkey, (8, 1))
         } else {
@@ -215,6 +214,7 @@ impl Info {
 
         Capabilities {
             multi_set,
+            // Every Valkey reports a Redis version of 7.2 or newer here.
             set_get: at_least(self.redis, (7, 0)),
             delete,
             one_slot: self.cluster,

@@ -64,7 +64,10 @@ impl Log {
             tracing::debug!(%node, %address, %server, "connected");
         }
         if let Some(why) = polls.filter(|_| !last.polls) {
-            tracing::warn!(%node, %address, %why, "this node cannot wake waiters: the first in the queue asks every 50 ms");
+            tracing::warn!(
+                %node, %address, %why,
+                "this node cannot wake waiters: the first in the queue asks every 50 ms"
+            );
         }
         last.polls = polls.is_some();
     }
@@ -89,7 +92,10 @@ impl Log {
         last.logged_missing = last.missing.len();
         if !news.is_empty() {
             let forbidden = news.join(", ");
-            tracing::warn!(%node, %address, forbidden, "this node forbids commands; the client works without them");
+            tracing::warn!(
+                %node, %address, forbidden,
+                "this node forbids commands; the client works without them"
+            );
         }
     }
 
@@ -126,7 +132,10 @@ impl Log {
             self.last.lock_error_at.is_some_and(|at| now.since(at) < REFUSAL_EPISODE_GAP);
         self.last.lock_error_at = Some(now);
         if !is_recent && !self.last.refuses_writes {
-            tracing::warn!(node = %self.node, address = %self.address, %why, "this node replied to an acquire with an error");
+            tracing::warn!(
+                node = %self.node, address = %self.address, %why,
+                "this node replied to an acquire with an error"
+            );
         }
     }
 
@@ -140,7 +149,10 @@ impl Log {
                 tracing::warn!(%node, %address, "this node is a replica: it does not vote")
             }
             Eligibility::Several => {
-                tracing::warn!(%node, %address, "several servers answer in turn at this address: it does not vote");
+                tracing::warn!(
+                    %node, %address,
+                    "several servers answer in turn at this address: it does not vote"
+                );
             }
             _ => {}
         }

@@ -108,7 +108,10 @@ impl Reply {
 
     /// Whether the node has the tombstone of this owner.
     pub fn revokes(&self, owner: Owner) -> bool {
-        matches!(self, Self::Held(holder) if holder.value.revoked() == Some(HolderValue::Owner(owner)))
+        matches!(
+            self,
+            Self::Held(holder) if holder.value.revoked() == Some(HolderValue::Owner(owner))
+        )
     }
 }
 

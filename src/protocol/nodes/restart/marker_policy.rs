@@ -54,7 +54,10 @@ impl MarkerPolicy {
     ) {
         self.is_present =
             (reading.marker != MarkerSeen::Unread).then_some(reading.marker != MarkerSeen::Absent);
-        self.is_undated = matches!((reading.marker, reading.time), (MarkerSeen::Found(marker), Some(time))
+        self.is_undated = matches!(
+            (reading.marker, reading.time),
+            (MarkerSeen::Found(marker), Some(time)
+        )
             if marker.since > time.saturating_add(MAX_FUTURE_MICROS));
         self.is_forbidden = was_refused || (self.is_forbidden && !is_new_connection);
     }

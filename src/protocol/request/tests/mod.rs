@@ -225,9 +225,10 @@ fn after_a_failed_claim_a_new_owner_takes_over_the_reservation() {
     let first = run.client.listening;
     run.hand_over();
     run.reply_all(&busy());
-    assert!(
-        matches!(run.last_call().operation, Operation::Queue { rename_from, .. } if rename_from == first)
-    );
+    assert!(matches!(
+        run.last_call().operation,
+        Operation::Queue { rename_from, .. } if rename_from == first
+    ));
 
     run.run_until(10);
     assert!(run.is_acquired());

@@ -87,6 +87,9 @@ impl Driver {
 
 impl Loss {
     fn log(self, lease: &Lease) {
-        tracing::warn!(key = %lease.key(), why = %self.why, cause = self.cause, holder = %lease.owner(), "lock lost");
+        tracing::warn!(
+            key = %lease.key(), why = %self.why, cause = self.cause, holder = %lease.owner(),
+            "lock lost"
+        );
     }
 }

@@ -303,7 +303,10 @@ impl Work {
 
             if let Some(event) = driver.poll_event() {
                 if event == Event::NotExtended(NotExtended::Unconfirmed) {
-                    tracing::debug!(key = %driver.lease().key(), "extension not confirmed, trying again");
+                    tracing::debug!(
+                        key = %driver.lease().key(),
+                        "extension not confirmed, trying again"
+                    );
                 }
                 if schedule.handle_event(event, driver.lease(), driver.jitter(), now)
                     && let Some(result_sender) = self.result_senders.remove(&id)

@@ -70,7 +70,10 @@ impl Findings {
 
     /// Whether the run ID has changed, which can happen without a reconnection behind a proxy.
     fn is_another_run(&self, probe: &Probe) -> bool {
-        matches!((&self.server_info.run_id, &probe.info.run_id), (Some(known), Some(found)) if known != found)
+        matches!(
+            (&self.server_info.run_id, &probe.info.run_id),
+            (Some(known), Some(found)) if known != found
+        )
     }
 
     /// The probe in the protocol's terms.

@@ -188,7 +188,12 @@ fn extending_or_restoring_a_key_sends_the_fencing_token() {
 
     lease.extend(ttl(10_000), at(100));
     let extensions = drain(&mut lease, at(100));
-    let carried = |send: &ToSend| matches!(send.operation, Operation::Extend { carry: c, .. } if c == Some(carry(120)));
+    let carried = |send: &ToSend| {
+        matches!(
+            send.operation,
+            Operation::Extend { carry: c, .. } if c == Some(carry(120))
+        )
+    };
     assert!(extensions.iter().all(carried));
     answer(&mut lease, &extensions[0], Reply::Absent, at(101));
     answer(&mut lease, &extensions[1], Reply::Granted, at(101));

@@ -145,9 +145,10 @@ fn a_short_max_hold_does_not_fail_the_minimum_validity_check() {
     let max_hold = params(3).min_validity + Duration::from_millis(5);
     let mut lease = lease_with(3, Options { max_hold: Some(max_hold), ..Options::default() });
     round_trip(&mut lease, at(0), &Reply::Granted, at(6));
-    assert!(
-        matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(0).after(max_hold))
-    );
+    assert!(matches!(
+        lease.poll_event(),
+        Some(Event::Held(validity)) if validity.until() == at(0).after(max_hold)
+    ));
 }
 
 /// Rule 3: the undo goes to every node that was written to, including silent and refusing ones. It
