@@ -16,17 +16,17 @@ use crate::output::{Output, json};
 
 /// Stops a lock's holder from extending it.
 ///
-/// The lock is free when its current TTL ends, or when that holder releases it. So revoking alone
-/// never gives the lock a second holder. A `redquorum run` that holds the lock stops its command at
-/// its next extension.
+/// The lock is free when its current TTL ends, or when that holder releases it. A `redquorum run`
+/// that holds the lock stops its command at its next extension. Another program's work may go on
+/// beside the next holder, so stop that program yourself.
 ///
 /// It also prints redis-cli commands that delete the lock at once. Run those only if the holder is
 /// dead, or the lock gets a second holder.
 ///
-/// Check the name: a mistyped one can overwrite your application's data. Any random value looks
-/// like a lock, even a session token. If `revoke` overwrites a value that redquorum did not write,
-/// it prints commands that restore it. A value that does not look random, such as a counter, is
-/// refused with exit code 64 unless --holder names it.
+/// Check the name: a mistyped one can overwrite your application's data. `revoke` cannot tell a
+/// lock from another random value, such as a session token. If `revoke` overwrites a value that
+/// redquorum did not write, it prints commands that restore it. A value that does not look random,
+/// such as a counter, is refused with exit code 64 unless --holder names it.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 \

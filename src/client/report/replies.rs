@@ -652,7 +652,7 @@ impl fmt::Display for Report {
         if let Some(age) = self.nodes.iter().find_map(|node| node.round_age)
             && self.count(|outcome| *outcome != Outcome::Pending) > 1
         {
-            write!(f, ". The other replies are {age:.1?} old")?;
+            write!(f, ". The replies with a time are {age:.1?} old")?;
         }
 
         // Advice for developers. A service may show the error's own text to its callers, and error
