@@ -16,6 +16,15 @@ check_format() {
     cargo fmt --check --manifest-path benches/peers/Cargo.toml
 }
 
+# rustfmt wraps no comments. A table's row, a link's definition and a link on a line of its own cannot be wrapped.
+check_comments() {
+    local unbreakable='[/!]? +(\||\[[^]]*\]: |\S*\[[^]]*\]\(\S*$)' status=0
+    LC_ALL=C.UTF-8 git --no-pager grep --untracked -nP "^(?=.{101})(\s*|.*[;,{] )//(?!$unbreakable)" -- '*.rs' ':!tests/compat/released' ||
+        status=$?
+    [ $status != 0 ] || echo "Wrap these comments at 100 columns." >&2
+    [ $status = 1 ]
+}
+
 check_clippy() {
     cargo clippy --locked --workspace --all-targets --features "$features,redquorum-harness/slow" --keep-going -- -D warnings
 }
@@ -90,5 +99,5 @@ check_deploy() {
     "$venv/bin/kubernetes-validate" --strict deploy/kubernetes/*.yaml
 }
 
-[ $# != 0 ] || set -- format clippy rustdoc features dependencies scripts lua deploy
+[ $# != 0 ] || set -- format comments clippy rustdoc features dependencies scripts lua deploy
 run_steps check "$@"
