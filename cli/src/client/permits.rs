@@ -88,6 +88,10 @@ impl Permits {
     }
 
     pub fn summary(&self) -> String {
+        // The queue is read only through a permit that is in use.
+        if self.is_empty() {
+            return self.in_use();
+        }
         format!("{}, {}", self.in_use(), self.waiters())
     }
 
