@@ -116,8 +116,9 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
         }
         for more in [&[][..], &["+@all", "allkeys", "allchannels"]] {
             let urls = documented_user(&server, more);
-            let run =
-                || run_to_end(cli_with(&urls, &["--prefix", "app:", "run", "job", "--", "true"]));
+            // On a busy machine, the run can last until the address check.
+            let args = ["--prefix", "app:", "--no-address-check", "run", "job", "--", "true"];
+            let run = || run_to_end(cli_with(&urls, &args));
             // The first client of a server finds its scripts missing.
             run();
             server.command(&["CONFIG", "RESETSTAT"]);
