@@ -89,7 +89,7 @@ impl Permits {
 
     pub fn summary(&self) -> String {
         // The queue is read only through a permit that is in use.
-        if self.is_empty() {
+        if self.is_empty() && !self.may_be_more() {
             return self.in_use();
         }
         format!("{}, {}", self.in_use(), self.waiters())
