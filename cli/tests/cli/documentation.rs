@@ -412,3 +412,15 @@ fn the_documented_alert_notices_one_node_that_is_down_or_full() {
     home.cluster[0].kill9();
     assert_eq!(code(&home.shell(call)), exit::DANGER);
 }
+
+#[test]
+fn the_flags_for_a_services_tests_get_a_lock_on_a_new_server() {
+    let page = include_str!("../../../docs/service-tests.md");
+    let sentence = page.lines().find(|line| line.starts_with("The CLI takes")).expect("the recipe");
+    let flags = Vec::from_iter(sentence.split('`').skip(1).step_by(2)).join(" ");
+    let flags = flags.replace("--prefix", "--prefix test-4711:");
+    let cluster = ServerSet::just_started(1);
+
+    call(&cluster, "run --nonblock --ttl 5m job -- true", exit::NO_QUORUM);
+    call(&cluster, &format!("{flags} run --nonblock --ttl 5m job -- true"), 0);
+}
