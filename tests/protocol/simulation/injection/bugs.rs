@@ -10,13 +10,14 @@ use crate::simulation::checks::invariants::Invariant;
 use crate::simulation::workload::primitives::Primitive;
 
 macro_rules! bugs {
-    ($(#[doc = $what:literal] $name:ident => $invariant:ident,)+) => {
+    ($($(#[doc = $what:literal])+ $name:ident => $invariant:ident,)+) => {
         /// One assumption or rule to break.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        pub enum Bug { $(#[doc = $what] $name,)+ }
+        pub enum Bug { $($(#[doc = $what])+ $name,)+ }
 
         /// Every bug, with its name in `REDQUORUM_BROKEN` and its description.
-        pub const ALL: &[(Bug, &str, &str)] = &[$((Bug::$name, stringify!($name), $what.trim_ascii()),)+];
+        pub const ALL: &[(Bug, &str, &str)] =
+            &[$((Bug::$name, stringify!($name), concat!($($what),+).trim_ascii()),)+];
 
         impl Bug {
             /// The invariant whose checker must find it.
