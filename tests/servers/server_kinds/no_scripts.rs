@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use clients::{SOON, builder, connected, ms};
 use futures::future::join_all;
-use harness::{Server, ServerSet, Version, eventually, server_binary, server_where};
+use harness::{LogCapture, Server, ServerSet, Version, eventually, server_binary, server_where};
 use redquorum::{AcquireError, Redlock, RedlockBuilder, Scripts};
+use tracing::instrument::WithSubscriber;
 
 /// How scripts are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,8 +191,12 @@ async fn one_node_without_scripts_does_not_affect_the_others() {
     for _ in 0..10 {
         let mut guard = redlock.lock("k").wait(SOON).await.expect("two nodes suffice");
         guard.extend(clients::TTL).await.expect("extended");
-        let waiter = tokio::spawn(redlock.lock("k").wait(SOON).into_future());
-        clients::until_waiting(&redlock, "k", 1).await;
+        let logs = LogCapture::default();
+        let waiting = redlock.lock("k").wait(SOON).into_future();
+        let waiter = tokio::spawn(waiting.with_subscriber(logs.clone()));
+        // It gets no queue if the node without scripts ranks first for the key.
+        let waits = || ["ahead=", "at random moments"].iter().any(|it| logs.text().contains(it));
+        eventually(SOON, "the waiter is queued, or polls", waits).await;
         guard.release().await.expect("released");
         waiter.await.expect("no panic").expect("its turn comes").release().await.expect("released");
         let mut fenced = redlock.lock("f").fenced().wait(SOON).await.expect("two nodes suffice");
