@@ -103,19 +103,22 @@ async fn each_exclusive_lock_is_named_unless_it_describes_itself() {
     assert_eq!(redlock.election("outbox").leader().await.unwrap().unwrap().value, "10.0.0.1");
 }
 
+/// The CLI of each release takes a job for dead if its lock names somebody else than its history.
 #[tokio::test(start_paused = true)]
-async fn a_jobs_lock_is_named_and_its_history_keeps_its_runner() {
+async fn a_job_is_named_only_by_the_runner_in_its_history() {
     let redlock = named(&MemoryCluster::new(3), NAME).await;
 
-    let job = redlock.lock("job").once_per("today", 100 * TTL).run(async |_guard| {
-        sleep(ONE_RENEWAL).await;
-        assert_eq!(shown(&redlock, "job").await.as_deref(), Some(NAME));
-        Ok::<_, Error>(())
-    });
-    assert!(matches!(job.await, Ok(redquorum::Once::Ran { .. })));
+    for (key, lock) in [("plain", redlock.lock("plain")), ("rw", redlock.rw_lock("rw").write())] {
+        let job = lock.once_per("today", 100 * TTL).run(async |_guard| {
+            sleep(ONE_RENEWAL).await;
+            assert_eq!(shown(&redlock, key).await, None, "{key}");
+            Ok::<_, Error>(())
+        });
+        assert!(matches!(job.await, Ok(redquorum::Once::Ran { .. })));
 
-    let history = format!("{:?}", redlock.history("job").await.unwrap());
-    assert!(history.contains(&format!("pid {} on", std::process::id())), "{history}");
+        let history = format!("{:?}", redlock.history(key).await.unwrap());
+        assert!(history.contains(&format!("pid {} on", std::process::id())), "{history}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

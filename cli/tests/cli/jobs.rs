@@ -325,3 +325,23 @@ fn status_reports_whether_the_latest_period_succeeded() {
     cluster.iter().take(2).for_each(|node| node.kill9());
     check("1h", exit::NO_QUORUM);
 }
+
+#[tokio::test]
+async fn the_job_of_a_named_client_counts_as_running() {
+    let cluster = ServerSet::start(1);
+    call(&cluster, "run --once 1 job -- true", 0);
+    let builder = redquorum::Redlock::builder().nodes(cluster.urls()).holder_name("web-1");
+    let redlock = builder.build().await.expect("connected");
+    let job = redlock.lock("job").once_per("2", Duration::from_secs(3_600));
+    let Ok(redquorum::OnceStart::Due(_job)) = job.begin().await else { panic!("it is not due") };
+
+    // By the second renewal of a later lock, the job's lock has been renewed too.
+    let _later = redlock.lock("later").keep_alive().await.expect("free");
+    let is_named = || cluster[0].exists("{later}:redquorum:holder");
+    eventually("the first renewal", is_named);
+    cluster[0].command(&["DEL", "{later}:redquorum:holder"]);
+    eventually("the second renewal", is_named);
+
+    assert!(out(&call(&cluster, "status job", 0)).contains("running"));
+    call(&cluster, "status --succeeded-within 1h job", 0);
+}

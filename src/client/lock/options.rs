@@ -14,6 +14,7 @@ pub(crate) struct Options {
     /// Unused by `resume`, which does not wait.
     pub(crate) wait: Option<Wait>,
     pub(crate) fenced: bool,
+    pub(crate) omits_holder_name: bool,
     pub(super) min_hold: Duration,
     pub(super) releases_in_background: bool,
     pub(super) metrics_kind: crate::metrics::Kind,
@@ -27,6 +28,7 @@ impl Options {
             ttl: None,
             wait: None,
             fenced: false,
+            omits_holder_name: false,
             min_hold: Duration::ZERO,
             releases_in_background: false,
             metrics_kind: None,

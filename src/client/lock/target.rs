@@ -148,6 +148,7 @@ impl Target {
                 driver.hold_at_least(self.options.min_hold, runtime);
             }
             driver.releases_in_background = self.options.releases_in_background;
+            driver.omits_holder_name = self.options.omits_holder_name;
             LockGuard::new(running, driver, is_renewed.then_some(ttl))
         };
 

@@ -211,7 +211,8 @@ impl RedlockBuilder {
     /// that out while a node is congested, so names can be missing during an overload.
     ///
     /// - A request's own [`metadata`](crate::LockRequest::metadata) is shown instead of the name,
-    ///   and so is the value of an election's leader. A job's history does not use the name.
+    ///   and so is the value of an election's leader.
+    /// - A scheduled job's lock is not named, since the job's history has its runner.
     /// - Readers are not named, since they share one key.
     /// - A lock without renewal is named when you extend it.
     /// - [`into_parts`](crate::LockGuard::into_parts) removes the name. The client that resumes the

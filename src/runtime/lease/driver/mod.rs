@@ -53,6 +53,7 @@ pub(crate) struct Driver {
     pub(crate) is_renewed: Option<bool>,
     /// Whether a call that runs work returns without waiting for the release.
     pub(crate) releases_in_background: bool,
+    pub(crate) omits_holder_name: bool,
     /// Whether the latest renewal started so late that missing replies are no sign of a node's
     /// failure.
     is_renewal_late: bool,
@@ -83,6 +84,7 @@ impl Driver {
             extras: None,
             is_renewed: None,
             releases_in_background: false,
+            omits_holder_name: false,
             is_renewal_late: false,
             has_tried_in_time: false,
             counted: None,

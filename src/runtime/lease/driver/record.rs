@@ -45,7 +45,7 @@ impl Driver {
 
         if let Some(record) = self.record() {
             self.publish(record);
-        } else if is_exclusive_guard && !name.is_empty() {
+        } else if is_exclusive_guard && !self.omits_holder_name && !name.is_empty() {
             self.set_record(self.new_record(RecordKind::HolderName, name));
         }
     }
