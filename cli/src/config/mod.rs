@@ -11,7 +11,7 @@ pub mod tls;
 
 use std::time::{Duration, Instant};
 
-use redquorum::{BuildError, NodeAddress, NodeFault, Redlock, RedlockBuilder, StrayText};
+use redquorum::{BuildError, Hazard, NodeAddress, NodeFault, Redlock, RedlockBuilder, StrayText};
 
 use crate::exit::Failure;
 use crate::output::json::Event;
@@ -150,11 +150,10 @@ impl Config {
             }
             Source::Environment if is_padded => "quotes or spaces around it",
             _ => {
-                log::warn(
-                    json,
-                    &Event::Warning,
-                    &format!("{origin}: the prefix {prefix:?} {}", stray.warning()),
-                );
+                let warning = stray.warning();
+                let hazard = Hazard::StrayPrefix.name();
+                let text = format!("{origin}: the prefix {prefix:?} {warning} (hazard={hazard})");
+                log::warn(json, &Event::Warning, &text);
                 return Ok(());
             }
         };

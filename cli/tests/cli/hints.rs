@@ -144,7 +144,10 @@ fn a_prefix_with_the_syntax_of_an_env_file_is_used_with_one_warning() {
     let warnings = |command| {
         let output = run_to_end(command);
         assert_eq!(code(&output), 0, "{output:?}");
-        err(&output).matches("the prefix").count()
+        let shown = err(&output);
+        let count = shown.matches("the prefix").count();
+        assert_eq!(shown.matches("hazard=stray-prefix").count(), count, "{shown}");
+        count
     };
 
     for (prefix, expected) in
