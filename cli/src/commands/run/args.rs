@@ -93,8 +93,8 @@ pub struct Args {
     /// Keeps the lock until everything that the command started has ended, even without a stop
     /// signal
     ///
-    /// Use it for a command that leaves its work to background processes. They go on even if the
-    /// command crashes. To end them, send TERM to `run`.
+    /// Use it for a command that leaves its work to background processes. They go on under the lock
+    /// even if the command crashes. To end them, send TERM to `run`.
     #[arg(long)]
     pub wait_for_all: bool,
 
@@ -132,10 +132,10 @@ pub struct Args {
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub reason: Option<String>,
 
-    /// If the command ends sooner than this, the lock is left to expire with its TTL, which must be
-    /// longer
+    /// If the command ends sooner than this, the lock is left to expire
     ///
-    /// With --nonblock, such a quick command runs at most once in each TTL.
+    /// The TTL must be longer than this time. With --nonblock, such a quick command runs at most
+    /// once in each TTL.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub hold_at_least: Option<Duration>,
 
