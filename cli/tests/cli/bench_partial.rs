@@ -42,7 +42,10 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let cluster = ServerSet::start(2);
+        Self::on(ServerSet::start(2))
+    }
+
+    fn on(cluster: ServerSet) -> Self {
         let proxies = cluster.proxies();
         proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(50))));
         Self { cluster, proxies, scratch: Scratch::new() }
@@ -245,4 +248,17 @@ fn a_restart_delay_does_not_end_the_run() {
     let output = running.end();
     assert!(output.status.success() && !out(&output).contains("Partial"), "{output:?}");
     assert_eq!(bench.granted(Part::Contended), COUNT);
+}
+
+/// The third node might return with a vote, so a request for a lock waits to its limit.
+#[test]
+fn a_restart_delay_beside_a_dead_node_does_not_end_the_run() {
+    let bench = Bench::on(ServerSet::start(3));
+    let running = bench.run_until(Part::Contended, "--restart-delay 15s --slow 1ms");
+
+    bench.cluster[2].kill9();
+    bench.cluster[1].restart();
+
+    let output = running.end();
+    assert!(output.status.success() && !out(&output).contains("Partial"), "{output:?}");
 }

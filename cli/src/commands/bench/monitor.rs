@@ -87,7 +87,7 @@ impl Monitor {
         let key = format!("{}:check-{:08x}", self.key, rand::random::<u32>());
         let check = async {
             match self.redlock.lock(&key).wait(MAX_OUTAGE).await {
-                Err(AcquireError::NodesTooYoung { .. }) => self.redlock.acquire(&key).await,
+                Err(error) if is_restart_delay(&error) => self.redlock.acquire(&key).await,
                 result => result,
             }
         };
@@ -118,5 +118,12 @@ impl Monitor {
             () = async { drop(cause.wait_for(Option::is_some).await) } => None,
             done = step.into_future() => Some(done),
         }
+    }
+}
+
+fn is_restart_delay(error: &AcquireError) -> bool {
+    match error {
+        AcquireError::TimedOut { last, .. } => is_restart_delay(last),
+        _ => matches!(error, AcquireError::NodesTooYoung { .. }),
     }
 }
