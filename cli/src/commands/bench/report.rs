@@ -62,11 +62,8 @@ fn show_contended(output: &Output, measured: &Measured) -> Result<(), Failure> {
     let title = format!("{} contenders", measured.contenders);
     show_percentiles(output, &title, &[&contended.wait, &contended.gaps], "hand-over")?;
 
-    output.line(format!(
-        "{:.0} locks a second, each held at least {}",
-        contended.rate(),
-        time(HOLD)
-    ))?;
+    let locks = count(contended.rate().round() as usize, "lock");
+    output.line(format!("{locks} a second, each held at least {}", time(HOLD)))?;
     output.line(format!(
         "fairness {:.3} (1 is even); a request was overtaken by at most {}",
         contended.fairness(),

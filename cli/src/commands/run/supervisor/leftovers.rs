@@ -23,7 +23,7 @@ const ANNOUNCE_DRAINING_AFTER: Duration = Duration::from_secs(1);
 /// The most processes that a message names. Its JSON event has all of them.
 const MAX_NAMED_PROCESSES: usize = 8;
 
-const USE_SETSID: &str = ". Start a service that must go on with `setsid`";
+const USE_SETSID: &str = ". If one is a service that needs no lock, start it with `setsid`";
 const START_ELSEWHERE: &str = ". A service that must go on has to be started outside `run`";
 
 /// What the supervisor remembers of the processes that outlive the command's own.
