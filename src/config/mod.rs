@@ -207,11 +207,10 @@ impl Config {
         self.connect_timeout.unwrap_or(DEFAULT_CONNECT_TIMEOUT)
     }
 
-    /// The minimum validity of a new lock. With less than a tenth of the TTL a holder could hardly
-    /// work. A short `max_hold` lowers that only to its half: `lock_all` spends its `max_hold`
-    /// while it waits for a later key, so the work can count on no more than this.
-    fn min_validity(&self, ttl: Duration, max_hold: Option<Duration>) -> Duration {
-        self.min_validity.unwrap_or((ttl / 10).min(max_hold.unwrap_or(ttl) / 2))
+    /// The minimum validity of a new lock. With less than a tenth of its `full` validity a holder
+    /// could hardly work, so it gets an error instead.
+    fn min_validity(&self, full: Duration) -> Duration {
+        self.min_validity.unwrap_or(full / 10)
     }
 
     /// Checks everything that does not depend on a single request.
@@ -269,7 +268,7 @@ impl Config {
             return Ok(params);
         }
 
-        let min_validity = self.min_validity(ttl, keeping.max_hold);
+        let min_validity = self.min_validity(keeping.max_hold.unwrap_or(ttl).min(ttl));
         if let Some(max_hold) = keeping.max_hold.filter(|max_hold| *max_hold <= min_validity) {
             return Err(InvalidRequest::MaxHoldTooShort { max_hold, min_validity });
         }
@@ -295,7 +294,7 @@ impl Config {
         let checked = self.ttl(ttl)?;
         let allowance = self.drift.allowance(checked);
         let most = ttl.saturating_sub(allowance);
-        let min_validity = self.min_validity(ttl, None);
+        let min_validity = self.min_validity(ttl);
         if min_validity >= most {
             return Err(InvalidRequest::MinValidityTooLong { min_validity, ttl, most });
         }

@@ -16,8 +16,10 @@ impl Redlock {
     ///
     /// Free keys take one round trip. Requests cannot deadlock, in whatever order they name their
     /// keys, unless a caller already holds another lock. Each key is an ordinary lock, and others
-    /// see those of a waiting request as held. `max_hold` counts from the key that was acquired
-    /// first.
+    /// see those of a waiting request as held.
+    ///
+    /// The wait for a later key takes at most a tenth of `max_hold` from your work. That wait has a
+    /// `max_hold` of its own: after that time, the request releases its keys and starts over.
     ///
     /// A request that does not wait takes two round trips, because it asks for its first key in
     /// sorted order alone. So one of several simultaneous tries wins, if their first keys are the

@@ -545,8 +545,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// The validity that a new lock must have left for the acquire to succeed. Default: the smaller
-    /// of a tenth of the TTL and half of [`max_hold`](Self::max_hold).
+    /// The validity that a new lock must have left for the acquire to succeed. Default: a tenth of
+    /// the TTL, or of [`max_hold`](Self::max_hold) if that is shorter than the TTL.
     ///
     /// A larger value guarantees the work more time, but turns more slow rounds into
     /// [`AcquireError::TooSlow`](crate::AcquireError::TooSlow).

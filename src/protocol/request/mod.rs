@@ -44,7 +44,7 @@ use crate::protocol::waiting::waiter::Waiter;
 
 /// A multi-key request may acquire its first keys long before its last. Before it succeeds, it
 /// extends every key whose validity is shorter than the last key's by more than the TTL divided by
-/// this number. The caller thus gets nearly a whole TTL on every key.
+/// this number. The caller thus gets nearly a whole TTL on every key. The same goes for `max_hold`.
 const MAX_LAG_DIVISOR: u32 = 10;
 
 /// Limits the parallel attempts of a multi-key request. The request starts with a budget of this
@@ -573,10 +573,28 @@ impl Request {
         for index in self.guarded() {
             let lags = latest.since(valid_until(index, host))
                 > self.spec.params.ttl.duration() / MAX_LAG_DIVISOR;
-            if lags && matches!(self.parts[index], Part::Held { extending: false, .. }) {
+            let has_new_limit = self.restore_max_hold(index, host);
+            let is_idle = matches!(self.parts[index], Part::Held { extending: false, .. });
+            if (lags || has_new_limit) && is_idle {
                 self.extend(index, host);
             }
         }
+    }
+
+    /// Gives a key back the `max_hold` that it has spent on the wait for the last key, unless that
+    /// is little. Otherwise the work would be cut short. Returns whether it did.
+    fn restore_max_hold(&self, index: usize, host: &mut impl Host) -> bool {
+        let Some(max_hold) = self.spec.max_hold else { return false };
+        let (Some(own), Some(last)) = (host.lease(index), host.lease(self.held - 1)) else {
+            return false;
+        };
+        let limit = last.limit();
+        if limit.since(own.limit()) <= max_hold / MAX_LAG_DIVISOR {
+            return false;
+        }
+
+        host.update_lease(index, |lease| lease.postpone_limit(limit));
+        true
     }
 
     /// Completes a multi-key request once its final extensions have ended, if every key has enough

@@ -90,9 +90,8 @@ async fn lock_all_sends_a_linear_number_of_requests_as_keys_become_free() {
     assert!(commands < 20 * 256, "{commands} commands");
 }
 
-/// `max_hold` counts from the first key, so a request that has used up half of it starts over.
 #[tokio::test(start_paused = true)]
-async fn the_wait_for_a_later_key_leaves_the_work_its_share_of_max_hold() {
+async fn the_wait_for_a_later_key_does_not_cancel_the_work() {
     let ms = Duration::from_millis;
     for busy in (100..=5_000).step_by(100) {
         let redlock = MemoryCluster::new(3).builder().ttl(ms(30_000)).build().await.unwrap();
@@ -110,4 +109,67 @@ async fn the_wait_for_a_later_key_leaves_the_work_its_share_of_max_hold() {
 
         assert!(result.is_ok(), "busy for {busy} ms: {result:?}");
     }
+}
+
+/// A request that started over would lose its place in the queue each time.
+#[tokio::test(start_paused = true)]
+async fn a_request_with_max_hold_gets_a_later_key_that_always_has_waiters() {
+    let seconds = Duration::from_secs;
+    for (rivals, turn) in [(1, seconds(3)), (2, seconds(2)), (4, seconds(1))] {
+        let cluster = MemoryCluster::new(3);
+        let connect = async || cluster.builder().ttl(seconds(30)).build().await.unwrap();
+        for _ in 0..rivals {
+            let rival = connect().await;
+            tokio::spawn(async move {
+                while rival.with_lock("b", async |_| sleep(turn).await).await.is_ok() {}
+            });
+        }
+        sleep(turn / 10).await;
+
+        let guard = connect().await.lock_all(["a", "b"]).max_hold(seconds(5)).await;
+
+        assert!(guard.is_ok(), "{rivals} rivals: {guard:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn max_hold_counts_from_the_last_key_and_then_frees_all() {
+    let seconds = Duration::from_secs;
+    for (ttl, max_hold) in [(seconds(30), seconds(5)), (seconds(10), seconds(40))] {
+        let cluster = MemoryCluster::new(3);
+        let redlock = cluster.builder().ttl(ttl).build().await.unwrap();
+        let held = redlock.lock("b").keep_alive().await.unwrap();
+        let waiter = waiting(redlock.lock_all(["a", "b"]).max_hold(max_hold)).await;
+        sleep(max_hold * 3 / 5).await;
+        drop(held);
+        let guard = waiter.await.unwrap();
+
+        let (lost, took) = timed(guard.lost()).await;
+
+        assert_eq!(lost, redquorum::Lost::MaxHoldReached);
+        assert!(max_hold * 99 / 100 < took && took <= max_hold, "{took:?}");
+        sleep(seconds(1)).await;
+        assert_eq!(keys(&cluster), [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn max_hold_also_limits_how_long_a_waiting_request_keeps_an_earlier_key() {
+    let max_hold = Duration::from_secs(5);
+    let (_cluster, [redlock, other]) = start().await;
+    let _held = other.lock("b").keep_alive().await.unwrap();
+    let _waiter = waiting(redlock.lock_all(["a", "b"]).max_hold(max_hold).wait_forever()).await;
+
+    let (guard, took) = timed(other.lock("a")).await;
+
+    assert!(guard.is_ok() && took < 3 * max_hold, "after {took:?}: {guard:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn max_hold_costs_free_keys_no_round_trip() {
+    let (_cluster, [redlock]) = start().await;
+
+    let (guard, took) = timed(redlock.lock_all(["a", "b"]).max_hold(TTL / 2)).await;
+
+    assert_eq!((guard.is_ok(), took), (true, RTT));
 }

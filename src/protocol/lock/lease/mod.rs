@@ -667,6 +667,12 @@ impl Lease {
         self.limit
     }
 
+    /// Moves that deadline, for a key that has waited for the others of its request. The validity
+    /// stays as it is, until a quorum confirms an extension.
+    pub fn postpone_limit(&mut self, limit: Instant) {
+        self.limit = self.limit.max(limit);
+    }
+
     /// Why the lease is over; `None` while it is being acquired or held.
     pub fn end(&self) -> Option<End> {
         match self.phase {
