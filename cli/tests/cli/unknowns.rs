@@ -13,6 +13,7 @@ fn has_queue(server: &Server) -> bool {
 
 #[test]
 fn waiters_are_not_known_while_the_queues_node_does_not_reply() {
+    harness::no_late_node("it delays the queue's node itself, so the queue must not move");
     for flags in ["job", "--permits 1 job"] {
         let cluster = ServerSet::start(3);
         let _holder = holding(&cluster, flags);

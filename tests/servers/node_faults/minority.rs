@@ -21,10 +21,14 @@ async fn client(urls: Vec<String>) -> Redlock {
 /// Acquires on the first three of five servers only, like the winner of a race.
 async fn on_a_bare_quorum(servers: &ServerSet, request: LockRequest) -> LockGuard {
     servers[3..].iter().for_each(|server| _ = server.command(&["SET", "k", "rival"]));
+    let before: Vec<_> = servers[3..].iter().map(clients::lock_commands).collect();
     let guard = request.await.unwrap();
-    let have_replied =
-        || clients::count(&guard.report(), |outcome| *outcome == redquorum::Outcome::Pending) == 0;
-    harness::eventually(SOON, "the other two have refused", have_replied).await;
+
+    // The guard's report cannot show this, since each extension replaces it.
+    for (server, before) in servers[3..].iter().zip(before) {
+        harness::eventually(SOON, "it has refused", || clients::lock_commands(server) > before)
+            .await;
+    }
     servers[3..].iter().for_each(|server| _ = server.command(&["PEXPIRE", "k", "700"]));
     guard
 }

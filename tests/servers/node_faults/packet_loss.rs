@@ -108,6 +108,7 @@ async fn contend_on(
 }
 
 async fn locks_work_and_their_queues_move(nodes: usize, percent: u32) {
+    harness::no_late_replies("beside a distant node, queues stay on one that loses packets");
     let Some(network) = Network::enter() else { return };
     let servers = ServerSet::start(nodes);
     let sick = &servers[0];

@@ -117,6 +117,7 @@ async fn clients_one_reconfiguration_step_apart_wait_for_each_other() {
 /// each time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releases_wake_waiters_in_the_next_lists_queue() {
+    harness::no_late_replies("a waiter that leaves a distant queue node may need no wake-up");
     let cluster = ServerSet::start(5);
     let (joint, after) = (both(&cluster).await, only(&cluster, NEW).await);
     clients::all_vote(&joint).await;
