@@ -120,6 +120,14 @@ pub async fn held_on_all(redlock: &Redlock, key: &str) -> LockGuard {
     guard
 }
 
+/// Extends a lock, and waits for every node's reply. The next extension would discard a late one,
+/// which the client needs to heal that node.
+pub async fn extend_on_all(guard: &mut LockGuard, ttl: Duration) {
+    guard.extend(ttl).await.expect("a quorum carries it");
+    let have_replied = || count(&guard.report(), |outcome| *outcome == Outcome::Pending) == 0;
+    eventually(SOON, "every node has replied", have_replied).await;
+}
+
 /// Waits until this number of clients wait in the queue for a key, over all nodes.
 pub async fn until_waiting(redlock: &Redlock, key: &str, count: u32) {
     let mut poller = Poller::new(Duration::from_secs(60));

@@ -210,6 +210,7 @@ fn an_unwritable_html_file_is_refused_before_measuring() {
 /// The node that is slowed is one that the quorum needs, and the prediction uses the next one.
 #[test]
 fn what_if_predicts_latency_without_each_node() {
+    harness::no_late_replies("it sets the distance of each node itself");
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let proxies = cluster.proxies();
     proxies[1].replies(Mode::Delay(Duration::from_millis(100)));

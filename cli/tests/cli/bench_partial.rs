@@ -253,6 +253,7 @@ fn a_restart_delay_does_not_end_the_run() {
 /// The third node might return with a vote, so a request for a lock waits to its limit.
 #[test]
 fn a_restart_delay_beside_a_dead_node_does_not_end_the_run() {
+    harness::no_late_replies("it needs two nodes to have the same brief holder at once");
     let bench = Bench::on(ServerSet::start(3));
     let running = bench.run_until(Part::Contended, "--restart-delay 15s --slow 1ms");
 

@@ -393,7 +393,7 @@ async fn a_restored_key_confirms_extensions_only_after_the_nodes_restart_delay()
     // The node is healed as soon as it is connected again.
     let healed = async {
         while !cluster[0].exists("k") {
-            guard.extend(4 * TTL).await.expect("two nodes carry it");
+            clients::extend_on_all(&mut guard, 4 * TTL).await;
             tokio::time::sleep(ms(20)).await;
         }
     };

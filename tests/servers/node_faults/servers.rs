@@ -162,7 +162,7 @@ async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() 
     evict(&cluster[0]);
     assert!(!cluster[0].exists("k"));
     for _ in 0..100 {
-        guard.extend(TTL).await.expect("two nodes carry it");
+        clients::extend_on_all(&mut guard, TTL).await;
         tokio::time::sleep(ms(5)).await;
         if cluster[0].exists("k") {
             break;
@@ -212,7 +212,7 @@ async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
 
     let healed = || cluster[0].get("k") == value;
     for _ in 0..500 {
-        guard.extend(TTL).await.expect("two nodes carry it");
+        clients::extend_on_all(&mut guard, TTL).await;
         tokio::time::sleep(ms(5)).await;
         if healed() {
             break;

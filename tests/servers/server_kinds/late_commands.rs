@@ -57,6 +57,7 @@ struct Transfer {
 
 impl Transfer {
     async fn start(prepare: fn(&ServerSet)) -> Option<Self> {
+        harness::no_late_replies("it decides itself which commands are late");
         let Some(program) = server_where(has_set_ifeq) else {
             harness::skip("needs Redis 8.4 or Valkey 8.1");
             return None;

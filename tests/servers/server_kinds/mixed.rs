@@ -208,6 +208,7 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
 /// server's capabilities again. A held lock stays held, no caller notices, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_may_change_version_under_a_running_client() {
+    harness::no_late_replies("it needs the first node's reply among those that decide a round");
     use clients::undelayed::builder;
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 3);
