@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# Measures every table and plot of docs/benchmarks.md and docs/reference/measurements.md in one run, and writes them into
-# those pages. Use an idle machine.
+# Measures every table and plot of docs/benchmarks.md in one run, and writes them into that page. Use an idle machine.
 #
 #   scripts/bench-docs.sh [SECONDS]   SECONDS is the length of a round, 0.4 by default
-#   scripts/bench-docs.sh --quick     only shows that everything works, and writes the pages to target/bench/page/ instead
+#   scripts/bench-docs.sh --quick     only shows that everything works, and writes the page to target/bench/page/ instead
 #   scripts/bench-docs.sh --build     only fetches and builds, which needs no idle machine
 
 set -euo pipefail
@@ -20,14 +19,12 @@ need etcd
 need protoc libprotobuf
 REDQUORUM_REDIS_SERVER=$(scripts/servers.sh shipped)
 REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)}
-REDQUORUM_CLI=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release/redquorum
-export REDQUORUM_REDIS_SERVER REDQUORUM_VALKEY REDQUORUM_CLI
+export REDQUORUM_REDIS_SERVER REDQUORUM_VALKEY
 
 own() { cargo bench --locked --package redquorum-bench --bench scenarios "$@"; }
 peers() { cargo bench --locked --manifest-path benches/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}" "$@"; }
 
 # All builds come first, so that an error in one wastes no measurement.
-cargo build --locked --release --package redquorum-cli
 own --no-run
 peers --no-run
 built=$SECONDS
@@ -35,15 +32,15 @@ built=$SECONDS
 
 rm -rf "$figures"
 peers --bench sick-node --bench calls --bench peers --bench overload -- "$@"
-own -- open-loop capacity confirm "$@"
+own -- capacity "$@"
 
 # server-cost only counts commands and mostly sleeps, so it can run beside others.
 own -- server-cost "$@" &
 server_cost=$!
-own -- wide-area idle cold-start "$@"
+own -- idle "$@"
 wait "$server_cost"
 
 output=docs
 [[ " $* " != *" --quick "* ]] || output=$figures/page
 python3 scripts/bench_page.py docs "$figures" "$output"
-echo "Wrote the pages in $output: $built s of builds, $((SECONDS - built)) s of measurements."
+echo "Wrote the page in $output: $built s of builds, $((SECONDS - built)) s of measurements."

@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 TABLE = re.compile(r"(<!-- begin ([a-z-]+) -->\n).*?(<!-- end \2 -->)", re.DOTALL)
-PLOT = re.compile(r"\]\((?:\.\./)?benchmarks/([a-z-]+\.svg)\)")
-PAGES = ["benchmarks.md", "reference/measurements.md"]
+PLOT = re.compile(r"\]\(benchmarks/([a-z-]+\.svg)\)")
+PAGES = ["benchmarks.md"]
 
 
 def refresh(docs: Path, figures: Path, output: Path) -> None:

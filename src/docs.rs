@@ -24,8 +24,9 @@ macro_rules! document {
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#method]: crate::docs::benchmarks#method
-        /// [benchmarks.md#peak-rate]: crate::docs::benchmarks#peak-rate
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
+        /// [benchmarks.md#peak-rate]: crate::docs::benchmarks#peak-rate
+        /// [benchmarks.md#what-a-client-costs-a-server]: crate::docs::benchmarks#what-a-client-costs-a-server
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [cli.md#configuration]: crate::docs::cli#configuration
         /// [cli.md#exit-codes]: crate::docs::cli#exit-codes
@@ -56,9 +57,9 @@ macro_rules! document {
         /// [design/groups.md#moving-the-slot]: crate::docs::design::groups#moving-the-slot
         /// [design/groups.md#the-stop-hook]: crate::docs::design::groups#the-stop-hook
         /// [design/guard.md]: crate::docs::design::guard
-        /// [design/guard.md#setting-up-the-process]: crate::docs::design::guard#setting-up-the-process
         /// [design/guard.md#corner-cases]: crate::docs::design::guard#corner-cases
         /// [design/guard.md#exit-without-close]: crate::docs::design::guard#exit-without-close
+        /// [design/guard.md#setting-up-the-process]: crate::docs::design::guard#setting-up-the-process
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/reconfiguration.md#stale-clients]: crate::docs::design::reconfiguration#stale-clients
@@ -130,10 +131,6 @@ macro_rules! document {
         /// [primitives.md#pass-a-lock-to-another-process]: crate::docs::primitives#pass-a-lock-to-another-process
         /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
         /// [reference/keys.md]: crate::docs::reference::keys
-        /// [reference/measurements.md]: crate::docs::reference::measurements
-        /// [reference/measurements.md#failover]: crate::docs::reference::measurements#failover
-        /// [reference/measurements.md#method]: crate::docs::reference::measurements#method
-        /// [reference/measurements.md#what-a-client-costs-a-server]: crate::docs::reference::measurements#what-a-client-costs-a-server
         /// [reference/other-clients.md]: crate::docs::reference::other_clients
         /// [reference/permissions.md]: crate::docs::reference::permissions
         /// [reference/permissions.md#without-scripts]: crate::docs::reference::permissions#without-scripts
@@ -157,10 +154,10 @@ macro_rules! document {
         /// [security.md#through-a-tunnel-or-by-ip-address]: crate::docs::security#through-a-tunnel-or-by-ip-address
         /// [security.md#tls]: crate::docs::security#tls
         /// [servers.md]: crate::docs::servers
-        /// [servers.md#self-hosted-servers]: crate::docs::servers#self-hosted-servers
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
         /// [servers.md#hosted-services]: crate::docs::servers#hosted-services
         /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic
+        /// [servers.md#self-hosted-servers]: crate::docs::servers#self-hosted-servers
         /// [servers.md#which-version]: crate::docs::servers#which-version
         /// [service-tests.md]: crate::docs::service_tests
         /// [service-tests.md#without-servers]: crate::docs::service_tests#without-servers
@@ -222,7 +219,7 @@ document! {
     } [
         // Releases have published these pages under `design`, and links to them must keep working.
         #[doc(inline)]
-        pub use super::reference::{keys, measurements, other_clients, permissions, run, trust};
+        pub use super::reference::{keys, other_clients, permissions, run, trust};
     ]
     /// Each error, and how to respond.
     errors "../docs/errors.md"
@@ -271,8 +268,6 @@ pub mod reference {
     document! {
         /// Every key that a client writes.
         keys "../docs/reference/keys.md"
-        /// Overload, distance, memory and the cost to a server.
-        measurements "../docs/reference/measurements.md"
         /// How other lock libraries behave, and their equivalent calls.
         other_clients "../docs/reference/other-clients.md"
         /// What the client gives up without each ACL permission.

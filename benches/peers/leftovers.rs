@@ -2,6 +2,10 @@
 //! for a while.
 //!
 //! Such a key makes the next holder wait for the rest of the TTL, or costs it the vote of a node.
+//!
+//! Each client makes 100 attempts in each of four situations, and the table counts the keys on all
+//! five nodes 2 s later. A "dropped attempt" is a future that is cancelled while it awaits replies,
+//! which the blocking `redlock` does not allow.
 
 use std::future::Future;
 use std::pin::pin;

@@ -85,6 +85,9 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
         println!("\n{name}");
         publish(name, &table)?;
     }
+    for (name, table) in tables::further(&run) {
+        println!("\n{name}\n{table}");
+    }
     plot::waits(&run, &page::folder()?.join("waits.svg"))?;
     println!("\nTables and plots are in target/bench/");
     Ok(())

@@ -10,18 +10,24 @@ use crate::machine::Machine;
 use crate::run::Run;
 
 /// The tables, by their names in the manual.
-pub fn all(run: &Run) -> [(&'static str, Table); 6] {
+pub fn all(run: &Run) -> [(&'static str, Table); 4] {
     [
         ("machine", machine(run)),
-        ("latency", latency(run)),
         ("failed-node", failed_node(run)),
         ("peers-contention", table::contention(&run.contention)),
-        ("leftovers", leftovers(run)),
         ("etcd", durability(run)),
     ]
 }
 
+/// The tables that are only printed.
+pub fn further(run: &Run) -> [(&'static str, Table); 2] {
+    [("latency", latency(run)), ("leftovers", leftovers(run))]
+}
+
 /// Every client on five healthy nodes, and then this library in its other set-ups.
+///
+/// A cycle takes and releases a free key on loopback, in one task. "CPU" is the client's time for
+/// one cycle. The `redlock` crate opens a connection for each command.
 fn latency(run: &Run) -> Table {
     let mut table = Table::new(["five nodes", "acquire p50", "acquire p99", "cycle p50", "CPU"]);
     for row in

@@ -3,6 +3,9 @@
 //! A delaying proxy would hide TCP's handshake and slow start. So the scenario runs in a network
 //! namespace of its own, where `delay.py` delays IP packets. `REDQUORUM_CLI` names another build to
 //! measure.
+//!
+//! The figures are medians from the start of the process, with the scripts already loaded. "Bare
+//! SET" opens one connection and sends one command.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::TcpStream;
@@ -13,7 +16,6 @@ use std::time::{Duration, Instant};
 use harness::{Server, ServerSet};
 use redquorum_bench::goal::Goal::{self, AtMost};
 use redquorum_bench::nodes::N;
-use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 
@@ -144,7 +146,7 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
     row("redquorum run", &[AtMost(5.0), AtMost(8.0)], &lock)?;
     cluster[N - 1].freeze();
     row("the same with one node hung", &[AtMost(7.0), AtMost(8.0)], &lock)?;
-    publish("cold-start", &table)?;
+    println!("{table}");
     // This closes its standard input.
     delay.wait()?;
     Ok(())

@@ -1,4 +1,7 @@
 //! What `confirm=1` adds to a cycle on one primary whose two replicas are 2 ms away.
+//!
+//! It should cost little, because a lock request does not wait for the replicas. The replicas run
+//! on the client's cores, which slows all rows.
 
 use std::time::Duration;
 
@@ -7,7 +10,6 @@ use redquorum::Redlock;
 use redquorum_bench::measure::{Entrant, interleave};
 use redquorum_bench::nodes::Nodes;
 use redquorum_bench::ours::Ours;
-use redquorum_bench::page::publish;
 use redquorum_bench::results::{OURS, RUNTIMES};
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::{Table, count, time};
@@ -48,5 +50,6 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
             ]);
         }
     }
-    Ok(publish("confirm", &table)?)
+    println!("{table}");
+    Ok(())
 }

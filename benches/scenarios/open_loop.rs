@@ -1,10 +1,13 @@
 //! Latency against load on five nodes, measured by `redquorum bench --rate`.
+//!
+//! That command starts acquires at a fixed rate, and counts each latency from when it was due.
+//! Beyond the machine's capacity, latency grows for as long as the load lasts. Up to 1,000 calls
+//! are in flight here, so more of them share a write than with the 64 tasks of the peak rate.
 
 use std::process::{Command, Stdio};
 
 use harness::ServerSet;
 use redquorum_bench::nodes::N;
-use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::{Table, count, time};
 use serde_json::Value;
@@ -41,5 +44,6 @@ pub fn run(settings: &Settings) -> crate::Outcome {
             .map(|field| time(number(&rate["latency"][field]) * 1e3));
         table.push(rates.into_iter().chain(times));
     }
-    Ok(publish("open-loop", &table)?)
+    println!("{table}");
+    Ok(())
 }

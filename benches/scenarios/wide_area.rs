@@ -1,11 +1,18 @@
 //! Default timeouts on five nodes behind delaying proxies.
+//!
+//! The first test checks that the default timeouts suit any distance. It tries six distances, with
+//! round trips from 1 to 300 ms and 30 % jitter. The TTL is deliberately short: ten round trips,
+//! and at least 100 ms.
+//!
+//! In the second, the nodes are at different distances. An acquire needs three grants, so it should
+//! take the round trip to the third-nearest node: 70 ms here, or 1.57 times that if the nearest
+//! node hangs.
 
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{Health, Redlock};
-use redquorum_bench::page::{publish, publish_sentence};
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 
@@ -36,9 +43,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     } else {
         failures.join("; ")
     };
-    let sentence =
-        format!("Of {attempts} free locks and 20 renewed ones at each distance, {result}.");
-    publish_sentence("wide-area-timeouts", &sentence)?;
+    println!("Of {attempts} free locks and 20 renewed ones at each distance, {result}.");
 
     let mut table = Table::new([
         "nodes at 2, 30, 70, 110, 150 ms",
@@ -60,7 +65,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
             [p50.div_duration_f64(ms(70)), p99.div_duration_f64(*healthy.get_or_insert(p99))];
         table.push([name.to_owned()].into_iter().chain(ratios.map(|ratio| format!("{ratio:.2}"))));
     }
-    publish("wide-area", &table)?;
+    println!("{table}");
     Ok(())
 }
 

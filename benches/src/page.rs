@@ -1,5 +1,5 @@
-//! The tables and plots of `docs/benchmarks.md` and `docs/reference/measurements.md`. A run leaves
-//! them in `target/bench/`, where `make bench-docs` collects them.
+//! The tables and plots of `docs/benchmarks.md`. A run leaves them in `target/bench/`, where
+//! `make bench-docs` collects them.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -18,10 +18,4 @@ pub fn folder() -> io::Result<PathBuf> {
 pub fn publish(name: &str, table: &Table) -> io::Result<()> {
     println!("{table}");
     fs::write(folder()?.join(format!("{name}.md")), table.markdown())
-}
-
-/// The same for a result that needs only a sentence.
-pub fn publish_sentence(name: &str, sentence: &str) -> io::Result<()> {
-    println!("{sentence}");
-    fs::write(folder()?.join(format!("{name}.md")), format!("{sentence}\n"))
 }

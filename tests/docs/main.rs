@@ -242,11 +242,9 @@ fn tables_contain_no_blank_lines() {
 /// stale.
 #[test]
 fn every_table_of_the_benchmark_page_is_generated() {
-    for path in ["docs/benchmarks.md", "docs/reference/measurements.md"] {
-        let page = fs::read_to_string(top().join(path)).expect("the page");
-        let written = regex(r"(?s)<!-- begin .*?<!-- end ").replace_all(&page, "");
-        none(written.lines().filter(|line| line.starts_with('|')).map(str::to_owned).collect());
-    }
+    let page = fs::read_to_string(top().join("docs/benchmarks.md")).expect("the page");
+    let written = regex(r"(?s)<!-- begin .*?<!-- end ").replace_all(&page, "");
+    none(written.lines().filter(|line| line.starts_with('|')).map(str::to_owned).collect());
 }
 
 /// Rust blocks have no hidden doctest lines, which a Git host would show.

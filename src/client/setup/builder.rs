@@ -207,8 +207,8 @@ impl RedlockBuilder {
     /// ```
     ///
     /// A lock gets the name at its first renewal, within a third of its TTL. So a short lock costs
-    /// nothing more, and each renewal [costs one more `SET`][cost] on each node. The client leaves
-    /// that out while a node is congested, so names can be missing during an overload.
+    /// nothing more, and each renewal costs one more `SET` on each node. The client leaves that out
+    /// while a node is congested, so names can be missing during an overload.
     ///
     /// - A request's own [`metadata`](crate::LockRequest::metadata) is shown instead of the name,
     ///   and so is the value of an election's leader.
@@ -218,7 +218,11 @@ impl RedlockBuilder {
     /// - [`into_parts`](crate::LockGuard::into_parts) removes the name. The client that resumes the
     ///   lock writes its own.
     ///
-    /// [cost]: crate::docs::reference::measurements#what-a-holders-name-costs
+    /// With 10,000 renewed locks, names raised a node's load from 3,900 to 7,600 commands a second,
+    /// and from 1.7 % to 2.7 % of a core. Each lock also took 180 more bytes there, for its second
+    /// key. The figures come from one node's `INFO`, read twice, 30 s apart. One client with a name
+    /// of 17 bytes held the locks on three local Redis 8.8 servers, on a busy machine with two
+    /// cores.
     pub fn holder_name(mut self, name: impl Into<String>) -> Self {
         self.config.holder_name = name.into();
         self
