@@ -1,5 +1,14 @@
 #!/usr/bin/env bash
 # What must pass before a release, in addition to .ci/run. `scripts/test-release.sh msrv formats` runs only the named parts.
+#
+#   formats     this version shares locks with each release that introduced a new format of stored data
+#   examples    the examples of all releases link and run; a merge only type-checks them
+#   features    the library compiles with each feature alone, and with all together; a merge checks only
+#               no features, only `runtime`, and all except `tls-aws-lc-rs`
+#   late_node   the server and CLI suites pass with one node late
+#   peers       the benchmarks of other clients compile
+#   msrv        both crates compile with Rust 1.88
+#   platforms   both crates compile for Windows and macOS
 
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit

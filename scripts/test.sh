@@ -10,7 +10,14 @@
 #   scripts/test.sh ARGS...   `cargo nextest run ARGS...`
 #
 # `quick` uses the system's server. The others use the line of Redis that docker-compose.yml names, if it can be had.
-# REDQUORUM_REDIS_SERVER replaces both.
+# REDQUORUM_REDIS_SERVER replaces both. These variables begin with REDQUORUM_ too:
+#
+#   VALKEY, KVROCKS   the path of a Valkey or Kvrocks server, for the tests that need one
+#   FAKETIME          the path of the libfaketime library
+#   LANGUAGES         the folder with other languages' Redlock packages
+#   IMAGE             the server image for the container tests
+#   CACHE             where the scripts keep servers and tools, instead of ~/.cache/redquorum
+#   TIME_LIMIT        the time limit for each step of `make test`, instead of 15m
 
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -1,5 +1,16 @@
 //! The working tree against earlier releases: against the recorded data of all, and against the
 //! programs of those that `scripts/compat.sh` has built.
+//!
+//! A merge builds only the previous release, so its cost does not grow with their number.
+//! `scripts/compat.sh` takes that release from Git history, and so needs a full clone. All releases
+//! are also in `tests/compat/released/`, as data recorded from their real builds:
+//!
+//! | Data | The current version must |
+//! | --- | --- |
+//! | API declarations, cargo features, flags, configuration keys, exit codes and JSON fields | Still have each. It may add more |
+//! | Each distinct example | Compile it unchanged |
+//! | The keys and `LockParts` that a fixed scenario leaves, for each format of stored data | Read them. In the same scenario, it must write keys and parts of the same shape |
+//! | A configuration file for each of those formats | Read it |
 
 mod cli;
 mod fleet;

@@ -10,6 +10,11 @@
 //! Overtaking counts only between waiters in the same queue, and not during a fault, a failover, or
 //! a stall longer than the reply timeout. Outside `make soak`, the clients limit their rate, to
 //! leave CPU time for the servers.
+//!
+//! Servers are paused, killed, flushed, restored and replaced, links fail, replies are omitted or
+//! repeated, passwords are rotated, and clocks are stepped. The checker shares no code with the
+//! library. It searches for two holders at once, falling tokens, overtaken waiters and leftover
+//! keys. The speed targets of the long runs need an idle machine.
 
 #![cfg(target_os = "linux")]
 

@@ -246,6 +246,16 @@ impl RedlockBuilder {
     /// # }
     /// ```
     ///
+    /// # Setting up the process
+    ///
+    /// The client's thread starts here, so a program must set itself up before that:
+    ///
+    /// | If you do this afterwards | Then |
+    /// | --- | --- |
+    /// | Fork or daemonise | The child lacks the client's thread, and its requests fail with `RuntimeEnded`. Inside an inherited Tokio task, they can hang |
+    /// | Block signals for `sigwait` | The client's thread does not block them, so such a signal can end the process |
+    /// | Install a `metrics` recorder | Some gauges and counters are missing, or too low |
+    ///
     /// # Errors
     ///
     /// [`BuildError::NotConnected`] if too few nodes are reachable. [`BuildError::OtherLists`] if

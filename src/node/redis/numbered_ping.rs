@@ -2,7 +2,26 @@
 //! (rule 11).
 //!
 //! Replies are matched to commands by their order alone. If one is omitted or repeated, another
-//! reply takes the place of the `PING`'s.
+//! reply takes the place of the `PING`'s. The `PING` costs no round trip, and the reply in its
+//! place decides about the others:
+//!
+//! | In the place of the `PING` | The write's replies |
+//! | --- | --- |
+//! | The number, or an error that quotes it, as from the Codis proxy | They count |
+//! | `PONG`, or an error that names `PING`, as for a user without `+ping` | They count, unless the same reply stands among them |
+//! | A `NOPERM` that names neither a command nor a key | They count, since a hosted service may refuse every `PING` in this way |
+//! | Any other error, such as `BUSY`, `LOADING` or `MISCONF` | Their outcomes are unknown, unless all are errors too. The connection stays |
+//! | Anything else | Their outcomes are unknown, and the client reconnects |
+//!
+//! So a user without `+ping` is protected by the refusal: no other command gets that error, and it
+//! marks the end of a write as the number does. It cannot tell one write from the next, so it
+//! misses the loss of a whole write's replies. The server also logs each refusal.
+//!
+//! The client checks the type of each reply as well, because a damaged reply can leave their number
+//! right. Neither check notices an omitted and a repeated reply within one write.
+//!
+//! If the last reply in flight is omitted, only the next write or the timeout reveals that. An idle
+//! connection sends a `PING` once per probe interval, to find out whether it is dead.
 
 use redis::{Cmd, ErrorKind, RedisError, Value};
 

@@ -4,6 +4,19 @@
 //! reads that record, because clients with incompatible lists can hold the same lock. The record is
 //! advisory: no vote depends on it.
 //!
+//! A forgotten host may start a client with the old list long after a change. That client refuses
+//! to run if a majority of its nodes shows that the running clients have a list that conflicts with
+//! its own. Two lists *conflict* if they could give one lock to two clients. A conflict on fewer
+//! nodes causes only a warning, so that one faulty node cannot keep all clients from starting.
+//!
+//! The check finds running clients only if they use a majority of the nodes in the starting
+//! client's list, and only if that client may read the key `redquorum:lists`. `build_lazy` never
+//! returns the error, and `allow_other_lists` turns the check off.
+//!
+//! The check ignores a node that is not connected, since that node cannot vote. So it can miss a
+//! conflict if a removed node still runs, but connects more than 50 ms later than a quorum. The
+//! client then starts, and only warns.
+//!
 //! Nodes are identified by the name in their marker, or else by address, so the spelling of
 //! addresses does not matter.
 

@@ -8,6 +8,13 @@
 //!
 //! A queue moves 3 to 10 s after its node has turned distant, or once that node has stalled several
 //! times. Until then, each hand-over waits for that node.
+//!
+//! A *distant* node is much slower than a quorum in every reply. An *erratic* node has quick
+//! replies, but keeps stalling while a quorum does not. It ranks last only if no node is distant,
+//! because clients that disagreed about the erratic one would fall back to queueing on both.
+//!
+//! A distant or erratic node still gets every key and still votes, so it can stand in for one that
+//! fails. That traffic also shows when it has recovered.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -12,6 +12,10 @@
 //! the key free meanwhile. So a caller that has won *cedes* its place to the caller that began
 //! first, and goes on waiting if that one takes it. That is cheaper than sending every request
 //! through the queue.
+//!
+//! Suppose that callers A and B have places 1 and 9, and A gives up. B then moves to place 1, and
+//! the client gives up place 9. B arrived later, so it still has time to use the turn. If the
+//! client has no other caller, `waiter/donation.rs` passes the turn on instead.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;

@@ -4,8 +4,15 @@
 //! and tries every event that is possible in each state. An invariant that passes therefore holds
 //! in the whole scope, and the trace of a violation is a shortest one.
 //!
-//! `docs/testing.md` says how to run it. No scope has these cases, which only the simulation
-//! samples:
+//! The default scopes are searched completely. In the larger scopes of `make soak`, the search
+//! stops after two million states. The following command prints the number of states in each scope,
+//! and `REDQUORUM_SCOPE=queue` selects scopes by name.
+//!
+//! ```text
+//! cargo test --profile simulation -p redquorum-protocol-tests checker:: -- --nocapture
+//! ```
+//!
+//! No scope has these cases, which only the simulation samples:
 //!
 //! - clock drift, and retries after a split vote;
 //! - queues of primitives, a failing queue node, and several waiters in one client;

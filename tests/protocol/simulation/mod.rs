@@ -3,8 +3,25 @@
 //!
 //! There is no real clock, socket or task, only a queue of events in true time, which no client or
 //! node can read. Each history begins with faults, and the invariants of `checks/` are checked at
-//! every step. Then all faults end, and every task must make progress. `docs/testing.md` says how
-//! to replay a seed and how to add an invariant.
+//! every step. Then all faults end. Every task must now get its lock, and no key may remain.
+//!
+//! A seed determines a whole *history*: 1 to 7 nodes, 1 to 5 clients, the features that they use,
+//! and every delay and fault. Messages are lost or delayed, processes pause or crash, nodes lose
+//! data, clocks go wrong, and callers cancel. A tenth of the histories have groups as nodes.
+//!
+//! A run of at least 10,000 seeds, the default, also fails if a situation never occurred, such as a
+//! split vote.
+//!
+//! On the random seeds of `make fresh-seeds`, the run tolerates 4 histories in 50,000 in which
+//! waiters are out of order or keep waking each other.
+//!
+//! ```text
+//! REDQUORUM_SEED=4711 cargo test --profile simulation -p redquorum-protocol-tests \
+//!     simulation::every_invariant -- --nocapture
+//! ```
+//!
+//! That command replays one seed. A change to the code can alter a seed's history, so turn each
+//! finding into a unit test. `checks/mod.rs` says how to add an invariant.
 //!
 //! - `REDQUORUM_SEEDS`: the number of seeds of the ordinary run. `REDQUORUM_FROM`: the first of
 //!   them.

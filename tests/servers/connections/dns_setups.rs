@@ -3,6 +3,14 @@
 //!
 //! Each line meets a deleted name and each kind of outage, first directly and then behind a real
 //! DNS cache.
+//!
+//! It deletes a name, and lets the name server fail, refuse and stay silent. It also stops the
+//! cache, dnsmasq. With every line, the client forgets a deleted name, and treats all these outages
+//! alike.
+//!
+//! This test does not cover Fedora's line with a running systemd-resolved, nor Alpine's musl. Nor
+//! does it cover macOS or Docker's resolver. By their source code, macOS reports an outage as "no
+//! such name", and Docker reports it as a failure.
 
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 

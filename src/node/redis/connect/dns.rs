@@ -1,4 +1,17 @@
 //! DNS resolution, for connection attempts and for detecting that a host name has a new address.
+//!
+//! # Answer or failure
+//!
+//! The client knows only the code that `getaddrinfo` returns. A code that could mean either counts
+//! as an answer. That can cost a lock, whereas the opposite mistake would send the password to the
+//! address of a deleted name.
+//!
+//! | Code | Counts as | Remark |
+//! | --- | --- | --- |
+//! | `EAI_AGAIN`, `EAI_FAIL`, `EAI_MEMORY` | A failure | |
+//! | `EAI_NONAME` | An answer | glibc reports only the result of its last source. If `myhostname` follows `dns`, an outage has this code too |
+//! | `EAI_NODATA` | What IPv4 and IPv6 give when asked separately | A cache that has lost its upstream may still know that there is no IPv6 address. glibc then hides the failure for IPv4 |
+//! | `EAI_SYSTEM`, and any other | An answer | If the last module in `nsswitch.conf` is not installed, a deleted name has this code too |
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

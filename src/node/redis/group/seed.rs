@@ -2,6 +2,26 @@
 //!
 //! The `redis` crate's own Sentinel and cluster clients are not used, because they bypass the
 //! limits on replies and resend commands to other servers.
+//!
+//! # While DNS is down
+//!
+//! The rules for a server's last address also hold for a primary that a group announces by name,
+//! and for the names of Sentinels and cluster seeds. A seed at its last address votes only if its
+//! `run_id` is unchanged. But the same process may have joined another cluster, so it counts in
+//! full only when it confirms the client's last primary. A cluster seed can name no other: the
+//! client then learns of a failover from the replicas that it remembers. A Sentinel can name
+//! another, but does not count towards a majority for it.
+//!
+//! Two gaps remain while DNS is down:
+//!
+//! - **The seed was the last primary itself,** and joins another cluster in which it owns the
+//!   locks' slot. If it keeps its node ID, it still confirms itself. The client then locks in the
+//!   other cluster, so a lock can have two holders, even with `confirm`. Stop a server before you
+//!   reuse it.
+//! - **The only seed is the primary, and the cluster announces another name for it.** Two replicas
+//!   can decide the search before the seed replies. The client has no last address for the name
+//!   that they report, so it can lose its locks. Give the seeds by the names that the cluster
+//!   announces.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -3,6 +3,10 @@
 //!
 //! A batch is sent after the unbatched calls of the same write. To keep each key's commands in
 //! order, it is sent early if a later call uses one of its keys.
+//!
+//! That spares the servers: one script call releases up to 64 locks, for example. Each lock still
+//! gets its own result. On Redis 8.4 and Valkey 9.1, several sets can share one `MSETEX … NX`, and
+//! `protocol/nodes/set_batching.rs` decides when they do.
 
 use redis::Value;
 use smallvec::SmallVec;

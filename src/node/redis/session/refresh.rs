@@ -1,5 +1,18 @@
 //! Watches for DNS and credential changes on an open connection. Both lookups may be slow, so they
 //! run separately from the probes.
+//!
+//! A provider can return a new password before the servers know it. So the client first tries new
+//! credentials on a second connection to the same server, and sends them on the open one only if
+//! they pass. Otherwise it logs a warning, and tries again a minute later.
+//!
+//! If the trial gets no verdict, as at `maxclients` or behind a firewall, the client sends the
+//! credentials anyway. Staying with the old ones would cost its locks once those are removed. The
+//! price is that a password which the server does not know yet can then end a connection that
+//! cannot be replaced. So at `maxclients`, such a password usually costs a busy client its locks.
+//! Give the servers a new password first.
+//!
+//! If a connection breaks while the server refuses the new credentials, the client reconnects with
+//! the last ones that it accepted.
 
 use std::net::SocketAddr;
 use std::time::Duration;

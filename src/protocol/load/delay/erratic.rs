@@ -3,6 +3,9 @@
 //! A node that loses packets or is throttled has many quick replies, so it never becomes
 //! [distant](super::Delay::is_distant). Yet each of its stalls holds up all the queues that it
 //! keeps.
+//!
+//! Four stalls in 10 s, or eight in a minute, make the node erratic. If the other nodes stall too,
+//! it must stall over four times as often as they do.
 
 use std::collections::VecDeque;
 use std::time::Duration;

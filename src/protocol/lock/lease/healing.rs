@@ -11,6 +11,16 @@
 //!
 //! A renewed lock survives if, throughout the last half of its validity, some majority is reachable
 //! and may vote, has no other client's key, and has the holder's key on at least one node.
+//!
+//! # A queue node that lacks the key
+//!
+//! Suppose that the queue node restarts empty while a holder has the lock on the other nodes. The
+//! holder should write its key back to that node, in case another node fails. But the queue node
+//! sees a free key, and keeps reserving it for waiters, whose claims then fail.
+//!
+//! So the holder itself enters the queue, ahead of all waiters. When the current waiter's claim has
+//! failed, the queue node reserves the key for the holder. That reservation is the holder's own
+//! key, so the node has the lock again.
 
 use super::{HOLDER_SCORE, Lease, Purpose, QueueNodes};
 use crate::protocol::lock::fencing::Fence;

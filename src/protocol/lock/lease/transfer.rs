@@ -1,4 +1,19 @@
 //! Transferring a held lease to another process, and resuming it there: rule 7.
+//!
+//! `into_parts` ends the lease without deleting its keys. In the other process, `resume` extends
+//! those keys. If a quorum still has them, `resume` concludes that the lock was held all the time.
+//!
+//! A delayed command could make that conclusion false. Suppose that the lock expires, and another
+//! client takes and releases it. A delayed `SET` of the first process then writes the old key
+//! again, and `resume` finds that key. The library has two defences:
+//!
+//! - `into_parts` first waits for the replies to all commands that could write the key.
+//! - On Linux, the parts include the lock's deadline, and `resume` fails once that deadline has
+//!   passed. This check works only on the machine that made the parts, because no other machine has
+//!   the same monotonic clock.
+//!
+//! If one of those replies never comes, only the deadline protects the lock, so `resume` on another
+//! machine refuses the parts.
 
 use super::{Asking, End, Event, Failure, Lease, Options, Params, Phase, Purpose, Resumed};
 use crate::protocol::lock::in_doubt::Doubt;

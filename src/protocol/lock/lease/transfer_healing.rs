@@ -4,6 +4,9 @@
 //! lock that leaves its process on a bare quorum would be lost with any of those nodes. This module
 //! only decides when to [check](Lease::check) the lease. The heals follow from the check's replies,
 //! under rule 7.
+//!
+//! The check misses a node that is down, keeps another client's key, or needs over half a second to
+//! connect. Each missed node counts as a failed one during the transfer.
 
 use std::time::Duration;
 

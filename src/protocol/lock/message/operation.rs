@@ -1,4 +1,15 @@
 //! The operations that a node executes.
+//!
+//! | To | The client sends |
+//! | --- | --- |
+//! | Ask for a lock (a *set*) | `SET key owner NX PX ttl`. From Redis 7.0 it adds `GET`, so that a refusal names the holder |
+//! | Ask again (a *claim*), or extend | A script |
+//! | Release | `DELEX … IFEQ` on Redis 8.4, `DELIFEQ` on Valkey 9.0, or else a script |
+//! | Release a lock that may have waiters | A script that also passes the key to the first waiter |
+//!
+//! The first attempt uses a plain `SET` because most locks are free, and a script costs a server
+//! far more than a plain command. The client calls a script by its digest, and sends the script's
+//! text if the server lacks it.
 
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::{Carry, Fence, Retention};

@@ -1,10 +1,29 @@
 //! Whether a marker already covers the data loss that a probe has found, so that it need not be
 //! replaced.
 //!
-//! Each replacement makes all clients of the node start a restart delay. So a client that learns of
-//! a failover late, by way of the demoted primary, must recognise the marker that another client
-//! has written for it. This never shortens the client's own delay. `docs/design/data-loss.md` has
-//! the argument.
+//! A promoted replica has a copy of the old marker, which would tell a starting client that nothing
+//! was lost. So the first client to notice the failover replaces the marker. That starts the
+//! restart delay for all clients, and a second replacement would start it again. So a client keeps
+//! a new marker that is younger than its own last probe of the old primary.
+//!
+//! A client whose DNS cache lags may first meet the old primary as a replica. Suppose that it last
+//! probed primary A at 0 s. At 2 s, B is promoted and gets a new marker, which A copies. The client
+//! probes A until 25 s, and then reaches B. Two rules make it keep that marker:
+//!
+//! | Rule | Why it is safe |
+//! | --- | --- |
+//! | The new marker need only be younger than the last probe of a *primary*, at 0 s | A replica grants nothing, so the later probes show no lock that B could lack. A client that was disconnected from 0 to 25 s decides in the same way |
+//! | Moving from a replica to another server with the same replication ID and marker is no further failover | A replica has its primary's replication ID, and each promotion draws a new one. So B has been the primary since the client judged that marker on A |
+//!
+//! The client still replaces the marker if it is the one from before the failover, if the
+//! replication ID changes again while the marker does not, or if A itself is promoted again. In the
+//! last case, even a marker that the client has never seen may be B's, and so older than B's last
+//! locks. If another client has replaced it already, the pause starts again.
+//!
+//! These rules decide only whether the marker is replaced. The late client waits for its own
+//! restart delay from when it reaches B, and confirmation does not depend on the marker. For the
+//! same reason, it does not matter to safety how soon a client leaves a replica: each new
+//! connection is probed before its grants count.
 
 use super::{Id, Marker, Role};
 

@@ -1,4 +1,18 @@
 //! When a node's marker is set or replaced, and which timestamp it gets.
+//!
+//! # Closed connections
+//!
+//! A server remembers which connections track a key until that key is written, even after they have
+//! closed. If nobody wrote the marker, short-lived clients would slowly fill the server's memory.
+//!
+//! So one connection in 1,024, drawn at random, writes the marker back unchanged. The write is part
+//! of the handshake's first round trip. It is a script, so it cannot restore a marker that was lost
+//! or replaced after it was read. The server notifies the connected clients as after a flush. Each
+//! probes the node, finds the same marker, and tracks it again; a request whose grant arrived in
+//! between tries again.
+//!
+//! Tracking by prefix (`BCAST`) would leave nothing on the server. But the notice of a deleted
+//! marker could then arrive after a grant.
 
 use std::time::Duration;
 

@@ -12,6 +12,15 @@
 //! A free key must not await more than a quorum, so two cases remain. A client without a [`Clue`]
 //! can overtake a waiter once, and a queue node that is much further away than a quorum is not
 //! awaited.
+//!
+//! The client learns of waiters from the queue node's reply to a release or an undo, which costs no
+//! extra command. But a client in a loop may start its next try before the queue node has answered
+//! its last release. So if that try wins a quorum, it first awaits the queue node's reply. If the
+//! reply reports waiters, the try releases the lock again.
+//!
+//! A new waiter can also arrive between two tries. So for 10 s after a client has last seen a
+//! waiter, its tries check with the queue node before they keep the lock. Other keys are not
+//! checked, because that would make every free lock slower.
 
 use super::{Activity, KeyRequest};
 use crate::protocol::load::delay::slow_after;

@@ -4,6 +4,12 @@
 //! a release may have missed the queue node. Both leave the same data there, so only time tells
 //! them apart.
 //!
+//! Taking the lock would overtake that waiter, and reporting "held" for a left-over key would be
+//! false. The key's TTL is no help, since the claim may already have extended it on the queue node.
+//! So the request keeps reading the nodes for the length of a reservation, usually 500 ms. If a
+//! claim arrives in that time, the answer is "held". Otherwise the request concludes that the key
+//! is left over, and asks the nodes for the lock.
+//!
 //! Two false refusals remain, each for at most a TTL. A dead client's key on one node passes for a
 //! holder's if a second node replies late. And a dead waiter stays ahead in the queue if the
 //! release that would have removed it misses the queue node.

@@ -1,6 +1,17 @@
 //! The record that tells observers who holds a lock: a request's metadata, or the client's name.
 //!
 //! A record has a key of its own, and is written again after each extension. No lock depends on it.
+//!
+//! The client writes its name after each confirmed extension, and not at the grant, so a short lock
+//! costs nothing. The record's time is that of the grant or the resume, not that of the write.
+//!
+//! A scheduled job's lock gets no name. The CLI takes a job for dead if its lock names somebody
+//! else than the runner in its history.
+//!
+//! Extensions share their commands, but each record needs its own. With thousands of locks, the
+//! names could delay the renewals until locks expire. So a node gets no names while it is
+//! congested. Nor does it while a backlog delays its replies by over 400 ms. A record lasts one
+//! TTL, so it outlives a skipped write.
 
 use std::sync::Arc;
 
