@@ -19,9 +19,11 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// From a round trip within a data centre to the longest TTL.
-const BUCKETS: [f64; 12] =
-    [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0, 60.0];
+/// Each bucket ends at twice its start, so a percentile shows at most twice the true time.
+const BUCKETS: [f64; 22] = [
+    0.00025, 0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.125, 0.25, 0.5, 1.0, 2.0,
+    4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0,
+];
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -38,7 +40,7 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
 
     // Without a client `redquorum_node_up` is 0. This clone lives as long as the endpoint.
     let client = redlock.clone();
-    let worker = tokio::spawn(async move {
+    let mut worker = tokio::spawn(async move {
         for round in 0u64.. {
             if once && round == 20 {
                 break;
@@ -73,7 +75,11 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     let listener = TcpListener::bind("127.0.0.1:9464").await?;
     println!("http://{}/metrics", listener.local_addr()?);
     loop {
-        let (stream, _) = listener.accept().await?;
+        let (stream, _) = tokio::select! {
+            accepted = listener.accept() => accepted?,
+            // If the worker panics, end the program, which would otherwise only look healthy.
+            ended = &mut worker => return Ok(ended??),
+        };
         tokio::spawn(answer(stream, metrics.clone()));
     }
 }

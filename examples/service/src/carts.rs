@@ -19,7 +19,8 @@ impl Shop {
     pub async fn add_to_cart(&self, cart: i64, product: i64) -> Result<(), Error> {
         let shop = self.clone(); // the work cannot borrow `self`
         let work = async move |_guard| shop.update_cart(cart, product).await;
-        self.redlock.lock(format!("cart:{cart}")).run_to_completion(work).await
+        let request = self.redlock.lock(format!("cart:{cart}")).metrics_kind("cart");
+        request.run_to_completion(work).await
     }
 
     async fn update_cart(&self, cart: i64, product: i64) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
+use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::error::Error;
 use crate::shop::{Shop, with_timeout};
@@ -15,10 +16,11 @@ struct Amount {
     cents: NonZeroU32,
 }
 
-pub fn routes(shop: Shop) -> Router {
+pub fn routes(shop: Shop, metrics: PrometheusHandle) -> Router {
     Router::new()
         .route("/accounts/{account}/top-ups/{id}", post(top_up))
         .route("/carts/{cart}/products/{product}", post(add_to_cart))
+        .route("/metrics", get(async move || metrics.render()))
         .route("/orders/{id}", post(order))
         .route("/prices/{product}", get(price))
         .route("/ready", get(ready))

@@ -58,7 +58,8 @@ impl Shop {
     }
 
     async fn bill(&self, day: &str) -> Result<(), Error> {
-        let job = self.redlock.lock("billing").once_per(day, RETENTION).wait_forever();
+        let request = self.redlock.lock("billing").metrics_kind("billing");
+        let job = request.once_per(day, RETENTION).wait_forever();
         if let OnceStart::Due(guard) = self.unless_shutting_down(job.begin()).await?? {
             self.send_unsent(day, &guard).await?;
             guard.mark_done().await;

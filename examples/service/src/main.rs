@@ -7,6 +7,7 @@ mod carts;
 mod error;
 mod http;
 mod invoices;
+mod metrics;
 mod migrations;
 mod orders;
 mod outbox;
@@ -19,6 +20,7 @@ use std::env;
 
 use anyhow::Context;
 use cron::Schedule;
+use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -32,11 +34,12 @@ async fn main() -> anyhow::Result<()> {
     let schedule = env::var("INVOICE_SCHEDULE").unwrap_or_else(|_| "0 0 3 * * *".into());
     let schedule =
         schedule.parse().context("INVOICE_SCHEDULE is not a cron schedule with seconds")?;
+    let metrics = metrics::install()?;
     let shop = Shop::connect().await?;
     cancel_on_signal(shop.shutdown.clone())?;
 
     // After TERM, `serve` returns once the open requests are answered.
-    let served = serve(&shop, &address, &schedule).await;
+    let served = serve(&shop, &address, &schedule, metrics).await;
     tracing::info!("waiting for work that still holds a lock");
     if !shop.redlock.close(2 * STEP_LIMIT).await {
         tracing::warn!("some locks may stay until their TTL ends");
@@ -44,7 +47,12 @@ async fn main() -> anyhow::Result<()> {
     served
 }
 
-async fn serve(shop: &Shop, address: &str, schedule: &Schedule) -> anyhow::Result<()> {
+async fn serve(
+    shop: &Shop,
+    address: &str,
+    schedule: &Schedule,
+    metrics: PrometheusHandle,
+) -> anyhow::Result<()> {
     match shop.migrate().await {
         Err(Error::ShuttingDown) => return Ok(()),
         migrated => migrated.context("cannot migrate the database")?,
@@ -54,9 +62,11 @@ async fn serve(shop: &Shop, address: &str, schedule: &Schedule) -> anyhow::Resul
         TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
     let address = listener.local_addr()?.to_string();
     tracing::info!("ready; try: curl -X POST 'http://{address}/orders/1?cents=1999'");
-    let server = axum::serve(listener, http::routes(shop.clone()))
+    let server = axum::serve(listener, http::routes(shop.clone(), metrics))
         .with_graceful_shutdown(shop.shutdown.clone().cancelled_owned());
 
+    // The loops are not spawned, so a panic in one ends the process, which is then restarted. A
+    // spawned loop would end alone, and leave an instance that never leads or bills again.
     let (served, (), ()) =
         tokio::join!(server, shop.campaign(&address), shop.follow_schedule(schedule));
     Ok(served?)

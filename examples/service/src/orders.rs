@@ -13,7 +13,8 @@ impl Shop {
     pub async fn place_order(&self, id: i64, cents: i64) -> Result<(), Error> {
         let shop = self.clone();
         let work = async move |_guard| with_timeout(shop.charge_unless_paid(id, cents)).await;
-        let placed = self.redlock.lock(format!("order:{id}")).try_run_to_completion(work).await?;
+        let request = self.redlock.lock(format!("order:{id}")).metrics_kind("order");
+        let placed = request.try_run_to_completion(work).await?;
         placed.ok_or(Error::DoubleSubmit)
     }
 

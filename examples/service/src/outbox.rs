@@ -19,7 +19,8 @@ impl Shop {
     pub async fn campaign(&self, address: &str) {
         while !self.shutdown.is_cancelled() {
             let shop = self.clone();
-            let candidate = self.redlock.election("outbox").campaign(address);
+            let candidate =
+                self.redlock.election("outbox").campaign(address).metrics_kind("leader");
             let term =
                 candidate.run_to_completion(async move |leadership| shop.lead(&leadership).await);
             if let Some(Err(error)) = self.shutdown.run_until_cancelled(term).await {

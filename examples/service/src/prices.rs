@@ -20,7 +20,7 @@ impl Shop {
             return Ok(price);
         }
         let shop = self.clone();
-        let request = self.redlock.lock(format!("price:{product}")).fenced();
+        let request = self.redlock.lock(format!("price:{product}")).metrics_kind("price").fenced();
         request
             .run_to_completion(async move |guard| with_timeout(shop.fill(product, &guard)).await)
             .await

@@ -20,7 +20,8 @@ impl Shop {
         let shop = self.clone(); // the work cannot borrow `self`
         let work =
             async move |_guard| with_timeout(shop.charge_and_credit(account, id, cents)).await;
-        self.redlock.lock(format!("account:{account}")).run_to_completion(work).await
+        let request = self.redlock.lock(format!("account:{account}")).metrics_kind("top-up");
+        request.run_to_completion(work).await
     }
 
     async fn charge_and_credit(&self, account: i64, id: i64, cents: i64) -> Result<(), Error> {

@@ -42,13 +42,18 @@ impl Caller {
         Ok(Self(stream))
     }
 
-    pub async fn status(mut self) -> Option<u16> {
+    pub async fn status(self) -> Option<u16> {
+        self.response().await?.split(' ').nth(1)?.parse().ok()
+    }
+
+    /// The whole response, with its head.
+    pub async fn response(mut self) -> Option<String> {
         let mut response = String::new();
         timeout(DEADLINE, self.0.read_to_string(&mut response))
             .await
             .expect("the request ends")
             .ok()?;
-        response.split(' ').nth(1)?.parse().ok()
+        Some(response)
     }
 
     /// Returns once the service has closed its side too, and so has dropped the handler.

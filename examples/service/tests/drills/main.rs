@@ -12,6 +12,7 @@ mod copy;
 mod database;
 mod fencing;
 mod fleet;
+mod metrics;
 mod pooler;
 mod process;
 mod provider;
