@@ -73,6 +73,7 @@ macro_rules! document {
         /// [design/wire.md#hosted-servers-that-refuse-locks]: crate::docs::design::wire#hosted-servers-that-refuse-locks
         /// [design/wire.md#unsupported-servers]: crate::docs::design::wire#unsupported-servers
         /// [errors.md]: crate::docs::errors
+        /// [errors.md#another-crates-error-type]: crate::docs::errors#another-crates-error-type
         /// [failover.md]: crate::docs::failover
         /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
         /// [failover.md#limits]: crate::docs::failover#limits
@@ -96,6 +97,7 @@ macro_rules! document {
         /// [guide.md#work-that-blocks]: crate::docs::guide#work-that-blocks
         /// [guide.md#work-that-may-be-cancelled]: crate::docs::guide#work-that-may-be-cancelled
         /// [hazards.md]: crate::docs::hazards
+        /// [hazards.md#the-alert]: crate::docs::hazards#the-alert
         /// [hazards.md#several-servers-behind-one-address]: crate::docs::hazards#several-servers-behind-one-address
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#every-n-minutes]: crate::docs::jobs#every-n-minutes
@@ -154,6 +156,7 @@ macro_rules! document {
         /// [security.md#through-a-tunnel-or-by-ip-address]: crate::docs::security#through-a-tunnel-or-by-ip-address
         /// [security.md#tls]: crate::docs::security#tls
         /// [servers.md]: crate::docs::servers
+        /// [servers.md#active-active-databases]: crate::docs::servers#active-active-databases
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
         /// [servers.md#hosted-services]: crate::docs::servers#hosted-services
         /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic

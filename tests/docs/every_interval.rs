@@ -1,20 +1,33 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use redquorum::{Error, Once, Redlock};
+use redquorum::{Once, Redlock};
 
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-async fn refresh_if_due(redlock: &Redlock, now: SystemTime) -> Result<Once<()>, Error> {
-    let period = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / INTERVAL.as_secs();
-    let job = redlock.lock("refresh").once_per(period.to_string(), 3 * INTERVAL).without_waiting();
-    job.run(async |_guard| {
-        println!("refreshing the exchange rates");
-        Ok(())
-    })
-    .await
+async fn keep_rates_fresh(redlock: Redlock) {
+    loop {
+        // The task turns a panic into an error. Otherwise the panic would end this loop.
+        match tokio::spawn(refresh_if_due(redlock.clone(), SystemTime::now())).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => eprintln!("the refresh failed: {error:#}"),
+            Err(panic) => eprintln!("the refresh failed: {panic}"),
+        }
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
 }
 
-// The code above is the sample of `docs/jobs.md`.
+async fn refresh_if_due(redlock: Redlock, now: SystemTime) -> anyhow::Result<Once<()>> {
+    let period = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / INTERVAL.as_secs();
+    let job = redlock.lock("refresh").once_per(period.to_string(), 3 * INTERVAL).without_waiting();
+    job.run(async |_guard| refresh_rates().await).await
+}
+
+// The code above is the sample of `docs/jobs.md`, without its stand-in for the work.
+
+async fn refresh_rates() -> anyhow::Result<()> {
+    crate::bad_record::process();
+    Ok(())
+}
 
 #[test]
 fn the_page_shows_this_sample() {
@@ -32,8 +45,9 @@ async fn staggered_timers_run_the_job_once_in_each_interval() {
 
     let mut runs = Vec::new();
     for (tick, redlock) in (0..12).zip(instances.iter().cycle()) {
-        let outcome =
-            refresh_if_due(redlock, UNIX_EPOCH + tick * INTERVAL / 3).await.expect("a quorum");
+        let outcome = refresh_if_due(redlock.clone(), UNIX_EPOCH + tick * INTERVAL / 3)
+            .await
+            .expect("a quorum");
         if outcome.output().is_some() {
             runs.push(tick);
         }
@@ -41,4 +55,19 @@ async fn staggered_timers_run_the_job_once_in_each_interval() {
     }
 
     assert_eq!(runs, [0, 3, 6, 9]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_job_runs_again_after_each_instance_has_panicked() {
+    let cluster = redquorum::testing::MemoryCluster::new(3);
+    crate::bad_record::set_bad_for(Duration::from_secs(5));
+    for _ in 0..3 {
+        tokio::spawn(keep_rates_fresh(cluster.builder().build().await.expect("connected")));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    tokio::time::sleep(INTERVAL).await;
+
+    let outcomes = crate::bad_record::outcomes();
+    assert!(outcomes.panics == 3 && outcomes.successes > 0, "{outcomes:?}");
 }

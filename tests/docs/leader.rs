@@ -8,8 +8,10 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
     while !shutdown.is_cancelled() {
         let stop = shutdown.clone();
         let request = redlock.election("outbox").campaign(&host);
-        let leading =
-            request.run_to_completion(async move |leadership| lead(&leadership, &stop).await);
+        let leading = request.run_to_completion(async move |leadership| {
+            // The task turns a panic into an error. Otherwise the panic would end this loop.
+            tokio::spawn(async move { lead(&leadership, &stop).await }).await?
+        });
 
         // Shutdown ends only this wait. If `lead` has started, it goes on in its own task.
         if let Some(Err(error)) = shutdown.run_until_cancelled(leading).await {
@@ -21,12 +23,18 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
 
 async fn lead(leadership: &Leadership, shutdown: &CancellationToken) -> anyhow::Result<()> {
     while leadership.is_valid() && !shutdown.is_cancelled() {
-        sleep(Duration::from_secs(1)).await; // one step of your work
+        relay_next_message().await?;
     }
     Ok(())
 }
 
-// The code above is the sample of `docs/guide.md`.
+// The code above is the sample of `docs/guide.md`, without its stand-in for the work.
+
+async fn relay_next_message() -> anyhow::Result<()> {
+    sleep(Duration::from_secs(1)).await;
+    crate::bad_record::process();
+    Ok(())
+}
 
 #[test]
 fn the_page_shows_this_sample() {
@@ -74,4 +82,19 @@ async fn a_leader_that_has_lost_its_lock_campaigns_again() {
     cluster.node(0).heal();
 
     assert!(term_of(&redlock, "only").await > lost_term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn somebody_leads_again_after_each_instance_has_panicked() {
+    let cluster = redquorum::testing::MemoryCluster::new(3);
+    crate::bad_record::set_bad_for(Duration::from_secs(5));
+    for host in ["a", "b", "c"] {
+        let redlock = cluster.builder().build().await.expect("connected");
+        tokio::spawn(lead_or_stand_by(redlock, host.into(), CancellationToken::new()));
+    }
+
+    sleep(Duration::from_secs(30)).await;
+
+    let outcomes = crate::bad_record::outcomes();
+    assert!(outcomes.panics >= 3 && outcomes.successes > 0, "{outcomes:?}");
 }

@@ -2,10 +2,13 @@
 //!
 //! `cli/tests/cli/documentation.rs` compares the CLI's page with its output.
 
+mod bad_record;
 mod blocking;
+mod buckets;
 mod cycles;
 mod every_interval;
 mod examples;
+mod foreign_errors;
 mod hazards;
 mod hints;
 mod layers;
@@ -333,6 +336,7 @@ fn documented_test_names_exist() {
         found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", without_urls);
     // The changelog names identifiers of earlier releases.
     named.retain(|(path, _)| !path.ends_with("CHANGELOG.md"));
-    let of_docker_compose = "stop_grace_period";
-    all(named, |name| known.contains(name) || name == of_docker_compose);
+    // Of Docker Compose, and of `opentelemetry-prometheus`.
+    let of_other_projects = ["stop_grace_period", "without_counter_suffixes"];
+    all(named, |name| known.contains(name) || of_other_projects.contains(&name));
 }

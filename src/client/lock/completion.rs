@@ -47,8 +47,8 @@ impl<G: Guard> LockRequest<G> {
     /// As with [`tokio::spawn`], the work must own what it uses, so a method gives it a clone of
     /// `self`. It does not see the caller's task-local values, and cannot call `spawn_local`.
     ///
-    /// For an error type of another crate, such as axum's `StatusCode`, wrap the work's result in
-    /// `Ok::<_, redquorum::Error>(…)`.
+    /// If the work returns another crate's error, such as axum's `StatusCode`,
+    /// [put it into a type of your own](crate::docs::errors#another-crates-error-type).
     ///
     /// The work keeps only this lock. Inside [`run`](Self::run), a caller that hangs up still frees
     /// the outer one.
@@ -67,6 +67,9 @@ impl<G: Guard> LockRequest<G> {
     /// The work goes on, possibly beside the next holder. Let it check
     /// [`is_valid`](Guard::is_valid) wherever it can stop safely, and use a
     /// [fencing token](Self::fenced) if a late write would do harm.
+    ///
+    /// The call then returns the loss, and discards the work's result. So record a receipt, such
+    /// as a payment's ID, inside the work.
     ///
     /// # If the work hangs
     ///
@@ -114,7 +117,8 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Panics
     ///
-    /// If the work panics. The client then releases the lock.
+    /// If the work panics. The client then releases the lock. The panic ends a loop around this
+    /// call, unless you [catch it with a task](crate::docs::guide#keep-one-instance-active).
     ///
     /// # Cancellation safety
     ///

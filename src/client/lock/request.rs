@@ -143,15 +143,15 @@ impl Redlock {
 /// The work's error type must implement `From<redquorum::Error>`. Some calls return a more specific
 /// error, such as the `ReleaseError` of `release`. To use `?` on those too, add
 /// [`impl_from_errors!`](crate::impl_from_errors). If you cannot change the type, as with axum's
-/// `StatusCode`, let the closure return `Ok::<_, redquorum::Error>(work().await)`. The outer
-/// `Result` is then the lock's, and the inner one your work's.
+/// `StatusCode`, [put it into one of your own](crate::docs::errors#another-crates-error-type).
 ///
 /// The following errors usually appear where a task is spawned, or an axum handler is registered.
 ///
 /// | The error says | Cause | Fix |
 /// | --- | --- | --- |
 /// | "borrowed data escapes" (E0521) | Work under `run_to_completion` borrows, for example `&self` | Move a clone into an `async move` closure |
-/// | "implementation of `AsyncFnOnce` is not general enough" | The closure is defined before the call of `run`, so its parameter got one fixed lifetime | Write the closure inside the call, or state the type: `async \|guard: &LockGuard\|` |
+/// | "implementation of `AsyncFnOnce` is not general enough", or "type annotations needed" (E0282) | You wrote `run(\|_\| async move { … })`. `run` lends its guard to the work, which needs an async closure | Write `run(async \|_\| { … })` |
+/// | The same "not general enough", for an async closure | The closure is defined before the call of `run`, so its parameter got one fixed lifetime | Write the closure inside the call, or state the type: `async \|guard: &LockGuard\|` |
 /// | "implementation of `Send` is not general enough" | Your function takes `impl AsyncFn`, and the closure borrows | Take `impl AsyncFnOnce`. To call the work repeatedly, take `impl Fn() -> F` with `F: Future` |
 /// | "cannot be sent between threads safely", and names `CallOnceFuture` | Your function takes an `impl AsyncFnOnce` and spawns it. Stable Rust has no way to declare that closure's future `Send` | Take `impl FnOnce() -> F + Send` with `F: Future + Send`, or spawn in the caller |
 ///

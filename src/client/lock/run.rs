@@ -15,10 +15,11 @@ impl<G: Guard> LockRequest<G> {
     /// commit inside the work, or the next holder may read the old data.
     ///
     /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`,
-    /// `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. For another
-    /// crate's type, such as axum's `StatusCode`, wrap the work's result in
-    /// `Ok::<_, redquorum::Error>(…)`. If the closure uses `?` and ends in `Ok(…)`, state its
-    /// return type: Rust cannot infer a type between two `?`.
+    /// `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. Put another
+    /// crate's error, such as axum's `StatusCode`,
+    /// [into a type of your own](crate::docs::errors#another-crates-error-type). If the closure
+    /// uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type between two
+    /// `?`.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

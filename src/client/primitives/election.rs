@@ -70,6 +70,10 @@ impl Election {
     /// By default it waits without limit, and the leadership is kept alive regardless of the
     /// client's `max_hold`. A crashed leader is replaced after the TTL.
     ///
+    /// Campaign again after an error or a panic, as the
+    /// [guide's loop](crate::docs::guide#keep-one-instance-active) does. Otherwise a fault that
+    /// hits each leader in turn leaves no candidate.
+    ///
     /// # A leader whose thread is stuck
     ///
     /// The client renews on a thread of its own, so a leader that is stuck in a deadlock stays the

@@ -74,10 +74,10 @@ impl RedlockBuilder {
 
     /// Turns off the
     /// [check for several servers](crate::docs::hazards#several-servers-behind-one-address) behind
-    /// one address. Use it if connections are scarce or billed.
+    /// one address. Use it if connections or logins are limited or billed.
     ///
     /// The check opens eight brief connections to each node, one second after the client has
-    /// connected. It only warns, so locks work the same without it.
+    /// connected. It only warns, so locks do not need it.
     pub fn without_address_check(mut self) -> Self {
         self.config.connection.checks_address = false;
         self
