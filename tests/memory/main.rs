@@ -7,6 +7,7 @@ mod data_keys;
 mod ergonomics;
 mod holder_names;
 mod interface;
+mod metric_units;
 mod metrics;
 mod nodes;
 mod one_node;

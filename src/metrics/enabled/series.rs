@@ -48,12 +48,15 @@ impl<'a> Series<'a> {
 
     /// Adds a label in the first free place. There are two, and `kind` takes the second.
     pub(super) fn label(mut self, name: &'static str, value: &'static str) -> Self {
-        if let Some(free) = self.labels.iter_mut().find(|label| label.is_none()) {
+        let free = self.labels.iter_mut().find(|label| label.is_none());
+        debug_assert!(free.is_some(), "{} has no place for the label {name}", self.name);
+        if let Some(free) = free {
             *free = Some((name, value));
         }
         self
     }
 
+    /// Leaves out the labels' names, because a metric always has the same label in the same place.
     pub(super) fn id(&self) -> SeriesId {
         let place = |text: &str| (text.as_ptr().addr(), text.len());
         let [first, second] =

@@ -22,14 +22,12 @@ macro_rules! version {
 
         fn describe(name: &'static str, instrument: Instrument, description: &'static str) {
             let (name, description) = (name.into(), description.into());
+            // Counts get no unit. OpenTelemetry turns `Unit::Count` into "1", and its translation
+            // for Prometheus then appends `_ratio` to a gauge's name.
             with_recorder(|recorder| match instrument {
-                Instrument::Counter => {
-                    recorder.describe_counter(name, Some(Unit::Count), description)
-                }
-                Instrument::Gauge => recorder.describe_gauge(name, Some(Unit::Count), description),
-                Instrument::Histogram => {
-                    recorder.describe_histogram(name, Some(Unit::Count), description)
-                }
+                Instrument::Counter => recorder.describe_counter(name, None, description),
+                Instrument::Gauge => recorder.describe_gauge(name, None, description),
+                Instrument::Histogram => recorder.describe_histogram(name, None, description),
                 Instrument::Timer => {
                     recorder.describe_histogram(name, Some(Unit::Seconds), description)
                 }
