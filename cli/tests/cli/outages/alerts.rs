@@ -10,6 +10,15 @@ use crate::support::{Scratch, err, out};
 /// The value of each series.
 pub type Scrape = BTreeMap<String, String>;
 
+/// Reads the counters and gauges of a Prometheus text. No alert reads a time.
+pub fn parse_scrape(text: &str) -> Scrape {
+    let samples = text.lines().filter(|line| !line.starts_with('#') && !line.contains("_seconds"));
+    samples
+        .filter_map(|line| line.rsplit_once(' '))
+        .map(|(series, value)| (series.into(), value.into()))
+        .collect()
+}
+
 /// A common scrape interval.
 pub const SCRAPE_SECONDS: usize = 15;
 /// That interval, and the default of Prometheus.
@@ -61,7 +70,8 @@ impl RuleTest {
         );
     }
 
-    fn expect_empty(&mut self, query: &str, seconds: usize) {
+    /// Expects that a query has no result at this time.
+    pub fn expect_empty(&mut self, query: &str, seconds: usize) {
         self.expectations
             .push(json!({ "expr": query, "eval_time": format!("{seconds}s"), "exp_samples": [] }));
     }

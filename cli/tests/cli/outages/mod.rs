@@ -2,6 +2,7 @@
 //! `nodes --check` and `doctor` all say so. Routine events raise no critical alert.
 
 mod alerts;
+mod dashboard;
 mod routine;
 mod service;
 mod table;

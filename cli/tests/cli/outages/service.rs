@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::alerts::Scrape;
+use super::alerts::{Scrape, parse_scrape};
 
 pub struct Service {
     pub redlock: Redlock,
@@ -52,15 +52,8 @@ impl Service {
         self.runtime.block_on(self.spawn_request()).expect("no panic")
     }
 
-    /// The counters and gauges. No alert reads a histogram.
     pub fn scrape(&self) -> Scrape {
-        let text = self.metrics.render();
-        let samples =
-            text.lines().filter(|line| !line.starts_with('#') && !line.contains("_seconds"));
-        samples
-            .filter_map(|line| line.rsplit_once(' '))
-            .map(|(series, value)| (series.into(), value.into()))
-            .collect()
+        parse_scrape(&self.metrics.render())
     }
 
     /// How many nodes vote, by the metrics.
