@@ -64,11 +64,6 @@ macro_rules! document {
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/reconfiguration.md#stale-clients]: crate::docs::design::reconfiguration#stale-clients
         /// [design/waiting.md]: crate::docs::design::waiting
-        /// [design/waiting.md#a-client-without-a-quorum]: crate::docs::design::waiting#a-client-without-a-quorum
-        /// [design/waiting.md#corner-cases]: crate::docs::design::waiting#corner-cases
-        /// [design/waiting.md#delays-after-a-fault]: crate::docs::design::waiting#delays-after-a-fault
-        /// [design/waiting.md#exceptions-to-the-order]: crate::docs::design::waiting#exceptions-to-the-order
-        /// [design/waiting.md#queues-that-stay-on-an-erratic-node]: crate::docs::design::waiting#queues-that-stay-on-an-erratic-node
         /// [design/wire.md]: crate::docs::design::wire
         /// [design/wire.md#hosted-servers-that-refuse-locks]: crate::docs::design::wire#hosted-servers-that-refuse-locks
         /// [design/wire.md#unsupported-servers]: crate::docs::design::wire#unsupported-servers
@@ -172,6 +167,9 @@ macro_rules! document {
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
         /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
         /// [troubleshooting.md#a-node-is-erratic-or-waits-are-long]: crate::docs::troubleshooting#a-node-is-erratic-or-waits-are-long
+        /// [troubleshooting.md#delays-after-a-fault]: crate::docs::troubleshooting#delays-after-a-fault
+        /// [troubleshooting.md#exceptions-to-the-order]: crate::docs::troubleshooting#exceptions-to-the-order
+        /// [troubleshooting.md#tries-that-are-refused]: crate::docs::troubleshooting#tries-that-are-refused
         /// [troubleshooting.md#who-holds-my-lock]: crate::docs::troubleshooting#who-holds-my-lock
         ///
         #[doc = include_str!($file)]

@@ -333,7 +333,7 @@ impl Case<'_> {
             }
     }
 
-    /// A turn that goes to a waiter which is just leaving is wasted (`docs/design/waiting.md`).
+    /// A turn that goes to a waiter which is just leaving is wasted (`waiter/donation.rs`).
     pub(super) fn wasted_turns(&self) -> impl Iterator<Item = Range<Time>> {
         let gave_up = self.rivals.iter().filter(|rival| rival.waits() && rival.hold().is_none());
         let gave_up =
