@@ -46,7 +46,6 @@ macro_rules! document {
         /// [design/admission.md]: crate::docs::design::admission
         /// [design/admission.md#sizing-and-corner-cases]: crate::docs::design::admission#sizing-and-corner-cases
         /// [design/connections.md]: crate::docs::design::connections
-        /// [design/connections.md#when-dns-fails]: crate::docs::design::connections#when-dns-fails
         /// [design/data-loss.md]: crate::docs::design::data_loss
         /// [design/data-loss.md#closed-connections]: crate::docs::design::data_loss#closed-connections
         /// [design/data-loss.md#when-the-client-notices]: crate::docs::design::data_loss#when-the-client-notices
