@@ -47,8 +47,6 @@ macro_rules! document {
         /// [design/admission.md#sizing-and-corner-cases]: crate::docs::design::admission#sizing-and-corner-cases
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
-        /// [design/data-loss.md#closed-connections]: crate::docs::design::data_loss#closed-connections
-        /// [design/data-loss.md#when-the-client-notices]: crate::docs::design::data_loss#when-the-client-notices
         /// [design/fencing.md]: crate::docs::design::fencing
         /// [design/fencing.md#implausible-counters]: crate::docs::design::fencing#implausible-counters
         /// [design/groups.md]: crate::docs::design::groups
@@ -56,9 +54,6 @@ macro_rules! document {
         /// [design/groups.md#moving-the-slot]: crate::docs::design::groups#moving-the-slot
         /// [design/groups.md#the-stop-hook]: crate::docs::design::groups#the-stop-hook
         /// [design/guard.md]: crate::docs::design::guard
-        /// [design/guard.md#corner-cases]: crate::docs::design::guard#corner-cases
-        /// [design/guard.md#exit-without-close]: crate::docs::design::guard#exit-without-close
-        /// [design/guard.md#setting-up-the-process]: crate::docs::design::guard#setting-up-the-process
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/reconfiguration.md#stale-clients]: crate::docs::design::reconfiguration#stale-clients
@@ -163,11 +158,14 @@ macro_rules! document {
         /// [time-limits.md]: crate::docs::time_limits
         /// [time-limits.md#limit-only-your-callers-time]: crate::docs::time_limits#limit-only-your-callers-time
         /// [troubleshooting.md]: crate::docs::troubleshooting
+        /// [troubleshooting.md#a-lock-is-lost-when-one-node-fails]: crate::docs::troubleshooting#a-lock-is-lost-when-one-node-fails
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
         /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
         /// [troubleshooting.md#a-node-is-erratic-or-waits-are-long]: crate::docs::troubleshooting#a-node-is-erratic-or-waits-are-long
+        /// [troubleshooting.md#closed-connections]: crate::docs::troubleshooting#closed-connections
         /// [troubleshooting.md#delays-after-a-fault]: crate::docs::troubleshooting#delays-after-a-fault
         /// [troubleshooting.md#exceptions-to-the-order]: crate::docs::troubleshooting#exceptions-to-the-order
+        /// [troubleshooting.md#exit-without-close]: crate::docs::troubleshooting#exit-without-close
         /// [troubleshooting.md#tries-that-are-refused]: crate::docs::troubleshooting#tries-that-are-refused
         /// [troubleshooting.md#who-holds-my-lock]: crate::docs::troubleshooting#who-holds-my-lock
         ///

@@ -18,7 +18,7 @@ use crate::score::{Check, Conditions};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Excuse {
     /// Until the holder has healed the nodes that lack its key, even one restart can end a lock
-    /// (`docs/design/guard.md`).
+    /// ("A lock is lost when one node fails").
     DataLossOnBareQuorum,
     /// Without a majority, no lock is granted, and a held one survives only briefly
     /// (`docs/safety.md`).
