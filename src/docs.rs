@@ -43,24 +43,16 @@ macro_rules! document {
         /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
         /// [design.md]: crate::docs::design
         /// [design.md#2-rules]: crate::docs::design#2-rules
-        /// [design/admission.md]: crate::docs::design::admission
-        /// [design/admission.md#sizing-and-corner-cases]: crate::docs::design::admission#sizing-and-corner-cases
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
-        /// [design/fencing.md]: crate::docs::design::fencing
-        /// [design/fencing.md#implausible-counters]: crate::docs::design::fencing#implausible-counters
         /// [design/groups.md]: crate::docs::design::groups
-        /// [design/groups.md#maintenance-without-a-pause]: crate::docs::design::groups#maintenance-without-a-pause
-        /// [design/groups.md#moving-the-slot]: crate::docs::design::groups#moving-the-slot
-        /// [design/groups.md#the-stop-hook]: crate::docs::design::groups#the-stop-hook
         /// [design/guard.md]: crate::docs::design::guard
-        /// [design/primitives.md]: crate::docs::design::primitives
-        /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
-        /// [design/reconfiguration.md#stale-clients]: crate::docs::design::reconfiguration#stale-clients
+        /// [design/mechanisms.md#admission]: crate::docs::design::mechanisms#admission
+        /// [design/mechanisms.md#changing-nodes]: crate::docs::design::mechanisms#changing-nodes
+        /// [design/mechanisms.md#fencing]: crate::docs::design::mechanisms#fencing
+        /// [design/mechanisms.md#primitives]: crate::docs::design::mechanisms#primitives
+        /// [design/mechanisms.md#wire-format]: crate::docs::design::mechanisms#wire-format
         /// [design/waiting.md]: crate::docs::design::waiting
-        /// [design/wire.md]: crate::docs::design::wire
-        /// [design/wire.md#hosted-servers-that-refuse-locks]: crate::docs::design::wire#hosted-servers-that-refuse-locks
-        /// [design/wire.md#unsupported-servers]: crate::docs::design::wire#unsupported-servers
         /// [errors.md]: crate::docs::errors
         /// [errors.md#another-crates-error-type]: crate::docs::errors#another-crates-error-type
         /// [failover.md]: crate::docs::failover
@@ -100,7 +92,6 @@ macro_rules! document {
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#close-takes-long-and-returns-false]: crate::docs::limits#close-takes-long-and-returns-false
-        /// [limits.md#large-deployments]: crate::docs::limits#large-deployments
         /// [limits.md#supported-conditions]: crate::docs::limits#supported-conditions
         /// [limits.md#threads-and-exit]: crate::docs::limits#threads-and-exit
         /// [limits.md#waiting]: crate::docs::limits#waiting
@@ -110,6 +101,7 @@ macro_rules! document {
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-permissions]: crate::docs::operations#change-permissions
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
+        /// [operations.md#large-deployments]: crate::docs::operations#large-deployments
         /// [operations.md#raise-a-ttl]: crate::docs::operations#raise-a-ttl
         /// [operations.md#renew-a-ca]: crate::docs::operations#renew-a-ca
         /// [operations.md#renew-a-password]: crate::docs::operations#renew-a-password
@@ -194,26 +186,18 @@ document! {
     defaults "../docs/defaults.md"
     /// Layers, rules and mechanisms.
     design "../docs/design.md" {
-        /// Limiting the requests in flight under overload.
-        admission "../docs/design/admission.md"
         /// The handshake, timeouts and reconnection.
         connections "../docs/design/connections.md"
         /// Detecting data loss and faulty clocks.
         data_loss "../docs/design/data-loss.md"
-        /// The fencing algorithm and its proof.
-        fencing "../docs/design/fencing.md"
         /// Confirming the primary of a replicated group.
         groups "../docs/design/groups.md"
         /// Renewal, the client's thread and resuming.
         guard "../docs/design/guard.md"
-        /// How the primitives are built from leases.
-        primitives "../docs/design/primitives.md"
-        /// Quorums of two node lists.
-        reconfiguration "../docs/design/reconfiguration.md"
+        /// The wire format, admission, fencing, changing nodes and the primitives.
+        mechanisms "../docs/design/mechanisms.md"
         /// The wait queue.
         waiting "../docs/design/waiting.md"
-        /// Commands, batches and scripts.
-        wire "../docs/design/wire.md"
     } [
         // Releases have published these pages under `design`, and links to them must keep working.
         #[doc(inline)]

@@ -1,5 +1,5 @@
 //! Fencing tokens: the counter arithmetic on a node, and a lease's choice of its token.
-//! `docs/design/fencing.md` has the proof.
+//! `docs/design/mechanisms.md` has the proof.
 //!
 //! Each node keeps a counter per key, which a fenced claim advances. The token is the highest
 //! counter among the granting nodes. The lock is held only once Q nodes have both that counter

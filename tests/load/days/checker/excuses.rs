@@ -353,7 +353,7 @@ impl Case<'_> {
     }
 
     /// Readers may join those whose turn has come, and `lock_all` waits for one key at a time
-    /// (`docs/design/primitives.md`).
+    /// (`docs/design/mechanisms.md`).
     pub(super) fn has_no_order_with(&self, rival: &Call) -> bool {
         rival.target.is_read()
             || self.call.target.names().len() > 1 && rival.target != self.call.target
