@@ -19,12 +19,12 @@ macro_rules! document {
         ///
         /// [acl.md]: crate::docs::acl
         /// [acl.md#replicated-groups]: crate::docs::acl#replicated-groups
+        /// [acl.md#with-fewer-permissions]: crate::docs::acl#with-fewer-permissions
         /// [addresses.md]: crate::docs::addresses
         /// [addresses.md#host-names]: crate::docs::addresses#host-names
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#method]: crate::docs::benchmarks#method
-        /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
         /// [benchmarks.md#peak-rate]: crate::docs::benchmarks#peak-rate
         /// [benchmarks.md#what-a-client-costs-a-server]: crate::docs::benchmarks#what-a-client-costs-a-server
         /// [cli.md#bench]: crate::docs::cli#bench
@@ -78,8 +78,8 @@ macro_rules! document {
         /// [guide.md#work-that-blocks]: crate::docs::guide#work-that-blocks
         /// [guide.md#work-that-may-be-cancelled]: crate::docs::guide#work-that-may-be-cancelled
         /// [hazards.md]: crate::docs::hazards
-        /// [hazards.md#the-alert]: crate::docs::hazards#the-alert
         /// [hazards.md#several-servers-behind-one-address]: crate::docs::hazards#several-servers-behind-one-address
+        /// [hazards.md#the-alert]: crate::docs::hazards#the-alert
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#every-n-minutes]: crate::docs::jobs#every-n-minutes
         /// [jobs.md#from-rust]: crate::docs::jobs#from-rust
@@ -114,20 +114,14 @@ macro_rules! document {
         /// [primitives.md#pass-a-lock-to-another-process]: crate::docs::primitives#pass-a-lock-to-another-process
         /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
         /// [reference/keys.md]: crate::docs::reference::keys
-        /// [reference/other-clients.md]: crate::docs::reference::other_clients
-        /// [reference/permissions.md]: crate::docs::reference::permissions
-        /// [reference/permissions.md#without-scripts]: crate::docs::reference::permissions#without-scripts
         /// [reference/rare-limits.md]: crate::docs::reference::rare_limits
         /// [reference/rare-limits.md#a-new-password-at-maxclients]: crate::docs::reference::rare_limits#a-new-password-at-maxclients
         /// [reference/rare-limits.md#a-servers-memory]: crate::docs::reference::rare_limits#a-servers-memory
         /// [reference/rare-limits.md#systems-that-hide-a-dns-outage]: crate::docs::reference::rare_limits#systems-that-hide-a-dns-outage
-        /// [reference/run.md]: crate::docs::reference::run
         /// [reference/run.md#cron-syntax]: crate::docs::reference::run#cron-syntax
         /// [reference/run.md#nested-calls]: crate::docs::reference::run#nested-calls
         /// [reference/run.md#retention-of-a-named-period]: crate::docs::reference::run#retention-of-a-named-period
         /// [reference/run.md#signals-and-terminals]: crate::docs::reference::run#signals-and-terminals
-        /// [reference/trust.md]: crate::docs::reference::trust
-        /// [reference/trust.md#features-enabled-in-shared-crates]: crate::docs::reference::trust#features-enabled-in-shared-crates
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
@@ -201,7 +195,7 @@ document! {
     } [
         // Releases have published these pages under `design`, and links to them must keep working.
         #[doc(inline)]
-        pub use super::reference::{keys, other_clients, permissions, run, trust};
+        pub use super::reference::{keys, run};
     ]
     /// Each error, and how to respond.
     errors "../docs/errors.md"
@@ -250,15 +244,9 @@ pub mod reference {
     document! {
         /// Every key that a client writes.
         keys "../docs/reference/keys.md"
-        /// How other lock libraries behave, and their equivalent calls.
-        other_clients "../docs/reference/other-clients.md"
-        /// What the client gives up without each ACL permission.
-        permissions "../docs/reference/permissions.md"
         /// Limits that few services meet.
         rare_limits "../docs/reference/rare-limits.md"
         /// How `redquorum run` stops its command.
         run "../docs/reference/run.md"
-        /// Defences against faulty servers and other users.
-        trust "../docs/reference/trust.md"
     }
 }
