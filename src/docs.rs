@@ -23,6 +23,8 @@ macro_rules! document {
         /// [addresses.md]: crate::docs::addresses
         /// [addresses.md#host-names]: crate::docs::addresses#host-names
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
+        /// [addresses.md#settings-and-defaults]: crate::docs::addresses#settings-and-defaults
+        /// [addresses.md#settings-from-your-configuration]: crate::docs::addresses#settings-from-your-configuration
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#method]: crate::docs::benchmarks#method
         /// [benchmarks.md#peak-rate]: crate::docs::benchmarks#peak-rate
@@ -38,9 +40,6 @@ macro_rules! document {
         /// [concepts.md#locks-with-different-ttls]: crate::docs::concepts#locks-with-different-ttls
         /// [concepts.md#the-restart-delay]: crate::docs::concepts#the-restart-delay
         /// [concepts.md#which-ttl]: crate::docs::concepts#which-ttl
-        /// [defaults.md]: crate::docs::defaults
-        /// [defaults.md#settings-from-your-configuration]: crate::docs::defaults#settings-from-your-configuration
-        /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
         /// [design.md]: crate::docs::design
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design/connections.md]: crate::docs::design::connections
@@ -166,7 +165,7 @@ macro_rules! document {
 document! {
     /// The ACL permissions that a client needs.
     acl "../docs/acl.md"
-    /// The forms and options of a node's address.
+    /// A node's address, and the client's settings with their defaults.
     addresses "../docs/addresses.md"
     /// Measurements and their method.
     benchmarks "../docs/benchmarks.md"
@@ -176,8 +175,6 @@ document! {
     cli "../docs/cli.md"
     /// One lock on a timeline, and which TTL to choose.
     concepts "../docs/concepts.md"
-    /// Settings and fixed limits.
-    defaults "../docs/defaults.md"
     /// Layers, rules and mechanisms.
     design "../docs/design.md" {
         /// The handshake, timeouts and reconnection.

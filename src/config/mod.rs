@@ -364,7 +364,7 @@ mod tests {
         Quorum::of(3).unwrap()
     }
 
-    /// The defaults match `docs/defaults.md`.
+    /// The defaults match `docs/addresses.md`.
     #[test]
     fn default_settings_match_the_documentation() {
         let config = Config::default();

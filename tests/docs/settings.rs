@@ -6,7 +6,7 @@ use std::time::Duration;
 use redquorum::testing::MemoryCluster;
 use redquorum::{AcquireError, InvalidRequest, Settings};
 
-const PAGE: &str = include_str!("../../docs/defaults.md");
+const PAGE: &str = include_str!("../../docs/addresses.md");
 
 /// The page's first JSON block.
 pub fn sample_of(page: &str) -> Settings {

@@ -257,8 +257,15 @@ impl<G> LockRequest<G> {
 /// # Holding
 impl<G> LockRequest<G> {
     /// Renews the lock in the background, about every third of its TTL, until the guard is released
-    /// or dropped, the lock is lost, or the client is closed. A failed renewal is retried while the
-    /// lock is valid.
+    /// or dropped, the lock is lost, or the client is closed. By default, that is every 2.2 to 3.3
+    /// s.
+    ///
+    /// A failed renewal is tried again after a 30th of the TTL, while the lock is valid. If renewal
+    /// keeps failing, `lost()` resolves 4 ms before the end of validity.
+    ///
+    /// A client whose only node is a group with `confirm` renews more often, so that a lock has
+    /// most of its TTL left when a failover begins. Its interval is a fortieth of the TTL, but at
+    /// least 250 ms. The interval grows if the client renews many locks.
     ///
     /// A client sends at most 2,000 renewals at a time. If all of those wait for a hung node,
     /// further renewals start late. So if you hold thousands of locks, use a separate client for

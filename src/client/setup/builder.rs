@@ -28,7 +28,7 @@ use crate::protocol::waiting::strategy::Wait;
 /// # }
 /// ```
 ///
-/// [`docs::defaults`](crate::docs::defaults) has all settings in one table.
+/// [The manual](crate::docs::addresses#settings-and-defaults) has all settings at a glance.
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct RedlockBuilder {
@@ -511,6 +511,8 @@ impl RedlockBuilder {
     ///
     /// Windows takes about 2 s to refuse a connection to a closed port, so a refusal can look like
     /// a timeout there.
+    ///
+    /// The client keeps reconnecting without limit, and makes at most 10 attempts a second.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
         self.config.connect_timeout = Some(connect_timeout);
         self
@@ -521,6 +523,16 @@ impl RedlockBuilder {
     ///
     /// A shorter timeout detects an outage sooner; a longer one tolerates slower nodes. It does not
     /// delay a successful round, which ends as soon as a quorum has granted the lock.
+    ///
+    /// No timeout affects safety, because the time that a reply takes is deducted from the
+    /// validity. This setting replaces all three of these defaults, of which the first two grow on
+    /// slow networks, up to 5 s:
+    ///
+    /// | The client waits | By default | With a TTL of 10 s |
+    /// | --- | --- | --- |
+    /// | For a majority of the nodes to reply to a lock request (the *quorum timeout*) | TTL/5, within 1 to 5 s | 2 s |
+    /// | For the slower nodes, if the first replies disagree and so decide nothing | TTL/50, within 10 to 500 ms | 200 ms |
+    /// | For a majority to confirm an extension | Until the validity ends | Up to 9.9 s |
     pub fn reply_timeout(mut self, reply_timeout: Duration) -> Self {
         self.config.reply_timeout = Some(reply_timeout);
         self
@@ -595,6 +607,9 @@ impl RedlockBuilder {
     /// Each fenced name occupies a key on every node for this time, so shorten it if you fence many
     /// distinct names. Tokens keep rising after a counter has expired, but then
     /// [depend on the clients' clocks](crate::docs::fencing#the-guarantee).
+    ///
+    /// A lock's first token is the client's time in microseconds, but not more than 10 s ahead of
+    /// the nodes' clocks.
     pub fn fencing_retention(mut self, retention: Duration) -> Self {
         self.config.fencing_retention = retention;
         self
@@ -627,7 +642,7 @@ mod tests {
     };
     use crate::protocol::lock::renewal;
 
-    /// `docs/defaults.md` agrees with the constants in the code.
+    /// The manual and the API reference agree with the constants in the code.
     #[test]
     fn the_documented_defaults_match_the_constants() {
         let seconds = |duration: Duration| format!("{} s", duration.as_secs());
@@ -641,30 +656,36 @@ mod tests {
             format!("| `wait`, `wait_forever` | {wait} |"),
             format!("| `retry_delay` | Up to {least} at first, doubling to {most} |"),
             format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
-            format!("| `restart_delay`, `without_restart_delay` | {ttl}. It follows `max_ttl`"),
+            format!("| `restart_delay`, `without_restart_delay` | {ttl}: the same as the TTL"),
             format!(
                 "`probe_interval` | Every {}",
                 seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)
             ),
-            format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
             format!(
                 "From {} to {}, by",
                 crate::protocol::load::admission::MIN_ATTEMPTS,
                 crate::protocol::load::admission::MAX_ATTEMPTS
             ),
             format!("The nodes, from 1 to {} |", crate::protocol::lock::MAX_NODES),
-            format!(
-                "| {} before the end of validity |",
-                millis(crate::runtime::epoch::watched::LOSS_LEAD_TIME)
-            ),
             "| `keep_alive` | Off |".to_owned(),
             format!(
                 "| `fencing_retention` | {} days",
                 DEFAULT_FENCING_RETENTION.as_secs() / 86_400
             ),
-            format!("more than {} ahead", seconds(crate::protocol::lock::fencing::MAX_CLOCK_LEAD)),
             "| `max_hold` | No limit |".to_owned(),
-            format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
+        ];
+        let (keys, builder, request) = (
+            include_str!("../../../docs/reference/keys.md"),
+            include_str!("builder.rs"),
+            include_str!("../lock/request.rs"),
+        );
+        let loss_lead = millis(crate::runtime::epoch::watched::LOSS_LEAD_TIME);
+        let clock_lead = seconds(crate::protocol::lock::fencing::MAX_CLOCK_LEAD);
+        let phrases = [
+            (keys, format!("from 1 byte to {MAX_KEY_LENGTH} bytes")),
+            (builder, format!("more than {clock_lead} ahead")),
+            (request, format!("resolves {loss_lead} before the end of validity")),
+            (request, format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR)),
         ];
 
         assert_eq!(Config::default().keeping, KeepAlive { alive: false, max_hold: None });
@@ -674,7 +695,7 @@ mod tests {
             "a third, or up to a third earlier"
         );
 
-        let table = include_str!("../../../docs/defaults.md");
+        let table = include_str!("../../../docs/addresses.md");
         let without_description = |line: &str| match line.split(" | ").collect::<Vec<_>>()[..] {
             [setting, _, default] => format!("{setting} | {default}"),
             _ => String::new(),
@@ -683,8 +704,13 @@ mod tests {
         for row in rows {
             assert!(
                 table.contains(&row) || defaults.contains(&row),
-                "{row:?} is not in docs/defaults.md"
+                "{row:?} is not in docs/addresses.md"
             );
+        }
+
+        for (text, phrase) in phrases {
+            let words: Vec<_> = text.split_whitespace().filter(|word| *word != "///").collect();
+            assert!(words.join(" ").contains(&phrase), "{phrase:?} is not documented");
         }
     }
 }
