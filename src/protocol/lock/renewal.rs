@@ -109,7 +109,13 @@ impl Renewal {
     /// Starts renewing a lease that was just acquired. Each renewal extends it to `ttl`, even if it
     /// was acquired with a shorter TTL. `random` is a uniform number for the jitter.
     pub fn new(lease: &Lease, ttl: Ttl, random: u32) -> Self {
-        let first = Schedule::new(lease.longest_ttl().min(ttl), lease.round().started(), random);
+        let started = lease.round().started();
+        let mut first = Schedule::new(lease.longest_ttl().min(ttl), started, random);
+        // The last extension of a multi-key request has failed, so its retry is due.
+        if lease.round().verdict() != Verdict::Reached {
+            first.due = started;
+        }
+
         Self {
             schedule: Schedule { ttl, ..first },
             explicit: None,

@@ -1,5 +1,11 @@
 //! Multi-key locks.
 
+use std::sync::Arc;
+
+use redquorum::protocol::lock::message::Operation;
+use redquorum::testing::{Link, MemoryNode};
+use tokio::sync::Notify;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -150,6 +156,54 @@ async fn max_hold_counts_from_the_last_key_and_then_frees_all() {
         assert!(max_hold * 99 / 100 < took && took <= max_hold, "{took:?}");
         sleep(seconds(1)).await;
         assert_eq!(keys(&cluster), [""; 0]);
+    }
+}
+
+/// Loses the reply to the node's next extension, and refuses connections for `duration`.
+async fn cut_off_after_an_extension(node: MemoryNode, duration: Duration) {
+    let extended = Arc::new(Notify::new());
+    let observed = extended.clone();
+    node.set_distance(RTT / 2);
+    node.observe(move |operation, _| {
+        if matches!(operation, Operation::Extend { .. }) {
+            observed.notify_one();
+        }
+    });
+
+    extended.notified().await;
+    node.set_link(Link::Reset);
+    sleep(duration).await;
+    node.set_link(Link::Open);
+}
+
+/// The extension that gives the first key its new limit is executed, but not confirmed.
+#[tokio::test(start_paused = true)]
+async fn max_hold_frees_the_first_key_although_its_last_extension_fails() {
+    let max_hold = ms(4_000);
+    // A brief fault costs the work nothing. One that outlasts the old limit ends the lock there.
+    for (ttl, fault, held_for) in
+        [(TTL, ms(200), max_hold), (6 * TTL, ms(200), max_hold), (TTL, ms(3_000), max_hold / 2)]
+    {
+        let cluster = MemoryCluster::new(3);
+        let connect = async || cluster.builder().ttl(ttl).build().await.unwrap();
+        let (redlock, other) = (connect().await, connect().await);
+        let held = other.lock("b").await.unwrap();
+        let waiter = waiting(redlock.lock_all(["a", "b"]).max_hold(max_hold)).await;
+        sleep(max_hold / 2 - 10 * RTT).await;
+        for node in cluster.nodes() {
+            tokio::spawn(cut_off_after_an_extension(node.clone(), fault));
+        }
+        sleep(RTT).await;
+
+        let began = Instant::now();
+        drop(held);
+        let guard = waiter.await.unwrap();
+        let lost = guard.lost().await;
+
+        assert_eq!(lost, redquorum::Lost::MaxHoldReached, "{ttl:?}, {fault:?}");
+        assert!(began.elapsed().abs_diff(held_for) < ms(200), "{fault:?}: {:?}", began.elapsed());
+        tokio::time::sleep_until(began + max_hold + 2 * SECOND).await;
+        assert_eq!(keys(&cluster), [""; 0], "{fault:?}");
     }
 }
 

@@ -86,6 +86,7 @@ impl Lease {
         }
         let new = Validity::new(self.round.started(), asked, self.params.drift);
         let validity = old.max(new).until_at_most(self.limit);
+        self.confirmed_limit = self.limit;
         self.phase = Phase::Held(validity);
         self.event = Some(Event::Extended(validity));
         self.heal();
@@ -150,9 +151,7 @@ impl Lease {
                 self.end_without_release(End::TakenOver)
             }
             (NotExtended::Lost, _) => self.end_without_release(End::Lost),
-            (_, Phase::Held(validity)) if validity.until() >= self.limit => {
-                self.start_undo(End::MaxHoldReached)
-            }
+            _ if self.ends_at_limit() => self.start_undo(End::MaxHoldReached),
             _ => self.end_without_release(End::Expired),
         }
         self.event = Some(Event::NotExtended(reason));

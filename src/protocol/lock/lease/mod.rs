@@ -302,6 +302,9 @@ pub struct Lease {
     event: Option<Event>,
     /// The deadline set by `max_hold`.
     limit: Instant,
+    /// The limit that has capped the present validity. It is earlier than `limit` from
+    /// [`Lease::postpone_limit`] until an extension is confirmed.
+    confirmed_limit: Instant,
     queue: QueueDuties,
     healing: Healing,
     /// See [`Options::skipped`].
@@ -335,6 +338,7 @@ impl Lease {
             *doubt = reservation.doubt;
         }
 
+        let limit = options.max_hold.map_or(Instant::FAR_FUTURE, |max_hold| now.after(max_hold));
         let mut lease = Self {
             params,
             key,
@@ -348,7 +352,8 @@ impl Lease {
             doubts,
             voters: NodeSet::EMPTY,
             event: None,
-            limit: options.max_hold.map_or(Instant::FAR_FUTURE, |max_hold| now.after(max_hold)),
+            limit,
+            confirmed_limit: limit,
             queue: QueueDuties::new(&options),
             healing: Healing::default(),
             skipped: options.skipped,
@@ -667,8 +672,13 @@ impl Lease {
         self.limit
     }
 
-    /// Moves that deadline, for a key that has waited for the others of its request. The validity
-    /// stays as it is, until a quorum confirms an extension.
+    /// Whether the present validity ends because of `max_hold`.
+    pub fn ends_at_limit(&self) -> bool {
+        self.validity().is_some_and(|validity| validity.until() >= self.confirmed_limit)
+    }
+
+    /// Moves the limit, for a key that has waited for the others of its request. The validity stays
+    /// as it is until a quorum confirms an extension. If none does, the lease ends at its old limit.
     pub fn postpone_limit(&mut self, limit: Instant) {
         self.limit = self.limit.max(limit);
     }
