@@ -269,6 +269,9 @@ impl Redlock {
     ///    for a [minimum hold](LockRequest::hold_at_least) only if that ends in time.
     /// 3. The connections close, which takes up to another 500 ms.
     ///
+    /// Drop long-lived guards first, such as one in `main` or in a WebSocket's task. After 5 s, or
+    /// at an earlier deadline, the client logs a warning that names the locks that it waits for.
+    ///
     /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves, and
     /// the client waits up to 500 ms more for those guards to be dropped. The keys of a guard that
     /// lives longer stay until they expire, since its holder may work until any deadline that

@@ -5,6 +5,7 @@
 //! other, so a new epoch may start only after all locks of epochs that share no list with it have
 //! ended.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -44,6 +45,13 @@ impl Pauses {
 
 /// A change of nodes logs a message after waiting this long for locks.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
+
+/// `close` names the guards that it still waits for after this time. The work of an ordinary
+/// shutdown has ended by then.
+const NAME_GUARDS_AFTER: Duration = Duration::from_secs(5);
+
+/// The most locks that this warning names.
+const MAX_NAMED_LOCKS: usize = 8;
 
 /// An [`Epoch`], with what the client needs to take new locks in it.
 pub(crate) struct RunningEpoch {
@@ -184,15 +192,44 @@ impl Epochs {
 
     /// Closes all epochs. Returns whether nothing was left open.
     pub(crate) async fn close(&self, deadline: Duration) -> bool {
-        let until = self.settings.clock.now().after(deadline);
+        let now = self.clock().now();
+        let until = now.after(deadline);
         let epochs = {
             // Cancel under the lock, so that a concurrent change either precedes this or sees it.
             let in_use = self.in_use.read();
             in_use.present.epoch.closing.cancel();
             in_use.earlier.iter().chain([&in_use.present]).cloned().collect::<Vec<_>>()
         };
-        let ends = epochs.iter().map(|running| running.end(until));
-        futures::future::join_all(ends).await.into_iter().all(|idle| idle)
+
+        let warning = async {
+            if !deadline.is_zero() {
+                self.clock().sleep_until(now.after(deadline.min(NAME_GUARDS_AFTER))).await;
+                self.name_open_guards();
+            }
+            std::future::pending::<Infallible>().await
+        };
+        let ends = futures::future::join_all(epochs.iter().map(|running| running.end(until)));
+        tokio::select! {
+            biased;
+            never = warning => match never {},
+            ends = ends => ends.into_iter().all(|idle| idle),
+        }
+    }
+
+    fn name_open_guards(&self) {
+        let mut keys = self.present().epoch.open_work.guarded_keys();
+        if keys.is_empty() {
+            return;
+        }
+
+        keys.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
+        let names: Vec<_> = keys.iter().take(MAX_NAMED_LOCKS).map(ToString::to_string).collect();
+        tracing::warn!(
+            locks = %names.join(", "),
+            count = keys.len(),
+            "`close` is waiting for locks that are still in use: unless their work is about to \
+             end, drop their guards before you call it"
+        );
     }
 
     /// Switches to `lists`, and returns once no lock depends on earlier lists.

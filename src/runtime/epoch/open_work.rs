@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::holder_view::HolderView;
 use crate::protocol::lock::in_doubt::CleanupCounts;
-use crate::protocol::lock::message::{HolderValue, Owner};
+use crate::protocol::lock::message::{HolderValue, Key, Owner};
 use crate::registry::CleanupChannel;
 use crate::sync::Mutex;
 
@@ -20,6 +20,7 @@ pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
 
 /// A lock that a guard holds, or held until its validity ended.
 pub(crate) struct HeldLock {
+    key: Key,
     watched: Arc<Watched>,
     /// The [`OpenWork::id`] of the epoch in which it was acquired.
     epoch: usize,
@@ -90,8 +91,8 @@ impl OpenWork {
     }
 
     /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
-    pub(crate) fn register(&self, owner: Owner, watched: Arc<Watched>) {
-        self.held.lock().insert(owner, HeldLock { watched, epoch: self.id() });
+    pub(crate) fn register(&self, owner: Owner, key: Key, watched: Arc<Watched>) {
+        self.held.lock().insert(owner, HeldLock { key, watched, epoch: self.id() });
     }
 
     /// Whether no lease, call or cleanup is open, no minimum hold ends by `until`, and no cleanup
@@ -126,6 +127,12 @@ impl OpenWork {
     pub(crate) fn has_unreleased_leases(&self) -> bool {
         let held = self.held.lock();
         !held.values().all(HeldLock::is_released) || self.leases.load(Ordering::SeqCst) > held.len()
+    }
+
+    /// The keys of this client's guards, whether valid or lost.
+    pub(crate) fn guarded_keys(&self) -> Vec<Key> {
+        let held = self.held.lock();
+        held.values().filter(|lock| !lock.is_released()).map(|lock| lock.key.clone()).collect()
     }
 
     /// Whether any guard of this client is valid.

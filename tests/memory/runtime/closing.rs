@@ -32,6 +32,45 @@ async fn close_counts_cleanups_that_have_not_started() {
     assert_eq!(holders(&cluster), 0, "settled means deleted");
 }
 
+#[tokio::test(start_paused = true)]
+async fn close_names_a_bounded_number_of_the_locks_that_keep_it_waiting() {
+    // The warning comes after 5 s, or at an earlier deadline.
+    for (deadline, warned_after) in [(20, 5), (2, 2)] {
+        let (logs, _capture) = LogCapture::start();
+        let (_cluster, [redlock]) = start(3).await;
+        let names = (0..100).map(|number| format!("room:{number:02}"));
+        let _guards = redlock.lock_all(names).await.unwrap();
+
+        let closing = spawn_close(&redlock, Duration::from_secs(deadline));
+        tokio::time::sleep(Duration::from_millis(1_000 * warned_after + 100)).await;
+
+        let text = logs.text();
+        let warnings: Vec<_> = text.lines().filter(|line| line.contains("`close`")).collect();
+        let [warning] = warnings[..] else { panic!("{warnings:#?}") };
+        assert!(warning.starts_with("WARN") && warning.contains("count=100"), "{warning}");
+        assert!(warning.contains("room:00"), "{warning}");
+        assert!(warning.matches("room:").count() <= 10, "{warning}");
+        closing.await.unwrap();
+        assert_eq!(logs.text().matches(warning).count(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordinary_close_names_no_lock() {
+    let (logs, _capture) = LogCapture::start();
+    let (cluster, [redlock]) = start(3).await;
+    let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+
+    // The work ends within seconds. Only its cleanup on a hung node takes longer.
+    let closing = spawn_close(&redlock, Duration::from_secs(9));
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    cluster.node(2).hang();
+    drop(guard);
+    closing.await.unwrap();
+
+    assert!(!logs.text().contains("`close`"), "{}", logs.text());
+}
+
 /// A closing client serves no new requests, so it is not ready, although its nodes are healthy.
 #[tokio::test(start_paused = true)]
 async fn has_quorum_is_false_while_the_client_closes() {

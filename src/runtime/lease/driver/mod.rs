@@ -112,7 +112,8 @@ impl Driver {
     /// Registers the lock as one that this client holds.
     pub(crate) fn register(&mut self) {
         self.is_registered = true;
-        self.epoch.open_work.register(self.lease.owner(), self.watched.clone());
+        let key = self.lease.key().clone();
+        self.epoch.open_work.register(self.lease.owner(), key, self.watched.clone());
     }
 
     fn mailbox(&mut self) -> Arc<Mailbox> {
