@@ -355,6 +355,11 @@ mod tests {
         ));
         assert_eq!(held.lost(Duration::MAX), None);
         assert!(matches!(held.release(), Err(ReleaseError::Unconfirmed { .. })));
+        let limit = Duration::from_millis(200);
+        let lost = here.lock("d").max_hold(limit).wait_forever().acquire().unwrap();
+        lost.lost(Duration::MAX);
+        let lost = LockGuard::new(lost.into_inner(), there.runtime.clone());
+        assert!(matches!(lost.release(), Err(ReleaseError::Expired { .. })));
         let guard = LockGuard::new(guard.into_inner(), there.runtime.clone());
         assert_eq!(guard.into_parts(), Err(Lost::Closed));
         let parts = here.acquire("c").unwrap().into_parts().unwrap();

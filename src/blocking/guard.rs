@@ -12,6 +12,7 @@ use crate::client::lock::work::release_after_work;
 use crate::client::parts::LockParts;
 use crate::client::report::replies::Report;
 use crate::protocol::lock::fencing::FencingToken;
+use crate::protocol::lock::lease::Released;
 use crate::protocol::lock::message::Key;
 use crate::runtime::epoch::watched::Lost;
 
@@ -170,11 +171,13 @@ impl<G: Guard> LockGuard<G> {
         release: impl AsyncFnOnce(G) -> Result<(), ReleaseError>,
     ) -> Result<(), ReleaseError> {
         let Self { inner, runtime } = self;
-        let first = &inner.locks()[0];
-        let key = first.key().clone();
-        let report = first.report();
-        let released = runtime.wait(release(inner));
-        released.unwrap_or(Err(ReleaseError::Unconfirmed { key, report }))
+        let locks = inner.locks();
+        let named = locks.iter().find(|lock| !lock.is_valid()).unwrap_or(&locks[0]);
+        let (key, report, loss) = (named.key().clone(), named.report(), named.lost_now());
+
+        // A forked process can send nothing.
+        let unsent = || Err(ReleaseError::new(key, report, Released::Unconfirmed, loss, false));
+        runtime.wait(release(inner)).unwrap_or_else(unsent)
     }
 }
 

@@ -6,6 +6,8 @@ use thiserror::Error;
 
 use super::with_answers;
 use crate::client::report::replies::Report;
+use crate::protocol::lock::holder_view::Lost;
+use crate::protocol::lock::lease::Released;
 use crate::protocol::lock::message::Key;
 
 /// The lock had ended before its release, or the nodes have not confirmed the release. Neither
@@ -30,8 +32,9 @@ use crate::protocol::lock::message::Key;
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ReleaseError {
-    /// The lock had expired, or the nodes had lost it, before the release. The work may have
-    /// overlapped with another holder's.
+    /// The lock had ended before the release: it had expired or reached `max_hold`, the nodes had
+    /// lost it, or `close` had ended its renewal. The work may have overlapped with another
+    /// holder's. The client reports this even if no node replies.
     Expired {
         /// The key on the servers.
         key: Key,
@@ -48,8 +51,8 @@ pub enum ReleaseError {
         #[source]
         report: Report,
     },
-    /// The client was closed, or its runtime had shut down, before the release was confirmed. It is
-    /// not retried; the lock expires with its TTL.
+    /// The guard was still valid, but the client was closed, or its runtime had shut down, before
+    /// the release was confirmed. It is not retried; the lock expires with its TTL.
     Closed {
         /// The key on the servers.
         key: Key,
@@ -57,8 +60,8 @@ pub enum ReleaseError {
         #[source]
         report: Report,
     },
-    /// Too few nodes replied, not counting an unconfirmed primary that lacks the key. The client
-    /// retries in the background until they do or the lock expires.
+    /// The guard was still valid, but too few nodes replied, not counting an unconfirmed primary
+    /// that lacks the key. The client retries in the background until they do or the lock expires.
     Unconfirmed {
         /// The key on the servers.
         key: Key,
@@ -100,6 +103,37 @@ impl fmt::Display for ReleaseError {
 }
 
 impl ReleaseError {
+    /// The error of a release that no quorum has confirmed. `loss` is what the client knew before
+    /// it sent the release.
+    pub(crate) fn new(
+        key: Key,
+        mut report: Report,
+        released: Released,
+        loss: Option<Lost>,
+        is_closed: bool,
+    ) -> Self {
+        report.had_run_out =
+            matches!(loss, Some(Lost::Expired | Lost::MaxHoldReached | Lost::Closed));
+        match (released, loss) {
+            (Released::TakenOver, _) => Self::TakenOver { key, report },
+            (Released::Gone, _) => Self::Expired { key, report },
+            // Missing replies must not hide a known loss.
+            (_, Some(Lost::TakenOver)) => Self::TakenOver { key, report },
+            (_, Some(_)) => Self::Expired { key, report },
+            (_, None) if is_closed => Self::Closed { key, report },
+            (_, None) => Self::Unconfirmed { key, report },
+        }
+    }
+
+    /// Whether the lock's time had run out before the release, for the CLI too.
+    ///
+    /// That does not concern work which had ended under a valid guard. Any other loss does, since
+    /// the nodes may have lost the key long before the client noticed.
+    #[doc(hidden)]
+    pub fn had_run_out(&self) -> bool {
+        self.report().had_run_out
+    }
+
     /// Each node's reply.
     pub fn report(&self) -> &Report {
         match self {

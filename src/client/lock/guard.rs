@@ -15,8 +15,7 @@ use crate::clock::Process;
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::lease::{Event, NotExtended, Released};
-use crate::protocol::lock::message::{Key, Owner, Reply};
-use crate::protocol::lock::release::FollowUp;
+use crate::protocol::lock::message::{Key, Owner};
 use crate::protocol::lock::renewal;
 use crate::protocol::lock::round::Round;
 use crate::protocol::request::{Retries, Retry};
@@ -26,7 +25,7 @@ use crate::runtime::lease::cause;
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::lease::gate::Gate;
 use crate::runtime::lease::handle::LeaseHandle;
-use crate::runtime::lease::release::{clear_tombstones, repeat};
+use crate::runtime::lease::release::follow_up;
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the
 /// same lock.
@@ -256,47 +255,36 @@ impl LockGuard {
     async fn release_and_confirm(mut self) -> Result<(), ReleaseError> {
         let key = self.key.clone();
         let gate = self.gate.take();
-        let was_valid = self.is_valid();
+        let reported_loss = self.lost_now();
+        // A guard always has its lease, and without one there would be nothing to release.
         let Some((epoch, mut driver)) = self.dissolve().await else { return Ok(()) };
+
+        // A reply that has yet to be read may show a loss too.
         driver.take_answers();
+        let loss = reported_loss.or(driver.lease().end().map(Lost::of));
         if driver.release_postponed().is_some() {
+            // The keys stay for the minimum hold. Dropping the driver schedules their release.
             return Ok(());
         }
 
         driver.release();
         drop(gate);
         let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
-        let Event::Released(released) = event else { return Ok(()) };
+        // A lease answers its release with no other event.
+        let mut released =
+            if let Event::Released(released) = event { released } else { Released::Unconfirmed };
+
+        // The follow-ups are boxed, so that the usual release does not pay for their size.
+        if released != Released::Confirmed {
+            released = Box::pin(follow_up(&epoch, &driver, released, loss.is_none())).await;
+        }
         if released == Released::Confirmed {
             return Ok(());
         }
 
-        let follow_up = FollowUp::of(released, &driver.round());
-        // Boxed, so that the usual release does not pay for their size.
-        let released = match follow_up {
-            Some(FollowUp::Repeat(nodes))
-                if Box::pin(repeat(&epoch, &driver, nodes, was_valid)).await =>
-            {
-                return Ok(());
-            }
-            Some(FollowUp::ClearTombstones) => {
-                let cleared =
-                    Box::pin(clear_tombstones(&epoch, &key, driver.lease().owner())).await;
-                if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
-            }
-            Some(FollowUp::Repeat(_)) | None => released,
-        };
-
         let report = Report::new(&driver.round(), &epoch.nodes).of_a_release();
         let report = report.with_failover(cause::lost_in_failover(&driver.round(), &epoch));
-        Err(match released {
-            Released::TakenOver => ReleaseError::TakenOver { key, report },
-            Released::Gone => ReleaseError::Expired { key, report },
-            _ if epoch.is_shut_down() => ReleaseError::Closed { key, report },
-            Released::Confirmed | Released::Unconfirmed => {
-                ReleaseError::Unconfirmed { key, report }
-            }
-        })
+        Err(ReleaseError::new(key, report, released, loss, epoch.is_shut_down()))
     }
 }
 
@@ -438,7 +426,7 @@ impl fmt::Debug for LockGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockGuard")
             .field("key", &self.key)
-            .field("owner", &Some(self.owner))
+            .field("owner", &self.owner)
             .field("remaining", &self.remaining())
             .finish()
     }

@@ -105,7 +105,7 @@ pub(crate) async fn release_all(locks: Vec<LockGuard>) -> Result<(), ReleaseErro
     let was_held = |error: &ReleaseError| {
         !matches!(error, ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })
     };
-    errors.min_by_key(was_held).map_or(Ok(()), Err)
+    errors.min_by_key(|error| (was_held(error), error.had_run_out())).map_or(Ok(()), Err)
 }
 
 /// Implements [`Guard`], and its methods as inherent ones, for a struct with the field

@@ -94,14 +94,19 @@ pub(crate) async fn release_after_work(guard: impl Guard) -> Result<(), ReleaseE
     guard.release().await
 }
 
-/// Combines the work's output with the result of the release. The release may be the first to
-/// reveal that the nodes lost the lock after its last extension, which is an error. Other failures
-/// are only logged.
+/// Combines the output of work that ended in time with the result of the release. The release may
+/// be the first to reveal that the nodes lost the lock after its last extension, which is an error.
+/// Other failures are only logged.
 pub(crate) fn released<T>(
     release: Result<(), ReleaseError>,
     output: T,
 ) -> Result<T, WithLockError<T>> {
     let Err(error) = release else { return Ok(output) };
+    if error.had_run_out() {
+        // That was after the work, as while a job's success was being recorded.
+        return Ok(output);
+    }
+
     let (key, reason) = match error {
         ReleaseError::TakenOver { key, .. } => (key, Lost::TakenOver),
         ReleaseError::Expired { key, .. } => (key, Lost::Forgotten),

@@ -41,6 +41,8 @@ pub struct Report {
     /// Whether an acquire failed because of the restart delay.
     pub(crate) is_too_young: bool,
     pub(crate) is_lost_in_failover: bool,
+    /// See [`ReleaseError::had_run_out`](crate::ReleaseError::had_run_out).
+    pub(crate) had_run_out: bool,
     /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type
     /// would make `AcquireError` so large that Clippy warns in its users' code.
     pub(crate) quorum_delay_ms: Option<NonZeroU16>,
@@ -390,6 +392,7 @@ impl Report {
             is_overload: false,
             is_too_young: false,
             is_lost_in_failover: false,
+            had_run_out: false,
             quorum_delay_ms: None,
             hint: None,
         }

@@ -3,18 +3,36 @@
 
 use super::driver::Driver;
 use crate::protocol::lock::NodeSet;
+use crate::protocol::lock::lease::Released;
 use crate::protocol::lock::message::{Auxiliary, Key, Owner, Reply};
-use crate::protocol::lock::release::is_repetition_confirmed;
+use crate::protocol::lock::release::{FollowUp, is_repetition_confirmed};
 use crate::runtime::epoch::Epoch;
 use crate::runtime::query::broadcast::Broadcast;
 
-/// Sends a release to these nodes once more. Returns whether it is confirmed now.
-pub(crate) async fn repeat(
+/// Sends what a release with this result calls for, and returns its final result.
+pub(crate) async fn follow_up(
     epoch: &Epoch,
     driver: &Driver,
-    nodes: NodeSet,
+    released: Released,
     was_valid: bool,
-) -> bool {
+) -> Released {
+    let follow_up = FollowUp::of(released, &driver.round());
+    match follow_up {
+        Some(FollowUp::Repeat(nodes)) => {
+            let is_confirmed = repeat(epoch, driver, nodes, was_valid).await;
+            if is_confirmed { Released::Confirmed } else { released }
+        }
+        Some(FollowUp::ClearTombstones) => {
+            let lease = driver.lease();
+            let cleared = clear_tombstones(epoch, lease.key(), lease.owner()).await;
+            if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
+        }
+        None => released,
+    }
+}
+
+/// Sends a release to these nodes once more. Returns whether it is confirmed now.
+async fn repeat(epoch: &Epoch, driver: &Driver, nodes: NodeSet, was_valid: bool) -> bool {
     let round = driver.round();
     let now = epoch.clock.now();
     let eligibility = |node| epoch.node_table.eligibility(node, now);

@@ -6,6 +6,7 @@ mod blocking;
 mod common;
 mod deadlines;
 mod election;
+mod endings;
 mod holders;
 mod jobs;
 mod leaving;

@@ -47,7 +47,7 @@ async fn a_silent_majority_costs_each_call_one_reply_timeout() {
 
     assert!(matches!(tried, Err(AcquireError::NoQuorum { .. })), "{tried:?}");
     assert!(matches!(held, Err(ReleaseError::Unconfirmed { .. })), "{held:?}");
-    assert!(matches!(lost, Err(ReleaseError::Unconfirmed { .. })), "{lost:?}");
+    assert!(matches!(lost, Err(ReleaseError::Expired { .. })), "{lost:?}");
     assert!((REPLY_TIMEOUT..REPLY_TIMEOUT + ms(5)).contains(&took), "{took:?}");
 }
 
