@@ -11,4 +11,5 @@ pub mod nodes;
 pub mod parts_file;
 pub mod period_id;
 pub mod permits;
+pub mod prefixed_name;
 pub mod waiters;

@@ -8,6 +8,7 @@ use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::{Access, refuse_nested};
 use crate::client::nodes::warn_about_rejected_connections;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
+use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::{WaitArgs, parse_duration};
 use crate::config::{Config, TTL};
@@ -60,6 +61,7 @@ pub struct Args {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let began = Instant::now();
     let config = Config::find(global)?;
+    note_prefixed_name(&config, &args.key, output);
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let wait = config.wait(args.wait);
 

@@ -8,6 +8,7 @@ use redquorum::{NodeStatus, NodeVote};
 use crate::client::lock_view::{Expiry, LockView};
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::client::permits::Permits;
+use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::exit::{self, Failure};
@@ -45,6 +46,7 @@ pub struct Args {
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
+    note_prefixed_name(&config, &args.pattern, output);
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
 

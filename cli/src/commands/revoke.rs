@@ -7,6 +7,7 @@ use redquorum::{Redlock, RevokeError};
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::client::permits::Permits;
+use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::endpoint::{Endpoint, pasteable};
@@ -45,6 +46,7 @@ pub struct Args {
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
+    note_prefixed_name(&config, &args.key, output);
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
 

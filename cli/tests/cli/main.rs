@@ -31,6 +31,7 @@ mod loss;
 mod network;
 mod outages;
 mod parts;
+mod prefixed_names;
 mod primitives;
 mod process;
 mod routing;

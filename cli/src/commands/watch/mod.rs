@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use crate::client::lock_view::{LockView, State};
 use crate::client::nodes::{connect_observer, current};
 use crate::client::permits::Permits;
+use crate::client::prefixed_name::without_prefix;
 use crate::client::waiters::Waiters;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
@@ -76,6 +77,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let mut input = keys()?;
 
     let mut model = Model::default();
+    // The screen would hide a note on stderr.
+    for key in &args.keys {
+        if let Some(rest) = without_prefix(&config, key) {
+            model.note(key, &format!("already begins with the prefix: try \"{rest}\""));
+        }
+    }
+
     let began = Instant::now();
     let mut ticks = tokio::time::interval(args.every.max(Duration::from_millis(20)));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -8,7 +8,7 @@ use redquorum::NodeStatus;
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{state, vote};
 use crate::client::waiters::Waiters;
-use crate::output::format::{sanitize, time, timestamp};
+use crate::output::format::{escape_controls, sanitize, time, timestamp};
 use crate::output::json;
 use crate::output::style::Tone;
 
@@ -134,6 +134,13 @@ impl Model {
         self.events.truncate(MAX_EVENTS);
         (self.nodes, self.locks) = (nodes, locks);
         count.min(MAX_EVENTS)
+    }
+
+    /// Adds a remark about a lock to the events.
+    pub fn note(&mut self, key: &str, text: &str) {
+        let of = Subject::Lock(sanitize(key));
+        let event = Event { at: timestamp(), tone: Tone::Warning, of, text: escape_controls(text) };
+        self.events.push_front(event);
     }
 
     pub fn scroll(&mut self, by: isize) {
