@@ -107,7 +107,8 @@ need_test_programs() {
     # The rest is optional here: each test reports what it lacks.
     REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)} && export REDQUORUM_VALKEY
     REDQUORUM_KVROCKS=${REDQUORUM_KVROCKS:-$(scripts/servers.sh kvrocks)} && export REDQUORUM_KVROCKS
-    for entry in fish ip:iproute2 lua5.4 man:man-db nft:nftables pkg-config redis-cli:redis-tools tmux valgrind zsh; do
+    for entry in fish ip:iproute2 lua5.4 man:man-db nft:nftables ninja:ninja-build parallel pkg-config python3 redis-cli:redis-tools \
+        ssh-agent:openssh-client tmux valgrind zsh; do
         command -v "${entry%:*}" >/dev/null || missing+=("${entry#*:}")
     done
     pkg-config --exists openssl 2>/dev/null || missing+=(libssl-dev)

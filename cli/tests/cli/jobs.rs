@@ -73,6 +73,23 @@ fn quiet_flag_does_not_hide_the_rerun_warning() {
 }
 
 #[test]
+fn a_command_that_ended_in_time_keeps_its_exit_code_if_its_record_outlasts_the_lock() {
+    let (cluster, scratch) = (durable_node(), Scratch::new());
+    let script = "echo started >&2; until [ -e done ]; do sleep 0.02; done";
+    let mut command = cli(&cluster, &["run", "--once", "1", "job", "--", "sh", "-c", script]);
+    command.current_dir(scratch.dir());
+    let mut running = spawn(command);
+    running.wait_for_stderr("started");
+
+    cluster[0].freeze();
+    std::fs::write(scratch.path("done"), "").expect("write a file");
+
+    let output = running.end();
+    assert!(code(&output) == 0 && err(&output).contains("may run again"), "{output:?}");
+    assert!(!err(&output).contains("lost"), "{output:?}");
+}
+
+#[test]
 fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
     let cluster = ServerSet::start(1);
     let _holder = holding(&cluster, "job");

@@ -23,6 +23,7 @@ use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
 use super::process::{launch, signals, watchdog};
 use super::supervisor;
 use crate::client::nested::{READERS_MARKER, enclosing_locks, readers_marker, refuse_nested};
+use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
 use crate::config::{Config, RUN_MARKER, TTL};
@@ -46,6 +47,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     let signal = signals::parse(&args.signal)?;
     let period = args.period()?;
     let config = Config::find(global)?;
+    args.keys().for_each(|key| note_prefixed_name(&config, key, output));
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let deadlines = Deadlines::new(ttl, args.grace)?;
 
@@ -303,11 +305,7 @@ impl Job<'_> {
         group: &ProcessGroup,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
-        if group.has_survivors() {
-            let text = "the command has ended, but processes that it started continue without the \
-                        lock (--wait-for-all keeps it)";
-            self.event(Event::Left, text);
-        }
+        supervisor::report_survivors(self, group);
 
         let (code, result) = self.judge(ended, signals.stop_requested());
         let finished = async {
@@ -340,6 +338,14 @@ impl Job<'_> {
         let Some(Err(error)) = released else { return Ok(code) };
         use redquorum::ReleaseError::{Expired, TakenOver};
         match error {
+            _ if error.had_run_out() => {
+                let text = format!(
+                    "lock \"{}\" covered the command, but expired before its release",
+                    self.args.key
+                );
+                self.event(Event::Unconfirmed, &text);
+                Ok(code)
+            }
             Expired { .. } | TakenOver { .. } => {
                 let next = if error.report().is_lost_in_failover() {
                     supervisor::FAILOVER_ADVICE

@@ -67,7 +67,7 @@ pub enum Event {
     StoppingLeftovers { signal: &'static str, processes: Vec<Process> },
     /// Processes that the command started are still running, and are no longer protected by the
     /// lock.
-    Left,
+    Left { processes: Vec<Process> },
     /// The command has ended. `released` says whether a quorum confirmed the release.
     Released { code: u8, released: bool },
     /// Too few nodes confirmed the release. The TTL frees the lock.

@@ -9,7 +9,7 @@ use crate::support::*;
 
 /// Writes its PID to the file `$1`, and works until that is removed, at the latest with the test's
 /// directory. It answers SIGTERM with the command `$2`.
-const PROCESS: &str = r#"exec > /dev/null 2>&1
+pub const PROCESS: &str = r#"exec > /dev/null 2>&1
 trap "echo TERM >> $1.signals; $2" TERM
 echo $$ > $1
 while [ -e $1 ]; do sleep 0.02; done"#;
@@ -102,8 +102,12 @@ fn services_outlive_a_crashed_step_but_workers_are_stopped_and_named() {
         let case = format!("{flags} {last_step}: {output:?}");
         assert_eq!((deploy.fate("worker"), deploy.fate("daemon")), (worker, daemon), "{case}");
         assert!(code(&output) == commands_code && !deploy.cluster[0].exists("job"), "{case}");
+        let messages = err(&output);
+        let (stops, survivors) = messages.split_once("without the lock").unwrap_or((&messages, ""));
         for (process, fate) in [("worker", worker), ("daemon", daemon)] {
-            assert_eq!(err(&output).contains(&deploy.name(process)), fate == Stopped, "{case}");
+            let goes_on_after_a_crash = fate == GoesOn && worker == Stopped;
+            assert_eq!(stops.contains(&deploy.name(process)), fate == Stopped, "{case}");
+            assert_eq!(survivors.contains(&deploy.name(process)), goes_on_after_a_crash, "{case}");
         }
         assert_eq!(err(&output).contains("`setsid`"), worker != daemon, "{case}");
     }
@@ -130,6 +134,7 @@ fn only_the_processes_that_keep_the_lock_are_named_even_with_quiet() {
     deploy.finish("worker");
 
     let messages = err(&running.end());
+    let (messages, _) = messages.split_once("without the lock").expect("the last message");
     let (_, wait) = messages.split_once("keeping the lock").expect("the message");
     assert!(wait.contains(&worker) && !messages.contains(&deploy.name("daemon")), "{messages}");
     assert_eq!(deploy.fate("daemon"), Fate::GoesOn);

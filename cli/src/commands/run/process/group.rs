@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgid};
+use nix::unistd::{Pid, getpgid, getsid};
 use rustix::process::{WaitOptions, wait};
 
 use super::exit_status::Ended;
@@ -158,6 +158,12 @@ impl ProcessGroup {
         self.adopted().into_iter().filter(|pid| getpgid(Some(*pid)) != Ok(self.leader)).collect()
     }
 
+    /// The daemons that are still in this process's session, as under `timeout`.
+    pub fn session_daemons(&self) -> Vec<Pid> {
+        let session = getsid(None);
+        self.daemons().into_iter().filter(|pid| getsid(Some(*pid)) == session).collect()
+    }
+
     /// Sends a signal to every daemon.
     pub fn signal_daemons(&mut self, signal: Signal) {
         for pid in self.daemons() {
@@ -175,10 +181,10 @@ impl ProcessGroup {
         self.signal(Signal::SIGCONT);
     }
 
-    /// The daemons that were not asked to stop yet. The exit of one can orphan more, and many
-    /// programs abort their cleanup on a second signal.
-    pub fn new_daemons(&self) -> Vec<Pid> {
-        self.daemons().into_iter().filter(|pid| !self.stopping_daemons.contains(pid)).collect()
+    /// Those of `daemons` that were not asked to stop yet. The exit of one can orphan more, and
+    /// many programs abort their cleanup on a second signal.
+    pub fn not_stopping(&self, daemons: Vec<Pid>) -> Vec<Pid> {
+        daemons.into_iter().filter(|pid| !self.stopping_daemons.contains(pid)).collect()
     }
 
     /// Like [`Self::stop_members`], for daemons that were found since the last [`Self::reap`].
@@ -302,6 +308,8 @@ impl ProcessGroup {
         let belongs_to_command = |pid: &Pid| match &self.mark {
             Some(mark) => {
                 *pid == self.leader && self.ended.is_none()
+                    // A dying process loses its environment before its children are adopted.
+                    || self.stopping_daemons.contains(pid)
                     || has_mark(*pid, mark)
                     || has_overwritten_environment(*pid) && start_time(*pid) >= self.command_start
             }

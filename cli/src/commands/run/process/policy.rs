@@ -111,9 +111,10 @@ impl MainExit {
             return Drain::All;
         }
         match self.ended {
-            // A script has reported a step's crash, or lost its reader. Its daemons are services.
-            Ended::Code(_) if self.ended.is_crash() => Drain::Group,
-            Ended::Signal(_) if self.ended.signal() == Some(Signal::SIGPIPE) => Drain::Group,
+            // A script has reported a step's crash, or lost its reader. What has left the session is
+            // a service.
+            Ended::Code(_) if self.ended.is_crash() => Drain::Session,
+            Ended::Signal(_) if self.ended.signal() == Some(Signal::SIGPIPE) => Drain::Session,
             Ended::Signal(_) => Drain::All,
             Ended::Code(_) => Drain::Nothing,
         }
@@ -125,9 +126,10 @@ impl MainExit {
 pub enum Drain {
     #[default]
     Nothing,
-    /// The command's process group.
-    Group,
-    /// That group, and the daemons that have left it.
+    /// Those that are still in `run`'s session. A process group would be too narrow: `timeout`,
+    /// GNU parallel and ninja make new ones for their work.
+    Session,
+    /// Those too that have left the session.
     All,
 }
 

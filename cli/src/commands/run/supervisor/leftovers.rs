@@ -10,8 +10,10 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use super::Supervisor;
+use crate::commands::run::job::Job;
 use crate::commands::run::process::deadlines::{Moment, now};
 use crate::commands::run::process::exit_status::Ended;
+use crate::commands::run::process::group::ProcessGroup;
 use crate::commands::run::process::policy::{Drain, MainExit};
 use crate::commands::run::process::procfs;
 use crate::commands::run::process::signals::Signals;
@@ -45,7 +47,10 @@ impl Supervisor<'_> {
         if self.awaits_all() {
             return !self.group.has_survivors();
         }
-        self.leftovers.drain == Drain::Nothing || self.group.is_empty()
+        if self.leftovers.drain == Drain::Nothing {
+            return true;
+        }
+        self.group.is_empty() && self.group.session_daemons().is_empty()
     }
 
     fn awaits_all(&self) -> bool {
@@ -83,28 +88,39 @@ impl Supervisor<'_> {
     pub(super) fn stop_abandoned_group(&mut self, ended: Ended) {
         let exit = self.main_exit(ended);
         if self.stopping.is_none() && exit.abandons_group() {
-            let spares_daemons = exit.unfinished_work() == Drain::Group;
-            self.stop_members(Signal::SIGTERM, if spares_daemons { USE_SETSID } else { "" });
+            let spares_services = exit.unfinished_work() == Drain::Session;
+            self.stop_members(Signal::SIGTERM, if spares_services { USE_SETSID } else { "" });
         }
     }
 
-    /// Passes a stop on to the processes that missed it outside the group. They come last, because
-    /// the group may need them to finish its work, as ssh needs its agent.
+    /// Passes a stop on to the processes that missed it outside the group.
     pub(super) fn stop_daemons_if_due(&mut self) {
-        if self.group.ended.is_none() || !self.group.is_empty() {
+        if self.group.ended.is_none() {
             return;
         }
-        if self.stopping.is_some() {
-            self.stop_daemons(&self.group.new_daemons(), self.job.signal);
-        } else if self.leftovers.drain == Drain::All || self.is_exit_demanded {
-            self.stop_daemons(&self.group.new_daemons(), Signal::SIGTERM);
+
+        // After a step's crash, the whole session is work. It does not wait for the group, where a
+        // filter may in turn be waiting for the end of its output.
+        if self.leftovers.drain == Drain::Session {
+            let due = self.group.not_stopping(self.group.session_daemons());
+            self.stop_daemons(&due, Signal::SIGTERM, USE_SETSID);
+        }
+
+        // Services come last, because the group may need them to finish its work, as ssh needs its
+        // agent.
+        let stops_services =
+            self.stopping.is_some() || self.leftovers.drain == Drain::All || self.is_exit_demanded;
+        if stops_services && self.group.is_empty() {
+            let signal = if self.stopping.is_some() { self.job.signal } else { Signal::SIGTERM };
+            let due = self.group.not_stopping(self.group.daemons());
+            self.stop_daemons(&due, signal, START_ELSEWHERE);
         }
     }
 
     /// Asks the group and every daemon to stop, even those that were asked before.
     pub(super) fn stop_all(&mut self, signal: Signal) {
         self.stop_members(signal, "");
-        self.stop_daemons(&self.group.daemons(), signal);
+        self.stop_daemons(&self.group.daemons(), signal, START_ELSEWHERE);
     }
 
     fn stop_members(&mut self, signal: Signal, advice: &str) {
@@ -114,9 +130,9 @@ impl Supervisor<'_> {
         self.group.stop_members(signal);
     }
 
-    fn stop_daemons(&mut self, daemons: &[Pid], signal: Signal) {
+    fn stop_daemons(&mut self, daemons: &[Pid], signal: Signal, advice: &str) {
         if !daemons.is_empty() {
-            self.report_stop(daemons, signal, START_ELSEWHERE);
+            self.report_stop(daemons, signal, advice);
             self.group.stop_daemons(daemons, signal);
         }
     }
@@ -142,6 +158,8 @@ impl Supervisor<'_> {
         let mut awaited = self.group.members();
         if self.awaits_all() {
             awaited.extend(self.group.daemons());
+        } else {
+            awaited.extend(self.group.session_daemons());
         }
         let processes = identify(&awaited);
 
@@ -161,6 +179,28 @@ impl Supervisor<'_> {
         } else {
             self.job.event(Event::Draining { processes }, &text);
         }
+    }
+}
+
+/// Names the processes that go on after the lock's release.
+pub fn report_survivors(job: &Job<'_>, group: &ProcessGroup) {
+    if !group.has_survivors() {
+        return;
+    }
+
+    let processes = identify(&[group.members(), group.daemons()].concat());
+    let text = format!(
+        "the command has ended, but processes that it started continue without the lock{}. If one \
+         needs the lock, add --wait-for-all",
+        list(&processes)
+    );
+
+    // After a crash, work under `su -c` looks like a service. After a normal exit, a filter can
+    // outlive its script by a moment, which is worth no mail from cron.
+    if group.ended.is_some_and(Ended::is_crash) {
+        job.alert(Event::Left { processes }, &text);
+    } else {
+        job.event(Event::Left { processes }, &text);
     }
 }
 

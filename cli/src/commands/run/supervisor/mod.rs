@@ -14,6 +14,7 @@ use std::time::Duration;
 use redquorum::Lost;
 
 use self::leftovers::Leftovers;
+pub use self::leftovers::report_survivors;
 use self::signals::JobControl;
 use super::job::Job;
 use super::lock::Lock;
@@ -255,8 +256,8 @@ impl<'a> Supervisor<'a> {
             Some(stopping) => stopping.kill_at,
             None => self.job.deadlines.stop_at(self.valid_until).min(self.max_hold_at),
         };
-        // The group also becomes empty if its last member leaves it, or is reaped by a daemon.
-        let may_miss_end = !self.group.is_subreaper || self.leftovers.drain == Drain::Group;
+        // The wait also ends if the last process leaves the session, or is reaped by a daemon.
+        let may_miss_end = !self.group.is_subreaper || self.leftovers.drain == Drain::Session;
         let must_poll = self.group.ended.is_some() && may_miss_end;
         let poll_at = must_poll.then(|| now() + SURVIVOR_POLL_INTERVAL);
         [self.restart_watchdog_at, self.leftovers.announce_at, poll_at]
