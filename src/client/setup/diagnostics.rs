@@ -9,6 +9,7 @@ use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult};
 use super::builder::RedlockBuilder;
 use crate::client::error::BuildError;
 use crate::client::nodes::address::NodeAddress;
+pub use crate::node::redis::OLDEST_REDIS;
 use crate::node::redis::{
     Asker, Sampler, ask_all, diagnose_address, diagnostic_connection, permission_probes,
     resolve_primaries,

@@ -17,6 +17,10 @@ const MAX_LISTED: usize = 32;
 /// The lag, in seconds, above which a replica is presumed dead. Replicas acknowledge once a second.
 const MAX_REPLICA_LAG: u64 = 2;
 
+/// The major and minor version of the oldest supported Redis.
+#[doc(hidden)]
+pub const OLDEST_REDIS: (u16, u16) = (6, 2);
+
 /// Major, minor and patch.
 type Version = (u16, u16, u16);
 
@@ -226,7 +230,7 @@ impl Info {
     /// Whether this is a Redis before 6.2. Kvrocks always reports Redis 4.0, whatever it supports.
     pub(crate) fn is_too_old(&self) -> bool {
         let is_redis = self.valkey.is_none() && self.kvrocks.is_none();
-        is_redis && self.redis.is_some_and(|version| version < (6, 2, 0))
+        is_redis && self.redis.is_some_and(|version| (version.0, version.1) < OLDEST_REDIS)
     }
 
     /// The product name and version, such as `Valkey 9.1.0`.
