@@ -12,6 +12,7 @@ use crate::output::style::{Tone, width};
 use crate::output::{Output, Verbosity};
 
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(test, derive(serde::Serialize, serde::Deserialize))]
 pub struct DataAges {
     ages: Vec<Option<Duration>>,
     restart_delay: Option<Duration>,
@@ -36,27 +37,33 @@ impl DataAges {
         self.ages.iter().map(|age| age.map(millis)).collect()
     }
 
-    /// Prints the known ages while a node is in its restart delay, or with `--verbose`.
+    /// Prints [`Self::lines`].
     pub fn show(&self, output: &Output) -> Result<(), Failure> {
+        self.lines(output, width().into()).iter().try_for_each(|line| output.line(line))
+    }
+
+    /// Describes the known ages while a node is in its restart delay, or with `--verbose`.
+    pub fn lines(&self, output: &Output, width: usize) -> Vec<String> {
         if !self.has_young_node && output.verbosity != Verbosity::Verbose {
-            return Ok(());
+            return Vec::new();
         }
-        let known = (1..)
-            .zip(&self.ages)
-            .filter_map(|(number, age)| Some(format!("n{number} {}", time((*age)?))));
+        let known = (1..).zip(&self.ages).filter_map(|(number, age)| match (*age)? {
+            age if age < Duration::from_secs(1) => Some(format!("n{number} under 1 s")),
+            age => Some(format!("n{number} {}", time(age))),
+        });
         let ages = known.collect::<Vec<_>>().join(", ");
         if ages.is_empty() {
-            return Ok(());
+            return Vec::new();
         }
-        let delay = self.restart_delay.map_or_else(|| "none".to_owned(), time);
-        for text in [
-            format!("age of the data: {ages}"),
-            format!("assumed restart delay: {delay} (set it with --restart-delay)"),
-        ] {
-            for line in wrap(&text, width().into()) {
-                output.line(output.paint(Tone::Faint, &line))?;
-            }
-        }
-        Ok(())
+
+        let text = match self.restart_delay {
+            Some(delay) => format!(
+                "A node grants locks once it is known to have kept its data for {} \
+                 (--restart-delay).\nKnown so far: {ages}",
+                time(delay)
+            ),
+            None => format!("The nodes are known to have kept their data for: {ages}"),
+        };
+        wrap(&text, width).iter().map(|line| output.paint(Tone::Faint, line)).collect()
     }
 }

@@ -70,6 +70,12 @@ pub fn lists<T: Copy>(
     }
 }
 
+/// The names of the nodes with these indexes: "n1, n3".
+pub fn node_names(indexes: impl IntoIterator<Item = usize>) -> String {
+    let names: Vec<_> = indexes.into_iter().map(|index| format!("n{}", index + 1)).collect();
+    names.join(", ")
+}
+
 /// A node's status, and the result of a trial lock on it.
 #[derive(Clone, Debug)]
 pub struct NodeProbe {

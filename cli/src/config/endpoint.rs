@@ -173,7 +173,7 @@ fn escaped(bytes: &[u8]) -> String {
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
-fn host_and_port(host: &str, port: u16) -> String {
+pub fn host_and_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

@@ -142,14 +142,11 @@ fn the_documented_stop_hook_needs_no_permission_to_execute() {
 
 #[test]
 fn the_command_that_promotes_a_replica_comes_with_a_warning() {
-    let (primary, replica) = (ServerSet::start(1), ServerSet::start(1));
-    replica.command(&["REPLICAOF", "127.0.0.1", &primary[0].port().to_string()]);
+    let cluster = ServerSet::start(3);
+    cluster[1].command(&["REPLICAOF", "127.0.0.1", &cluster[0].port().to_string()]);
 
-    let shown = out(&call(&replica, "--json doctor --only replica", exit::DANGER));
-    assert!(
-        shown.contains("REPLICAOF NO ONE") && shown.contains("could then have two holders"),
-        "{shown}"
-    );
+    let shown = out(&call(&cluster, "--json doctor --only replica", exit::DANGER));
+    assert!(shown.contains("REPLICAOF NO ONE") && shown.contains("can get two holders"), "{shown}");
 }
 
 #[test]

@@ -279,7 +279,7 @@ fn total_outages_are_reported_as_a_danger() {
             "{value:#}"
         );
         let what = finding(&value, "no-majority")["what"].as_str().expect("text");
-        assert!(what.starts_with("0 of 3 nodes are fit to vote"), "{what}");
+        assert!(what.contains("0 of 3 nodes can be used"), "{what}");
     }
 
     let cluster = good_set();
@@ -294,7 +294,7 @@ fn total_outages_are_reported_as_a_danger() {
         let (code, found, value) = diagnose(&urls, &[]);
         assert!(code == exit::DANGER && found.contains("lock-command-refused"), "{value:#}");
         let what = finding(&value, "no-majority")["what"].as_str().expect("text");
-        assert!(what.starts_with("1 of 3 nodes are fit to vote"), "{what}");
+        assert!(what.contains("1 of 3 nodes can be used"), "{what}");
     }
 }
 
@@ -371,23 +371,18 @@ fn missing_persistence_and_recent_data_loss_are_reported() {
 
 #[test]
 fn equal_findings_are_merged_in_the_text_but_not_in_json() {
-    // With one old node, the finding about the quorum does not stand for those about the young
-    // ones.
+    // The old nodes are a quorum, so the young ones get a finding of their own.
     let server =
-        |index| if index == 4 { Server::builder() } else { Server::builder().just_started() };
+        |index| if index >= 2 { Server::builder() } else { Server::builder().just_started() };
     let cluster = ServerSet::start_with(5, server);
     let text = out(&run_to_end(cli(&cluster, &["doctor", "--ttl", "100s"])));
     let (_, _, value) = diagnose(&cluster.urls(), &["--ttl", "100s"]);
 
-    for merged in ["n4 does not vote", "n4, n5 keeps no append-only file"] {
-        assert_eq!(
-            text.matches(&format!("warning each of n1, n2, n3, {merged}")).count(),
-            1,
-            "{text}"
-        );
+    for merged in ["n2 grants no locks", "n2, n3, n4, n5 has appendonly no"] {
+        assert_eq!(text.matches(&format!("each of n1, {merged}")).count(), 1, "{text}");
     }
     assert!(cluster.iter().all(|server| text.contains(&format!("-p {}", server.port()))), "{text}");
-    assert_eq!(value["findings"].as_array().map(Vec::len), Some(10), "{value:#}");
+    assert_eq!(value["findings"].as_array().map(Vec::len), Some(7), "{value:#}");
 }
 
 #[test]
@@ -423,12 +418,12 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
     assert_eq!(found, BTreeSet::from(["too-young", "no-majority"].map(str::to_owned)), "{value:#}");
     let majority = finding(&value, "no-majority");
     let what = majority["what"].as_str().expect("text");
-    assert!(what.starts_with("0 of 3 nodes vote now, need 2: a quorum can vote in"), "{what}");
+    assert!(what.contains("no lock for another") && what.contains("n1, n2, n3"), "{what}");
     for fix in [majority, finding(&value, "too-young")]
         .map(|finding| finding["mend"].as_str().expect("text"))
     {
         assert!(
-            fix.contains("just set up")
+            fix.contains("FLUSHALL")
                 && fix.starts_with("wait")
                 && !fix.contains("--no-restart-delay"),
             "{fix}"

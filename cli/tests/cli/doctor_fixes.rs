@@ -1,6 +1,6 @@
 //! Invariant: every command that `doctor` suggests works when pasted into a shell. It fixes the
-//! fault and causes no other. With the edit of the configuration file that `doctor` names, the fix
-//! survives a restart.
+//! fault and causes no other. With the same change in the configuration file, as `doctor` advises,
+//! the fix survives a restart.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -18,6 +18,7 @@ use harness::{Server, ServerSet};
 pub fn pasted(shell: &str, finding: &Value) -> String {
     let commands = finding["commands"].as_array().expect("commands");
     assert!(!commands.is_empty(), "{finding}");
+    assert!(finding["mend"].to_string().contains("Cost: "), "{finding}");
     // After it, a server that loads modules by flags does not start again.
     assert!(!finding["commands"].to_string().contains("REWRITE"), "{finding}");
     let flags: &[&str] = match shell {
@@ -71,16 +72,17 @@ struct Plant {
     commands: &'static [&'static [&'static str]],
     /// The affected user, if the commands change ACL permissions instead of settings.
     user: Option<&'static str>,
+    prefix: &'static str,
 }
 
 const fn setting(fault: &'static str, commands: &'static [&'static [&'static str]]) -> Plant {
-    Plant { fault, commands, user: None }
+    Plant { fault, commands, user: None, prefix: "" }
 }
 
 const USER: &str = "a$p&p";
 
-const fn right(fault: &'static str, commands: &'static [&'static [&'static str]]) -> Plant {
-    Plant { fault, commands, user: Some(USER) }
+const fn permission(fault: &'static str, commands: &'static [&'static [&'static str]]) -> Plant {
+    Plant { fault, commands, user: Some(USER), prefix: "app:" }
 }
 
 const PLANTS: [Plant; 15] = [
@@ -104,19 +106,20 @@ const PLANTS: [Plant; 15] = [
     ),
     setting("memory-full", &[&["CONFIG", "SET", "maxmemory", "512kb"]]),
     setting("few-clients-left", &[&["CONFIG", "SET", "maxclients", "12"]]),
-    right(
+    permission(
         "line-command-refused",
         &[&["ACL", "SETUSER", USER, "-publish", "-zrank", "-client|setname"]],
     ),
-    right("line-command-refused", &[&["ACL", "SETUSER", USER, "resetchannels"]]),
-    right("no-tracking", &[&["ACL", "SETUSER", USER, "-client|tracking"]]),
-    right("lock-command-refused", &[&["ACL", "SETUSER", USER, "resetkeys", "~other:*"]]),
+    permission("line-command-refused", &[&["ACL", "SETUSER", USER, "resetchannels"]]),
+    permission("no-tracking", &[&["ACL", "SETUSER", USER, "-client|tracking"]]),
+    permission("lock-command-refused", &[&["ACL", "SETUSER", USER, "resetkeys", "~other:*"]]),
 ];
 
 /// Three nodes, one of which has the fault, and their URLs.
 struct Planted {
     cluster: ServerSet,
     urls: Vec<String>,
+    prefix: &'static str,
     /// Idle connections, if those are the fault.
     _clients: Vec<TcpStream>,
 }
@@ -145,31 +148,31 @@ impl Planted {
         if with_file {
             cluster[1].command(&["CONFIG", "REWRITE"]);
         }
-        Self { cluster, urls, _clients }
+        Self { cluster, urls, prefix: plant.prefix, _clients }
     }
 
     /// Without the restart delay, which follows many a fix.
     #[track_caller]
     fn findings(&self) -> (BTreeSet<String>, Value) {
-        let (_, found, value) = diagnose(&self.urls, &["--no-restart-delay"]);
+        let (_, found, value) =
+            diagnose(&self.urls, &["--no-restart-delay", "--prefix", self.prefix]);
         (found, value)
     }
 }
 
-/// Makes the edit that the advice names, if any.
-fn edit_configuration(server: &Server, advice: &str) {
+/// Makes the changes of a finding's commands in the configuration file too.
+fn edit_configuration(server: &Server, finding: &Value) {
     let path = server.info("server", "config_file").expect("a file");
     let mut lines: Vec<_> =
         std::fs::read_to_string(&path).expect("a file").lines().map(str::to_owned).collect();
-    let quoted = advice.split('"').skip(1).step_by(2);
-    if advice.contains("to this user's rule") {
-        let rule = lines
-            .iter_mut()
-            .find(|line| line.starts_with(&format!("user {USER} ")))
-            .expect("a rule");
-        rule.extend(quoted.flat_map(|permissions| [" ", permissions]));
-    } else {
-        lines.extend(quoted.map(str::to_owned));
+
+    for command in finding["commands"][0].as_str().expect("a command").split(" && ") {
+        if let Some((_, setting)) = command.split_once(" CONFIG SET ") {
+            lines.push(setting.to_owned());
+        } else if let Some((_, rules)) = command.split_once(&format!(" SETUSER '{USER}'")) {
+            let user = lines.iter_mut().find(|line| line.starts_with(&format!("user {USER} ")));
+            user.expect("a rule").push_str(&rules.replace('\'', ""));
+        }
     }
     std::fs::write(path, lines.join("\n") + "\n").expect("write the file");
 }
@@ -187,7 +190,7 @@ fn fix(plant: &Plant, shell: &str, with_file: bool) {
     let (found, value) = planted.findings();
     assert!(found.is_empty(), "{} in {shell}: {value:#}", plant.fault);
     if with_file {
-        edit_configuration(&planted.cluster[1], finding["mend"].as_str().expect("text"));
+        edit_configuration(&planted.cluster[1], finding);
         // A server refuses to shut down while it writes its first append-only file.
         let is_zero = |field| planted.cluster[1].info("persistence", field).as_deref() == Some("0");
         eventually("the file is written", || {
@@ -208,32 +211,33 @@ fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
     PLANTS.iter().enumerate().filter(move |(_, plant)| able || plant.user.is_none())
 }
 
-/// Fixes every third fault, each third in another shell, on servers with a configuration file and
-/// without.
-fn fix_a_third(third: usize) {
+/// Fixes every third fault, beginning with number `first`. Three tests share the faults so that
+/// they run in parallel. Each takes turns among the shells, and among servers with a configuration
+/// file and without.
+fn fix_every_third_fault(first: usize) {
     harness::no_late_replies("hundreds of round trips in a row");
     let shells = shells();
-    for (number, plant) in plants().filter(|(number, _)| number % 3 == third) {
-        fix(plant, shells[number % shells.len()], number % 2 == 0);
+    for (number, plant) in plants().filter(|(number, _)| number % 3 == first) {
+        fix(plant, shells[number / 3 % shells.len()], number % 2 == 0);
     }
 }
 
 #[test]
-fn suggested_commands_fix_their_findings_in_sh() {
-    fix_a_third(0);
+fn suggested_commands_fix_the_first_third_of_the_faults() {
+    fix_every_third_fault(0);
 }
 
 #[test]
-fn suggested_commands_fix_their_findings_in_bash() {
-    fix_a_third(1);
+fn suggested_commands_fix_the_second_third_of_the_faults() {
+    fix_every_third_fault(1);
 }
 
 #[test]
-fn suggested_commands_fix_their_findings_in_zsh() {
-    fix_a_third(2);
+fn suggested_commands_fix_the_last_third_of_the_faults() {
+    fix_every_third_fault(2);
 }
 
-/// The same in each shell, on each kind of server.
+/// Every fault in each shell, on each kind of server.
 #[test]
 #[ignore = "takes minutes; part of make soak"]
 fn suggested_commands_work_in_every_shell() {
@@ -265,11 +269,12 @@ fn each_pasted_command_prompts_for_its_own_password() {
     let mut doctor = cli_without_nodes(&["--no-restart-delay", "doctor", "--clocks", "10ms"]);
     doctor.env("REDQUORUM_NODES", urls.join(","));
     let shown = out(&run_to_end(doctor));
-    let after = shown
+    // The commands end their finding, and are copied with their indentation.
+    let lines: Vec<_> = shown
         .lines()
         .skip_while(|line| !line.contains("redis-cli"))
-        .take_while(|line| !line.is_empty() && !line.contains("note:"));
-    let lines: Vec<_> = after.map(|line| line.get(14..).expect("a command")).collect();
+        .take_while(|line| !line.is_empty())
+        .collect();
 
     let mut shell = Command::new("sh");
     shell.arg("-i");

@@ -192,7 +192,7 @@ fn doctor_requires_a_restart_delay_with_the_confirm_option() {
     let url = format!("{}?confirm=1", group[0].url());
     let advice = text(&url, &["doctor", "--clocks", "10ms"]);
     assert!(
-        advice.contains("a quorum can vote in") && !advice.contains("--no-restart-delay"),
+        advice.contains("no lock for another") && !advice.contains("--no-restart-delay"),
         "{advice}"
     );
 

@@ -39,7 +39,7 @@ fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
         (0, ["failover-ttl", "group"].map(String::from).to_vec()),
         "{diagnosis:#}"
     );
-    assert!(finding(&diagnosis, "group")["what"].as_str().expect("text").contains(&primary));
+    assert_eq!(finding(&diagnosis, "group")["address"], primary);
 
     group[2].kill9();
     finding(&diagnose(&urls, &[]).2, "no-spare-replica");
@@ -127,7 +127,7 @@ fn doctor_suggests_the_confirm_option_instead_of_removing_replicas() {
     let diagnosis = diagnose(&[group[0].url()], &[]).2;
     let has_replicas = finding(&diagnosis, "has-replicas");
     let advice = has_replicas["mend"].as_str().expect("advice");
-    assert!(advice.find("confirm=1").expect(advice) < advice.find("shut them down").expect(advice));
+    assert!(advice.find("confirm=1").expect(advice) < advice.find("confirm=0").expect(advice));
     assert_eq!(has_replicas["commands"], json!([]), "nothing to paste that ends the replication");
 }
 

@@ -191,13 +191,17 @@ fn doctor_says_how_many_more_nodes_may_fail() {
     cluster[0].kill9();
     let shown = report(2);
     assert!(
-        shown.contains("4 of 5 nodes vote; 1 more may fail") && !shown.contains("no quorum"),
+        shown.contains("4 of 5 nodes grant locks, which is enough; 1 more can fail")
+            && !shown.contains("no quorum"),
         "{shown}"
     );
 
     cluster[1].kill9();
     let shown = report(2);
-    assert!(shown.contains("3 of 5 nodes vote; one more failure ends the quorum"), "{shown}");
+    assert!(
+        shown.contains("3 of 5 nodes grant locks, which is enough; one more failure stops"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -206,7 +210,10 @@ fn doctor_reports_new_nodes_once() {
 
     let shown = out(&call(&cluster, "doctor --clocks 10ms --ttl 10m", exit::DANGER));
 
-    assert!(shown.contains("3 nodes: 1 danger, 0 warnings"), "{shown}");
+    assert!(
+        shown.matches("fix:").count() == 1 && shown.contains("3 nodes: still waiting"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -216,7 +223,7 @@ fn the_age_of_the_data_is_shown_only_for_young_nodes_or_on_request() {
         ServerSet::start_with(3, |index| if index == 0 { good() } else { good().just_started() });
     let lines = |cluster, words: String| {
         let shown = out(&run_to_end(cli(cluster, &words.split(' ').collect::<Vec<_>>())));
-        [shown.contains("age of the data"), shown.contains("assumed restart delay")]
+        [shown.contains("Known so far"), shown.contains("(--restart-delay)")]
     };
 
     for words in ["status job", "nodes", "doctor --clocks 10ms"] {

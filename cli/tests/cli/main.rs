@@ -13,6 +13,7 @@ mod demo;
 mod descendants;
 mod doctor;
 mod doctor_fixes;
+mod doctor_messages;
 mod documentation;
 mod drills;
 mod exit;

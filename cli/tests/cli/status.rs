@@ -258,7 +258,10 @@ fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_dela
         [("nodes", "nodes"), ("status job", "nodes"), ("doctor --only too-young", "data_ages_ms")]
     {
         let shown = out(&call(&servers, &format!("{words} -v"), 0));
-        assert!(shown.contains("n1 24 h, n2 5 min") && shown.contains("delay: 10.0 s"), "{shown}");
+        assert!(
+            shown.contains("n1 24 h, n2 5 min") && shown.contains("data for 10.0 s"),
+            "{shown}"
+        );
 
         let value = json(&servers, &format!("{words} --restart-delay 1m"));
         let age = &value[ages][1];

@@ -3,7 +3,8 @@
 //! No outage can be missing here, because `refuses-locks` reports each node that does not vote and
 //! has no known cause.
 
-use super::model::{Availability, Check, Finding, Survey};
+use super::model::{Availability, Check, Finding};
+use super::survey::Survey;
 
 pub const NAME: &str = "availability";
 
@@ -16,10 +17,10 @@ pub fn is_affected(survey: &Survey, check: &Check, finding: &Finding) -> bool {
     match check.availability {
         Availability::PossibleCause => {
             let node = finding.node.and_then(|index| survey.probes.get(index));
-            node.is_none_or(|node| node.outage().is_some())
+            node.is_none_or(|node| node.outage.is_some())
         }
         // A restart delay alone ends by itself, so `too-young` only warns of it.
-        Availability::NoQuorum => survey.probes.iter().any(|node| node.outage().is_some()),
+        Availability::NoQuorum => survey.probes.iter().any(|node| node.outage.is_some()),
         // If a server hides its age, the delay is that of the doctor's own connection. Running
         // clients get locks.
         Availability::Delayed => {

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::availability;
+use super::checks::clocks::MAX_DRIFT;
 use super::checks::{CHECKS, LIMITED_ACCESS, UNCHECKED};
-use super::model::{Check, Diagnosis, Finding, Fix, Level, Needs, Survey};
-use super::node_checks::setting;
-use super::probe::ServerInfo;
-use super::quorum_checks::MAX_DRIFT;
-use crate::client::nodes::lists;
+use super::fix::Fix;
+use super::model::{Check, Diagnosis, Finding, Level, Needs};
+use super::server::ServerInfo;
+use super::survey::Survey;
+use crate::client::nodes::{lists, node_names};
+use crate::output::format::count;
 
 /// Whether `--only` names a check for a step of a change of nodes.
 pub fn selects_a_step(only: &[String]) -> bool {
@@ -73,11 +75,14 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     }
 
     for ((is_optional, (missing, advice), nodes), checks) in gaps {
-        let nodes: Vec<_> = nodes.iter().map(|index| format!("n{}", index + 1)).collect();
-        let what =
-            format!("could not check {}: {missing} on {}", checks.join(", "), nodes.join(", "));
+        let what = format!(
+            "skipped {} on {}, because {missing} ({})",
+            count(checks.len(), "check"),
+            node_names(nodes),
+            checks.join(", ")
+        );
         let check = if is_optional { &LIMITED_ACCESS } else { &UNCHECKED };
-        findings.push((check, Finding { node: None, what, fix: Fix::advice(advice) }));
+        findings.push((check, Finding::new(what, Fix::advise(advice))));
     }
 
     let (ignored, findings): (Vec<_>, Vec<_>) =
@@ -90,7 +95,7 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
     let provides = |server: &ServerInfo| match needs {
         Needs::Nothing => true,
         Needs::Connection => server.error.is_none(),
-        Needs::Info(name) | Needs::Setting(name) => setting(server, name).is_some(),
+        Needs::Info(name) | Needs::Setting(name) => server.setting(name).is_some(),
         // Require precise clock readings only if this check was selected with `--only`. Over a slow
         // link, getting them takes minutes.
         Needs::ClockRate if is_requested => {
@@ -114,43 +119,47 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
 
     // Every working client is connected to a majority of its nodes. So all clients are still seen
     // if only a minority denies `CLIENT LIST`.
-    let is_minority = lists(survey.probes.iter().enumerate(), |(_, node)| node.status.list)
-        .iter()
-        .all(|(_, list)| {
+    let is_minority =
+        lists(survey.probes.iter().enumerate(), |(_, node)| node.list).iter().all(|(_, list)| {
             2 * list.iter().filter(|(index, _)| lacking.contains(index)).count() < list.len()
         });
     if needs == Needs::ClientList && is_minority { Vec::new() } else { lacking }
 }
 
-/// Returns a description of the information that a check could not get, and advice on what to do
-/// instead.
+/// Says what kept a check from its information, and what to do instead.
 fn explain<'a>(
     needs: Needs,
     mut servers: impl Iterator<Item = &'a ServerInfo>,
 ) -> (&'static str, &'static str) {
-    const ASK_PROVIDER: &str = "check these in the server's configuration, or at your provider";
+    const ASK_PROVIDER: &str = "look up these settings in the server's configuration, or at your \
+                                provider. `redquorum doctor --list` explains each check";
     match needs {
         Needs::Nothing | Needs::Connection => {
-            ("no connection", "run `redquorum doctor` without --only to see why")
+            ("there is no connection", "run `redquorum doctor` without --only to see why")
         }
-        Needs::Info(_) => ("INFO lacks the fields", ASK_PROVIDER),
-        Needs::Setting(_) => ("CONFIG GET is not available", ASK_PROVIDER),
-        Needs::Time | Needs::ClockRate => {
-            ("no exact clock readings", "allow TIME, and compare for longer with --clocks")
-        }
+        Needs::Info(_) => ("INFO is refused or lacks some fields", ASK_PROVIDER),
+        Needs::Setting(_) => ("CONFIG GET is refused or lacks some settings", ASK_PROVIDER),
+        Needs::Time | Needs::ClockRate => (
+            "TIME is refused, or its replies are too slow to compare the clocks",
+            "allow TIME (ACL +time), or compare the clocks for longer with --clocks",
+        ),
         Needs::ClientList if servers.any(|server| server.has_too_many_clients) => (
             "CLIENT LIST exceeds doctor's limit of 32 MiB",
-            "confirm in your deployment which nodes each client has",
+            "check in your deployment that all clients have the same nodes and prefix",
         ),
         Needs::ClientList => (
-            "CLIENT LIST is not available",
-            "use a user with +client|list and +client|setname, or confirm in your deployment \
-             which nodes each client has",
+            "CLIENT LIST is refused or shows no names",
+            "to compare the connected clients' nodes and prefixes, run doctor as a user with \
+             +client|list and +client|setname, or look them up in your deployment",
         ),
         Needs::Samples => (
-            "no further connection has shown a marker or a replication ID",
-            "allow INFO, and check that the server has connections to spare",
+            "doctor could not tell whether new connections reach the same server",
+            "allow INFO (ACL +info), and check that the server is not at its maxclients",
         ),
-        Needs::Scan => ("SCAN is refused, or there are too many keys", "use a user with +scan"),
+        Needs::Scan => (
+            "SCAN is refused, or there are too many keys to scan",
+            "this matters only if you use fencing tokens. To check their counters, run doctor as \
+             a user with +scan",
+        ),
     }
 }

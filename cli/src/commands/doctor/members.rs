@@ -6,14 +6,18 @@ use std::time::Duration;
 use futures::future::join_all;
 use redquorum::SeedReport;
 
-use super::probe::{self, CONNECT_TIMEOUT, ProbeError, ServerInfo};
+use super::probe::{self, CONNECT_TIMEOUT};
+use super::server::{ProbeError, ServerInfo};
 use crate::config::Config;
 use crate::config::endpoint::Endpoint;
 
 /// The seeds and replicas of a node. Empty for an independent server.
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(test, derive(serde::Serialize, serde::Deserialize))]
 pub struct Members {
+    #[cfg_attr(test, serde(with = "super::tests::recording"))]
     pub seeds: Vec<SeedReport>,
+    #[cfg_attr(test, serde(with = "super::tests::recording"))]
     pub replicas: Vec<(Endpoint, ServerInfo)>,
 }
 

@@ -1,18 +1,19 @@
 //! `redquorum doctor`: what is wrong with the nodes, why it matters, and how to fix it.
 
 mod availability;
+mod change;
 mod checks;
-mod client_checks;
 mod diagnosis;
-mod failover_checks;
-mod fault_advice;
-mod group_checks;
+mod fix;
 mod members;
+mod merge;
 mod model;
-mod node_checks;
 mod probe;
-mod quorum_checks;
 mod report;
+mod server;
+mod survey;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
@@ -33,16 +34,20 @@ use crate::output::Output;
 use checks::{CHECKS, all_checks};
 use diagnosis::{diagnose, selects_a_step};
 use members::Members;
-use model::{Check, Level, Survey};
-use probe::{ProbeError, ServerInfo};
+use model::{Check, Level};
 use report::{list, show, value};
+use server::{ProbeError, ServerInfo};
+use survey::{NodeView, Survey};
 
 /// Finds what is wrong with the nodes, why it matters, and how to fix it.
 ///
-/// It prints commands that fix the faults, for you to paste. It writes only what any client writes,
-/// and test locks that it releases again.
+/// It changes no settings, and writes only test locks and the keys that every client writes. Some
+/// findings come with a command. Read its `cost` first: it can affect every application on that
+/// server.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks are in danger")]
+#[command(
+    after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks fail or are in danger"
+)]
 pub struct Args {
     /// The TTL of your locks, against which latency and timeouts are checked [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
@@ -55,8 +60,8 @@ pub struct Args {
     /// Runs only these checks, separated by commas; exits with 1 if one cannot be made
     ///
     /// For monitoring, `availability` selects the checks for faults that keep a node from granting
-    /// locks. It tries keys of its own, and not the names of your locks. So its ACL user needs
-    /// every key under the prefix. Otherwise it exits with 2, even if your locks work.
+    /// locks. They take test locks with random names, so the ACL must allow every key under the
+    /// prefix. If it allows only your locks' names, `doctor` exits with 2 although those work.
     #[arg(
         long,
         value_name = "FAULT",
@@ -67,6 +72,8 @@ pub struct Args {
     pub only: Vec<String>,
 
     /// Leaves out the findings of these checks, separated by commas
+    ///
+    /// Each finding shows the name of its check in brackets.
     #[arg(
         long,
         value_name = "FAULT",
@@ -101,11 +108,15 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         true => output.value(&value(&survey, &diagnosis))?,
         false => show(output, &survey, &diagnosis)?,
     }
-    Ok(match diagnosis.findings.iter().map(|(fault, _)| fault.level).max() {
+    Ok(exit_code(diagnosis.findings.iter().map(|(fault, _)| fault.level).max()))
+}
+
+fn exit_code(worst: Option<Level>) -> u8 {
+    match worst {
         Some(Level::Danger) => EXIT_DANGER,
         Some(Level::Warning) => EXIT_WARNING,
         Some(Level::Note) | None => exit::OK,
-    })
+    }
 }
 
 async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
@@ -126,7 +137,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         redlock.close(Duration::ZERO).await;
 
         let name = redlock.client_name();
-        let (_, lists, prefix) = client_checks::parse_client_name(&name).unwrap_or_default();
+        let (_, lists, prefix) = checks::clients::parse_client_name(&name).unwrap_or_default();
         let (present, next) =
             lists.split_once('+').map_or((lists, None), |(present, next)| (present, Some(next)));
         Ok((probes, (present.to_owned(), next.map(str::to_owned)), prefix.to_owned()))
@@ -171,7 +182,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         servers,
         members,
         topology_error,
-        probes,
+        probes: probes.iter().map(NodeView::of).collect(),
         is_changing_nodes: lists.1.is_some() || selects_a_step(&args.only),
         lists,
         prefix_fingerprint,

@@ -1,15 +1,7 @@
-//! The doctor's data types: the information collected from the nodes, the checks, and their
-//! findings.
+//! The doctor's checks and their findings.
 
-use std::time::Duration;
-
-use redquorum::GroupStatus;
-
-use super::members::Members;
-use super::probe::ServerInfo;
-use crate::client::data_ages::DataAges;
-use crate::client::nodes::NodeProbe;
-use crate::config::endpoint::Endpoint;
+use super::fix::Fix;
+use super::survey::Survey;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,117 +63,45 @@ impl Availability {
 pub struct Finding {
     /// The index of the node, or `None` if the finding concerns the nodes as a whole.
     pub node: Option<usize>,
+    /// The server of that node's group that has the fault, unless it is the primary.
+    pub member: Option<Member>,
+    /// What was observed. If there is a node, this continues a sentence that begins with its name.
     pub what: String,
+    /// Replaces the check's explanation.
+    pub why: Option<&'static str>,
     pub fix: Fix,
+    /// Whether the fault ends by itself, after a known time.
+    pub is_temporary: bool,
 }
 
-/// What to do about a fault.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fix {
-    /// Shell commands that can be pasted unchanged.
-    pub commands: Vec<String>,
-    /// Manual steps, or notes on the commands.
-    pub advice: String,
-}
-
-impl Fix {
-    pub fn advice(words: impl Into<String>) -> Self {
-        Self { advice: words.into(), commands: Vec::new() }
+impl Finding {
+    /// A finding about the nodes as a whole, until [`Self::on`] names one.
+    pub fn new(what: impl Into<String>, fix: Fix) -> Self {
+        Self { node: None, member: None, what: what.into(), why: None, fix, is_temporary: false }
     }
 
-    pub fn command(command: String) -> Self {
-        Self { advice: String::new(), commands: vec![command] }
+    pub fn on(self, node: usize) -> Self {
+        Self { node: Some(node), ..self }
     }
 
-    /// Appends to the advice.
-    pub fn and(mut self, words: &str) -> Self {
-        let space = if self.advice.is_empty() || words.is_empty() { "" } else { "; " };
-        self.advice += &format!("{space}{words}");
-        self
+    pub fn of_member(self, role: &'static str, address: &str) -> Self {
+        Self { member: Some(Member { role, address: address.to_owned() }), ..self }
+    }
+
+    pub fn because(self, why: &'static str) -> Self {
+        Self { why: Some(why), ..self }
+    }
+
+    pub fn temporary(self) -> Self {
+        Self { is_temporary: true, ..self }
     }
 }
 
-/// Everything collected from the nodes, as input for the checks.
-pub struct Survey {
-    pub endpoints: Vec<Endpoint>,
-    /// One entry per node. For a replicated group, it describes the primary.
-    pub servers: Vec<ServerInfo>,
-    pub members: Vec<Members>,
-    /// Why a client refuses to start, if the nodes are Sentinels, replicas or a misconfigured
-    /// group.
-    pub topology_error: Option<String>,
-    /// The library's view of each node. Empty if it rejected the list because of a duplicate.
-    pub probes: Vec<NodeProbe>,
-    /// Fingerprints of the current and the next node list, as they appear in client names.
-    pub lists: (String, Option<String>),
-    /// Whether a change of nodes is under way: this command has a next list, or selects the check
-    /// of a step.
-    pub is_changing_nodes: bool,
-    /// Fingerprint of the key prefix. Clients with a different prefix share no locks with this one.
-    pub prefix_fingerprint: String,
-    pub prefix: String,
-    pub ttl: Duration,
-    pub reply_timeout: Duration,
-    pub delay_is_off: bool,
-    pub ages: DataAges,
-}
-
-impl Survey {
-    /// The status of the node's replicated group, if its address uses discovery or a `confirm` of
-    /// at least 1.
-    pub fn group(&self, index: usize) -> Option<&GroupStatus> {
-        let group = self.probes.get(index)?.status.group.as_ref()?;
-        (group.primary.is_some() || group.confirm > Some(0)).then_some(group)
-    }
-
-    /// The `confirm` option of the node's address. `None` if it has no such option, or is not a
-    /// replicated group.
-    pub fn confirm(&self, index: usize) -> Option<u8> {
-        self.probes.get(index)?.status.group.as_ref()?.confirm
-    }
-
-    /// Whether any node's address has `confirm` of at least 1. Such a node is safe across failovers
-    /// only with the restart delay.
-    pub fn has_confirmed_group(&self) -> bool {
-        (0..self.probes.len()).any(|index| self.confirm(index) > Some(0))
-    }
-
-    /// The node's replicas that could be examined.
-    pub fn replicas_of(&self, index: usize) -> impl Iterator<Item = (&Endpoint, &ServerInfo)> {
-        self.members.get(index).into_iter().flat_map(Members::reachable)
-    }
-
-    /// The node's primary, followed by the replicas that could be examined.
-    pub fn servers_of(&self, index: usize) -> impl Iterator<Item = (&Endpoint, &ServerInfo)> {
-        self.endpoints
-            .get(index)
-            .zip(self.servers.get(index))
-            .into_iter()
-            .chain(self.replicas_of(index))
-    }
-
-    /// The reachable nodes without duplicates, so that each server's faults are reported once.
-    pub fn distinct(&self) -> impl Iterator<Item = (usize, &Endpoint, &ServerInfo)> {
-        self.reachable().filter(|(index, ..)| self.duplicate_of(*index).is_none())
-    }
-
-    /// The nodes that were probed without an error.
-    pub fn reachable(&self) -> impl Iterator<Item = (usize, &Endpoint, &ServerInfo)> {
-        let all = self.endpoints.iter().zip(&self.servers).enumerate();
-        all.filter(|(_, (_, server))| server.error.is_none())
-            .map(|(index, (endpoint, server))| (index, endpoint, server))
-    }
-
-    /// The first earlier node that is the same server as node `index`.
-    pub fn duplicate_of(&self, index: usize) -> Option<usize> {
-        let run = |index: usize| self.servers.get(index)?.info.get("run_id");
-        let name = |index: usize| self.endpoints.get(index).map(|endpoint| &endpoint.name);
-        // If `INFO` is denied there is no run ID, and only the addresses can be compared.
-        let is_same = |other: &usize| {
-            name(*other) == name(index) || (run(index).is_some() && run(*other) == run(index))
-        };
-        self.reachable().map(|(other, ..)| other).take_while(|other| *other < index).find(is_same)
-    }
+/// A replica, a Sentinel or a cluster node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    pub role: &'static str,
+    pub address: String,
 }
 
 /// The information that a check requires from a server. Without it, the check cannot count as

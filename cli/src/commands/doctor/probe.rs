@@ -9,9 +9,13 @@ use std::time::{Duration, Instant};
 
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, ConnectionInfo, RedisError, Value};
-use redquorum::{Denial, NodeFault, RedlockBuilder, ServerMessage};
+use redquorum::{NodeFault, RedlockBuilder, ServerMessage};
 use tokio::time::timeout;
 
+use super::server::{
+    Administrator, Clock, ProbeError, ServerInfo, is_denial, is_unknown, rejects_connections,
+    stops_writes,
+};
 use crate::client::nodes::OBSERVER_NAME;
 use crate::config::Config;
 use crate::config::endpoint::Endpoint;
@@ -38,9 +42,6 @@ const PINGS: usize = 5;
 const MAX_SCAN_CALLS: usize = 100;
 const MAX_COUNTERS: usize = 1_000;
 
-/// The most replicas of one server that are examined.
-const MAX_REPLICAS: usize = 32;
-
 const CLIENT_NAME: &str = "redquorum-doctor";
 
 /// The suffix of a fencing counter's key.
@@ -66,126 +67,6 @@ const SETTINGS: [&str; 16] = [
     "timeout",
 ];
 
-/// The result of probing one server. Fields that it did not provide keep their defaults.
-#[derive(Clone, Debug, Default)]
-pub struct ServerInfo {
-    /// Set if the server could not be probed at all.
-    pub error: Option<ProbeError>,
-    pub info: HashMap<String, String>,
-    pub settings: HashMap<String, String>,
-    /// Whether `CONFIG GET requirepass` returns the default user's password.
-    pub reveals_password: bool,
-    pub marker: Option<Vec<u8>>,
-    /// Commands that a client needs but the server rejects, each with the error.
-    pub refused: Vec<(&'static str, ServerMessage)>,
-    /// Whether a batch of commands with writes has got no reply, although the reads before it have.
-    pub stalls_on_writes: bool,
-    pub round_trip: Option<Duration>,
-    pub speaks_resp3: bool,
-    /// The error from `CLIENT TRACKING`, which clients use to detect a flush. `None` if it works.
-    pub tracking_error: Option<ServerMessage>,
-    /// Whether new connections have reached another server. `None` if that could not be checked.
-    pub is_one_of_several: Option<bool>,
-    pub clock: Option<Clock>,
-    /// Whether an ACL, the server or a proxy withholds `TIME`, in any wording.
-    pub refuses_time: bool,
-    pub administrator: Administrator,
-    /// Name and host of each connected redquorum client. `None` if `CLIENT LIST` is denied or
-    /// incomplete.
-    pub clients: Option<Vec<(String, String)>>,
-    /// Whether the reply to `CLIENT LIST` exceeded the library's limit, and was cut short.
-    pub has_too_many_clients: bool,
-    /// The fencing counters found, by key. The value is `None` if the key holds other data.
-    pub counters: HashMap<Vec<u8>, Option<u64>>,
-    /// Whether the scan for counters reached its end.
-    pub has_all_counters: bool,
-    /// Whether the server belongs to a cluster with several shards.
-    pub is_shard: bool,
-    /// Whether the server's cluster reports more than one shard. Unlike `is_shard`, this ignores
-    /// redirects, because a replica redirects even in a cluster of one shard.
-    pub has_other_shards: bool,
-    /// The error that `WAIT` returned, if any.
-    pub wait_error: Option<ServerMessage>,
-    /// Whether `CLIENT LIST TYPE replica` fails.
-    pub hides_replica_connections: bool,
-}
-
-impl ServerInfo {
-    /// The host and port of each replica. A backup in progress is listed too, but has no port.
-    pub fn replicas(&self) -> Vec<(&str, u16)> {
-        let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
-        let replicas = lines.filter_map(|line| {
-            let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name));
-            Some((field("ip=")?, field("port=")?.parse().ok().filter(|port| *port != 0)?))
-        });
-        replicas.collect()
-    }
-
-    /// How many of `connected_slaves` are backups in progress, such as `redis-cli --rdb`.
-    pub fn backups(&self) -> u64 {
-        let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
-        let is_backup = |line: &&String| {
-            let has = |wanted| line.split(',').any(|field| field == wanted);
-            has("port=0") && !has("state=online") && !has("ip=0.0.0.0")
-        };
-        lines.filter(is_backup).count() as u64
-    }
-
-    /// Whether the `confirm` option could work on this primary, provided that the ACL permits its
-    /// commands.
-    pub fn supports_confirm(&self) -> bool {
-        ["master_replid", "sync_full", "sync_partial_ok"]
-            .iter()
-            .all(|field| self.info.contains_key(*field))
-            && self.wait_error.as_ref().is_none_or(is_denial)
-    }
-
-    pub fn hides_uptime(&self) -> bool {
-        !self.info.contains_key("uptime_in_seconds")
-    }
-
-    /// Whether a new client cannot tell how old the data is, and so may wait out a restart delay of
-    /// its own.
-    pub fn hides_age(&self) -> bool {
-        self.hides_uptime() || self.refuses_time
-    }
-
-    /// The product's name and version. Compatible servers also report a Redis version that is not
-    /// their own.
-    pub fn product(&self) -> Option<(&'static str, &str)> {
-        let fields = [
-            ("Valkey", "valkey_version"),
-            ("Kvrocks", "kvrocks_version"),
-            ("Redis", "redis_version"),
-        ];
-        fields.into_iter().find_map(|(name, field)| Some((name, self.info.get(field)?.as_str())))
-    }
-}
-
-/// The user as whom suggested `CONFIG SET` and `ACL SETUSER` commands should run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Administrator {
-    /// The user in the node's address.
-    #[default]
-    Client,
-    /// The `default` user. This is a guess, used if the user in the address lacks the permissions.
-    Default { has_password: bool },
-}
-
-/// Why a server could not be probed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ProbeError {
-    Unreachable(String),
-    /// The server or a proxy has answered a new connection with an error that does not concern the
-    /// login.
-    Rejected(String, NodeFault),
-    /// The server has replied to short commands, but not to one with a long reply.
-    Stalled(String),
-    Denied(String),
-    /// The address names a replicated group or a Sentinel, and no usable primary was found.
-    NoPrimary(String),
-}
-
 impl ProbeError {
     fn of(error: &RedisError, endpoint: &Endpoint) -> Self {
         let why = endpoint.redacted(error);
@@ -199,19 +80,6 @@ impl ProbeError {
             (_, None) => Self::Unreachable(why.to_string()),
         }
     }
-}
-
-/// A server's clock compared with the local clock. Times are in microseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Clock {
-    /// Positive if the server is ahead of the local wall clock.
-    pub offset: f64,
-    /// The relative difference in rate: 0.01 means that the server's clock runs 1 % faster.
-    pub drift: f64,
-    /// The measurement error of `offset`.
-    pub uncertainty: f64,
-    /// The measurement error of `drift`.
-    pub rate_uncertainty: f64,
 }
 
 /// Probes one server. Takes a little longer than `clocks`, the interval over which its clock rate
@@ -617,29 +485,9 @@ async fn refused(
     refused
 }
 
-/// Whether the server closes each new connection after this error.
-pub fn rejects_connections(fault: NodeFault) -> bool {
-    matches!(fault, NodeFault::ProtectedMode | NodeFault::TooManyClients)
-}
-
-/// Whether the user lacks a permission for the command that was sent.
-pub fn is_denial(error: &ServerMessage) -> bool {
-    matches!(error.fault(), NodeFault::Denied(denial) if denial != Denial::InScript)
-}
-
-/// Whether the command does not exist, for example because it was renamed.
-pub fn is_unknown(error: &ServerMessage) -> bool {
-    error.fault() == NodeFault::UnknownCommand
-}
-
 /// Whether the command exists, but not its subcommand. [`is_unknown`] does not cover that.
 fn lacks_subcommand(error: &RedisError) -> bool {
     error.detail().is_some_and(|detail| detail.to_lowercase().starts_with("unknown subcommand"))
-}
-
-/// Whether the server's state keeps it from writing, whoever asks.
-pub fn stops_writes(error: &ServerMessage) -> bool {
-    error.fault().stops_all_writes()
 }
 
 /// Like [`probe`], with an overall timeout for a server that is slow but never exceeds the reply

@@ -1,193 +1,237 @@
 //! Prints the doctor's findings.
 
-use redquorum::NodeVote;
+use std::collections::BTreeSet;
 
+use super::availability;
 use super::checks::all_checks;
-use super::client_checks::{Clients, enumerate};
-use super::model::{Check, Diagnosis, Finding, Level, Survey};
-use super::{availability, node_checks};
-use crate::client::nodes::lists;
+use super::checks::clients::{Clients, enumerate};
+use super::merge::{Merged, Shown, merge};
+use super::model::{Check, Diagnosis, Finding, Level, Member};
+use super::survey::Survey;
+use crate::client::nodes::{lists, node_names};
 use crate::config::endpoint::pasteable;
 use crate::exit::Failure;
 use crate::output::format::{count, escape_controls, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, plain};
-use crate::output::{Output, json};
+use crate::output::{Output, Verbosity, json};
 
-/// A finding that one or more nodes share. Its fix has the commands for all of them.
-struct Merged {
-    fault: &'static Check,
-    finding: Finding,
-    nodes: Vec<usize>,
-}
+/// The indentation of a finding's fields and commands.
+const INDENT: &str = "        ";
 
-fn merge(survey: &Survey, findings: &[(&'static Check, Finding)]) -> Vec<Merged> {
-    // Servers that were started together leave their restart delays moments apart.
-    let young = node_checks::too_young_alike(survey);
-    // If all nodes are young, the finding about the quorum says so already, with the same advice.
-    let is_young = |vote| matches!(vote, NodeVote::TooYoung { .. });
-    let covered_advice = findings
-        .iter()
-        .find(|(fault, _)| fault.name == "no-majority")
-        .filter(|_| survey.probes.iter().all(|node| is_young(node.status.vote)))
-        .map(|(_, finding)| &finding.fix);
-
-    let mut merged: Vec<Merged> = Vec::new();
-    for (fault, finding) in findings {
-        if fault.name == "too-young" && covered_advice == Some(&finding.fix) {
-            continue;
-        }
-        let finding = match young.iter().find(|alike| alike.node == finding.node) {
-            Some(alike) if fault.name == "too-young" && young.len() > 1 => alike,
-            _ => finding,
-        };
-
-        let equal = merged.iter_mut().find(|it| {
-            it.fault.name == fault.name
-                && it.finding.what == finding.what
-                && it.finding.fix.advice == finding.fix.advice
-        });
-        match equal {
-            Some(equal) => {
-                equal.nodes.extend(finding.node);
-                equal.finding.fix.commands.extend_from_slice(&finding.fix.commands);
-            }
-            None => merged.push(Merged {
-                fault,
-                finding: finding.clone(),
-                nodes: Vec::from_iter(finding.node),
-            }),
-        }
-    }
-    merged
-}
+/// The width of a field's label, with the space after it.
+const LABEL_WIDTH: usize = 6;
 
 pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(), Failure> {
-    let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
     let width = usize::from(width()).clamp(40, 100);
-    let mut explained = "";
-    let mut last_advice = "";
-    let findings = merge(survey, findings);
+    text(output, survey, diagnosis, width).iter().try_for_each(|line| output.line(line))
+}
 
-    for Merged { fault, finding, nodes } in &findings {
-        let (tone, mark) = match fault.level {
-            Level::Danger => (Tone::Bad, "danger "),
-            Level::Warning => (Tone::Warning, "warning"),
-            Level::Note => (Tone::Faint, "note   "),
-        };
-        let head = escape_controls(&format!("{} {}", name(survey, nodes), finding.what));
-        for (index, line) in wrap(&head, width - 9).into_iter().enumerate() {
-            match index {
-                0 => output.line(format!(
-                    "{} {}",
-                    output.paint(tone, mark),
-                    output.paint(Tone::Strong, &line)
-                ))?,
-                _ => output.line(format!("        {}", output.paint(Tone::Strong, &line)))?,
-            }
-        }
+/// The lines of the text output.
+pub fn text(output: &Output, survey: &Survey, diagnosis: &Diagnosis, width: usize) -> Vec<String> {
+    let shown = merge(survey, &diagnosis.findings);
+    let mut page = Page { output, survey, width, lines: Vec::new() };
 
-        // Explain a fault once, even if several nodes have it.
-        let why = if explained == fault.name { "" } else { fault.why };
-        explained = fault.name;
-        if nodes.len() > 1 {
-            let addresses: Vec<_> =
-                nodes.iter().map(|index| &*survey.endpoints[*index].name).collect();
-            show_field(
-                output,
-                Tone::Faint,
-                "at:  ",
-                &wrap(&escape_controls(&addresses.join(", ")), width - 14),
-            )?;
-        }
-        show_field(output, Tone::Faint, "why: ", &wrap(why, width - 14))?;
-
-        // Likewise, do not repeat identical advice.
-        let advice = if why.is_empty() && last_advice == finding.fix.advice {
-            ""
-        } else {
-            &finding.fix.advice
-        };
-        last_advice = &finding.fix.advice;
-        let commands = pasteable(&finding.fix.commands)
-            .into_iter()
-            .flat_map(|command| wrap_command(&command, width - 15));
-        let commands: Vec<_> = commands.collect();
-        // Label advice separately from commands, so that it is not pasted with them.
-        let note = if commands.is_empty() { "fix: " } else { "note:" };
-        show_field(output, Tone::Good, "fix: ", &commands)?;
-        show_field(output, Tone::Good, note, &wrap(&escape_controls(advice), width - 15))?;
-        output.line("")?;
+    let mut previous = None;
+    for merged in &shown.merged {
+        page.finding(merged, previous);
+        previous = Some(merged);
     }
+    page.notes(&shown);
 
     if survey.is_changing_nodes {
-        show_clients(output, survey, width)?;
+        page.clients();
     }
-    survey.ages.show(output)?;
-    show_margin(output, survey)?;
-
-    let nodes = count(survey.endpoints.len(), "node");
-    let of = |level: Level| findings.iter().filter(|it| it.fault.level == level).count();
-    let dangers = of(Level::Danger);
-    let warnings = of(Level::Warning);
-    let verdict = match (dangers, warnings) {
-        (0, 0) => {
-            output.paint(Tone::Good, &format!("{nodes}, {} passed", count(completed, "check")))
-        }
-        (0, warnings) => {
-            output.paint(Tone::Warning, &format!("{nodes}: {}", count(warnings, "warning")))
-        }
-        (dangers, warnings) => output.paint(
-            Tone::Bad,
-            &format!("{nodes}: {}, {}", count(dangers, "danger"), count(warnings, "warning")),
-        ),
-    };
-    let ignored = if ignored > 0 { format!(" ({ignored} ignored)") } else { String::new() };
-    let skipped = match not_checked.len() {
-        0 => String::new(),
-        checks => format!("; {} could not be completed", count(checks, "check")),
-    };
-    output.line(verdict + &ignored + &skipped)?;
-
-    if survey.delay_is_off {
-        output.line(
-            output.paint(Tone::Faint, "The restart delay was not checked (--no-restart-delay)."),
-        )?;
+    // If all nodes are waiting, their finding has said it all.
+    let all_wait = survey.probes.iter().all(|node| node.delay.is_some())
+        && shown.merged.iter().any(|merged| merged.first().is_temporary);
+    if !all_wait || output.verbosity == Verbosity::Verbose {
+        page.lines.extend(survey.ages.lines(output, width));
     }
-    Ok(())
+    page.margin();
+    page.summary(&shown, diagnosis);
+    page.lines
 }
 
-/// Says how many more nodes may fail, if some do not vote but a quorum does.
-fn show_margin(output: &Output, survey: &Survey) -> Result<(), Failure> {
-    for (label, list) in lists(survey.probes.iter(), |node| node.status.list) {
-        let nodes = list.len();
-        let voting = list.iter().filter(|node| node.votes()).count();
-        let margin = match voting.checked_sub(nodes / 2 + 1) {
-            None => continue,
-            Some(_) if voting == nodes => continue,
-            Some(0) => "one more failure ends the quorum".to_owned(),
-            Some(spare) => format!("{spare} more may fail"),
+/// The text output, while it is being written.
+struct Page<'a> {
+    output: &'a Output,
+    survey: &'a Survey,
+    width: usize,
+    lines: Vec<String>,
+}
+
+impl Page<'_> {
+    fn paragraph(&mut self, tone: Tone, text: &str) {
+        for line in wrap(&escape_controls(text), self.width) {
+            self.lines.push(self.output.paint(tone, &line));
+        }
+    }
+
+    fn field(&mut self, tone: Tone, label: &str, text: &str) {
+        let mut label = self.output.paint(tone, &format!("{label:LABEL_WIDTH$}"));
+        for line in wrap(&escape_controls(text), self.width - INDENT.len() - LABEL_WIDTH) {
+            self.lines.push(format!("{INDENT}{label}{line}"));
+            label = " ".repeat(LABEL_WIDTH);
+        }
+    }
+
+    /// Writes a finding, without what the `previous` one of the same check has just said.
+    fn finding(&mut self, merged: &Merged, previous: Option<&Merged>) {
+        let Finding { why, fix, .. } = merged.first();
+        let previous = previous.filter(|it| it.check.name == merged.check.name).map(Merged::first);
+
+        self.headline(merged);
+        if merged.findings.len() > 1 && merged.first().node.is_some() {
+            let addresses: Vec<_> = merged.findings.iter().map(|it| self.address(it)).collect();
+            self.field(Tone::Faint, "at:", &addresses.join(", "));
+        }
+        if previous.is_none_or(|previous| previous.why != *why) {
+            self.field(Tone::Faint, "why:", why.unwrap_or(merged.check.why));
+        }
+
+        // A command is never shown without its condition and its price.
+        if !fix.commands().is_empty() || previous.is_none_or(|previous| previous.fix != *fix) {
+            let label = if merged.check.level == Level::Note { "hint:" } else { "fix:" };
+            self.field(Tone::Good, label, fix.advice());
+            self.field(Tone::Warning, "cost:", fix.price());
+        }
+        let commands: Vec<_> =
+            merged.findings.iter().flat_map(|it| it.fix.commands()).cloned().collect();
+        for command in pasteable(&commands) {
+            for line in wrap_command(&command, self.width - INDENT.len()) {
+                self.lines.push(format!("{INDENT}{line}"));
+            }
+        }
+        self.lines.push(String::new());
+    }
+
+    fn headline(&mut self, merged: &Merged) {
+        let (tone, mark) = match merged.check.level {
+            _ if merged.first().is_temporary => (Tone::Warning, "wait"),
+            Level::Danger => (Tone::Bad, "danger"),
+            Level::Warning => (Tone::Warning, "warning"),
+            Level::Note => (Tone::Faint, "note"),
         };
-        output.line(format!("{voting} of {nodes} {label} vote; {margin}"))?;
-    }
-    Ok(())
-}
+        let names = [&[merged.check.name], &merged.also[..]].concat().join(",");
+        let text = format!("{}{} [{names}]", self.subject(merged), merged.first().what);
 
-fn show_field(output: &Output, tone: Tone, title: &str, lines: &[String]) -> Result<(), Failure> {
-    for (index, line) in lines.iter().enumerate() {
-        let label = if index == 0 { output.paint(tone, title) } else { "     ".to_owned() };
-        output.line(format!("        {label} {line}"))?;
+        let mut mark = self.output.paint(tone, &format!("{mark:0$}", INDENT.len()));
+        for line in wrap(&escape_controls(&text), self.width - INDENT.len()) {
+            self.lines.push(format!("{mark}{}", self.output.paint(Tone::Strong, &line)));
+            mark = INDENT.to_owned();
+        }
     }
-    Ok(())
-}
 
-fn show_clients(output: &Output, survey: &Survey, width: usize) -> Result<(), Failure> {
-    let checked = enumerate(&Clients::with_this_prefix(survey).names(), "with this prefix");
-    let skipped = enumerate(&Clients::with_another_prefix(survey).names(), "with another prefix");
-    for text in [format!("checked {checked}"), format!("skipped {skipped}")] {
-        wrap(&escape_controls(&text), width).iter().try_for_each(|line| output.line(line))?;
+    /// The beginning of a headline, which names the servers.
+    fn subject(&self, merged: &Merged) -> String {
+        let nodes: BTreeSet<_> = merged.findings.iter().filter_map(|it| it.node).collect();
+        if nodes.is_empty() {
+            return String::new();
+        }
+        let names = node_names(nodes);
+
+        match &merged.findings[..] {
+            [Finding { member: Some(Member { role, address }), .. }] => {
+                format!("{role} {address} of {names} ")
+            }
+            [only] => format!("{names} {} ", self.address(only)),
+            all if all.iter().all(|it| it.member.is_none()) => format!("each of {names} "),
+            all => {
+                let roles: BTreeSet<_> =
+                    all.iter().map(|it| it.member.as_ref().map(|member| member.role)).collect();
+                let role = roles.first().copied().flatten().unwrap_or("server");
+                format!("each of {} of {names} ", count(all.len(), role))
+            }
+        }
     }
-    Ok(())
+
+    fn address(&self, finding: &Finding) -> String {
+        match (&finding.member, finding.node) {
+            (Some(member), _) => member.address.clone(),
+            (None, Some(index)) => self.survey.endpoints[index].name.clone(),
+            (None, None) => String::new(),
+        }
+    }
+
+    fn notes(&mut self, shown: &Shown) {
+        let notes: BTreeSet<_> =
+            shown.merged.iter().flat_map(|merged| merged.first().fix.notes()).collect();
+        for note in notes {
+            self.paragraph(Tone::Plain, &format!("{}.", note.text()));
+            self.lines.push(String::new());
+        }
+    }
+
+    fn clients(&mut self) {
+        let checked = Clients::with_this_prefix(self.survey).names();
+        let skipped = Clients::with_another_prefix(self.survey).names();
+        self.paragraph(
+            Tone::Plain,
+            &format!("checked {}", enumerate(&checked, "with this prefix")),
+        );
+        self.paragraph(
+            Tone::Plain,
+            &format!("skipped {}", enumerate(&skipped, "with another prefix")),
+        );
+    }
+
+    /// Says how many more nodes may fail, if some do not vote but a quorum does.
+    fn margin(&mut self) {
+        for (role, list) in lists(self.survey.probes.iter(), |node| node.list) {
+            let nodes = list.len();
+            let voting = list.iter().filter(|node| node.votes).count();
+            let margin = match voting.checked_sub(nodes / 2 + 1) {
+                None => continue,
+                Some(_) if voting == nodes => continue,
+                Some(0) => "one more failure stops all locks".to_owned(),
+                Some(spare) => format!("{spare} more can fail"),
+            };
+            let text = format!("{voting} of {nodes} {role} grant locks, which is enough; {margin}");
+            self.paragraph(Tone::Plain, &text);
+        }
+    }
+
+    fn summary(&mut self, shown: &Shown, diagnosis: &Diagnosis) {
+        for (check, finding) in &shown.outcomes {
+            self.paragraph(Tone::Bad, &format!("{} [{}]", finding.what, check.name));
+        }
+
+        let (waits, lasting): (Vec<_>, Vec<_>) =
+            shown.merged.iter().partition(|merged| merged.first().is_temporary);
+        let at = |level: Level| lasting.iter().filter(|it| it.check.level == level).count();
+        let (dangers, warnings) = (at(Level::Danger), at(Level::Warning));
+        let mut parts = Vec::new();
+        if dangers > 0 {
+            parts.push(count(dangers, "danger"));
+        }
+        if dangers > 0 || warnings > 0 {
+            parts.push(count(warnings, "warning"));
+        }
+        if !waits.is_empty() {
+            parts.push("still waiting".to_owned());
+        }
+
+        let nodes = count(self.survey.endpoints.len(), "node");
+        let (tone, mut verdict) = if parts.is_empty() {
+            (Tone::Good, format!("{nodes}, {} passed", count(diagnosis.completed, "check")))
+        } else {
+            let tone = if dangers > 0 { Tone::Bad } else { Tone::Warning };
+            (tone, format!("{nodes}: {}", parts.join(", ")))
+        };
+        if diagnosis.ignored > 0 {
+            verdict += &format!(" ({} ignored)", diagnosis.ignored);
+        }
+        if !diagnosis.not_checked.is_empty() {
+            let skipped = count(diagnosis.not_checked.len(), "check");
+            verdict += &format!("; {skipped} could not be completed");
+        }
+        self.paragraph(tone, &verdict);
+
+        if self.survey.delay_is_off {
+            self.paragraph(Tone::Faint, "The restart delay was not checked (--no-restart-delay).");
+        }
+    }
 }
 
 pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
@@ -200,10 +244,15 @@ pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
             .node
             .and_then(|index| survey.endpoints.get(index))
             .map(|endpoint| endpoint.name.clone()),
-        what: finding.what.clone(),
-        why: fault.why,
-        mend: finding.fix.advice.clone(),
-        commands: finding.fix.commands.clone(),
+        what: match &finding.member {
+            Some(Member { role, address }) => {
+                format!("has a {role}, {address}, that {}", finding.what)
+            }
+            None => finding.what.clone(),
+        },
+        why: finding.why.unwrap_or(fault.why),
+        mend: finding.fix.full_text(),
+        commands: finding.fix.commands().to_vec(),
     };
 
     json::Doctor {
@@ -241,18 +290,8 @@ pub fn list(output: &Output) -> Result<(), Failure> {
     wrap(&text, width().into()).iter().try_for_each(|line| output.line(line))
 }
 
-fn name(survey: &Survey, nodes: &[usize]) -> String {
-    let names: Vec<_> = nodes.iter().map(|index| format!("n{}", index + 1)).collect();
-    let names = names.join(", ");
-    match nodes {
-        [] => "nodes:".to_owned(),
-        [index] => format!("{names} {}", survey.endpoints[*index].name),
-        _ => format!("each of {names}"),
-    }
-}
-
-/// Wraps a shell command at spaces with backslash continuations, so that it can still be pasted.
-/// Never breaks inside single quotes, where a backslash is literal.
+/// Wraps a shell command with backslash continuations, so that it can still be pasted. Each command
+/// of a chain begins a line. Never breaks inside single quotes, where a backslash is literal.
 fn wrap_command(command: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let mut word = String::new();
@@ -266,7 +305,9 @@ fn wrap_command(command: &str, width: usize) -> Vec<String> {
         }
         if let Some(line) = lines.last_mut() {
             let blank = if line.is_empty() { "" } else { " " };
-            if line.is_empty() || line.chars().count() + word.chars().count() + 3 <= width {
+            let ends_command = line.ends_with(" &&") || line.ends_with(';');
+            let fits = line.chars().count() + word.chars().count() + 3 <= width;
+            if line.is_empty() || (fits && !ends_command) {
                 *line += &format!("{blank}{word}");
             } else {
                 *line += " \\";

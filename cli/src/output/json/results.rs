@@ -258,9 +258,9 @@ pub struct Finding {
     pub address: Option<String>,
     pub what: String,
     pub why: &'static str,
-    /// Advice, which may be empty if there are commands.
+    /// What to do. If there are commands, it says when to run them, and what they cost.
     pub mend: String,
-    /// Shell commands that fix the fault.
+    /// Shell commands that fix the fault. They can affect other users of the server: see `mend`.
     pub commands: Vec<String>,
 }
 

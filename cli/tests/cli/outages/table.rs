@@ -233,7 +233,8 @@ fn failed_disk() {
 
 #[test]
 fn too_few_replicas_to_write() {
-    let outage = outage(Probe, "min-replicas-to-write", "needs-replicas", "wants 1");
+    let outage =
+        outage(Probe, "min-replicas-to-write", "needs-replicas", "min-replicas-to-write 1");
     by_commands("CONFIG SET min-replicas-to-write 1", "CONFIG SET min-replicas-to-write 0", outage);
 }
 

@@ -1,8 +1,9 @@
 //! Checks that compare the node lists and the prefixes of the connected clients with this
 //! command's.
 
-use super::model::{Finding, Survey};
-use super::quorum_checks::quorum_finding;
+use crate::commands::doctor::fix::Fix;
+use crate::commands::doctor::model::Finding;
+use crate::commands::doctor::survey::Survey;
 use crate::output::format::count;
 
 /// The most clients that are named at once. Further ones are only counted.
@@ -21,11 +22,11 @@ enum Lists {
 impl Lists {
     fn label(self) -> &'static str {
         match self {
-            Self::Same => "these lists",
-            Self::PresentOnly => "the present list only",
-            Self::NextOnly => "the next list only",
-            Self::AnotherToo => "another list, too",
-            Self::Unrelated => "none of these lists of nodes",
+            Self::Same => "the nodes that you gave",
+            Self::PresentOnly => "only the old list of nodes",
+            Self::NextOnly => "only the new list of nodes",
+            Self::AnotherToo => "a second list of nodes that you did not give",
+            Self::Unrelated => "other node addresses than you gave",
         }
     }
 }
@@ -84,8 +85,8 @@ impl Clients {
             .filter(|client| client.1 == lists)
             .map(|(name, _)| name.clone())
             .collect();
-        let has = if names.len() == 1 { "has" } else { "have" };
-        (!names.is_empty()).then(|| enumerate(&names, &format!("{has} {}", lists.label())))
+        let uses = if names.len() == 1 { "uses" } else { "use" };
+        (!names.is_empty()).then(|| enumerate(&names, &format!("{uses} {}", lists.label())))
     }
 
     /// Describes the clients that are not at this command's step. `None` if there are none.
@@ -96,7 +97,7 @@ impl Clients {
         let steps =
             [Lists::PresentOnly, Lists::NextOnly, Lists::AnotherToo].into_iter().chain(unrelated);
         let description: Vec<_> = steps.filter_map(|lists| self.describe(lists)).collect();
-        (!description.is_empty()).then(|| description.join(", "))
+        (!description.is_empty()).then(|| description.join("; "))
     }
 }
 
@@ -115,32 +116,31 @@ pub fn step_skipped(survey: &Survey) -> Vec<Finding> {
     if clients.describe(Lists::PresentOnly).and(clients.describe(Lists::NextOnly)).is_none() {
         return Vec::new();
     }
-    quorum_finding(
-        "some clients have the present list only, and others the next list only".to_owned(),
-        "give both lists to all of them at once, or stop those with one of the lists",
-    )
+    let what = "some clients use only the old list of nodes, and others only the new one";
+    let advice = "stop one of these two sets of clients now. Start it again with both lists: the \
+                  old one as --nodes, and the new one as --next-nodes";
+    vec![Finding::new(what, Fix::advise(advice))]
 }
 
 pub fn step_open(survey: &Survey) -> Vec<Finding> {
-    let fix = "wait until all clients have the lists that this command has, written in the same \
-               way, then check again";
+    let advice = "before the next step, give every client the lists that you gave doctor, spelled \
+                  alike. Then run doctor again";
     let description = Clients::with_this_prefix(survey).at_other_steps(survey);
-    description.map_or_else(Vec::new, |description| quorum_finding(description, fix))
+    description.into_iter().map(|what| Finding::new(what, Fix::advise(advice))).collect()
 }
 
 pub fn other_prefix(survey: &Survey) -> Vec<Finding> {
-    let fix = "check again with their --prefix; if this change does not concern them, add \
-               --ignore other-prefix";
+    let advice = "run doctor again with their --prefix. If they are to stay on their nodes, pass \
+                  --ignore other-prefix";
     let description = Clients::with_another_prefix(survey).at_other_steps(survey);
-    description.map_or_else(Vec::new, |description| {
-        quorum_finding(format!("with another prefix, {description}"), fix)
-    })
+    let finding = |what| Finding::new(format!("with another prefix, {what}"), Fix::advise(advice));
+    description.into_iter().map(finding).collect()
 }
 
 pub fn other_lists(survey: &Survey) -> Vec<Finding> {
-    let fix = "if they use the same locks, give them the same nodes, written in the same way";
+    let advice = "if they take the same locks, give all clients the same addresses, spelled alike";
     let description = Clients::with_this_prefix(survey).describe(Lists::Unrelated);
-    description.map_or_else(Vec::new, |description| quorum_finding(description, fix))
+    description.into_iter().map(|what| Finding::new(what, Fix::advise(advice))).collect()
 }
 
 pub fn unused_prefix(survey: &Survey) -> Vec<Finding> {
@@ -152,15 +152,11 @@ pub fn unused_prefix(survey: &Survey) -> Vec<Finding> {
     }
 
     let own = match survey.prefix.as_str() {
-        "" => "this command has no prefix".to_owned(),
-        prefix => format!("this command has the prefix {prefix:?}"),
+        "" => "you gave no --prefix, but every connected client has one".to_owned(),
+        prefix => format!("you gave the prefix {prefix:?}, which no connected client has"),
     };
-    quorum_finding(
-        format!(
-            "{own}, unlike every connected client: {}",
-            enumerate(&others, "with another prefix")
-        ),
-        "to share their locks, give every command their --prefix; if they only share the servers, \
-         do nothing",
-    )
+    let what = format!("{own}: {}", enumerate(&others, "with another prefix"));
+    let advice = "if those are the clients that you mean, give their --prefix to every redquorum \
+                  command. If they only share the servers, there is nothing to do";
+    vec![Finding::new(what, Fix::advise(advice))]
 }

@@ -11,8 +11,8 @@ pub const STALLED: &str = "the cause is not known. The server may hang or be ove
 pub fn advice_on_refusal(fault: NodeFault) -> &'static str {
     match fault {
         NodeFault::ProtectedMode => {
-            "give the server a password, and add it to the address: in protected mode, it accepts \
-             only local clients"
+            "in protected mode, it accepts only local clients. To end that, give the server a \
+             password, which all its applications then need, and add it to the address"
         }
         NodeFault::TooManyClients => {
             "close unused connections to the server, or raise its maxclients"
@@ -21,7 +21,9 @@ pub fn advice_on_refusal(fault: NodeFault) -> &'static str {
             "name a database that the server has, such as 0, in the address of every client"
         }
         NodeFault::Loading => "wait until it has loaded its data",
-        NodeFault::Busy => "wait for the script, or end it with SCRIPT KILL",
+        NodeFault::Busy => {
+            "wait for the script. If its application can do without it, end it with SCRIPT KILL"
+        }
         _ => "fix the cause that the server names; its log may have details",
     }
 }
@@ -37,8 +39,8 @@ pub fn advice_on_connection(fault: NodeFault) -> Option<&'static str> {
             "check this machine's DNS resolver and the route to it, or set a longer connect timeout"
         }
         NodeFault::CertificateName => {
-            "if you reach the server through a tunnel, a private endpoint or its IP address, set \
-             tls_name=NAME in the address's query, to a name that its certificate has. Otherwise \
+            "if you reach the server through a tunnel, a private endpoint or its IP address, add \
+             ?tls_name=NAME to the address, with a name that its certificate has. Otherwise \
              correct the host"
         }
         NodeFault::CertificateDate => {
@@ -69,11 +71,11 @@ pub fn advice_on_connection(fault: NodeFault) -> Option<&'static str> {
         NodeFault::TlsHangsUp => {
             "check that any proxy reaches its server, and that the port has TLS. If the server \
              demands a client certificate, give one that it trusts with --tls-cert and --tls-key. \
-             If a proxy routes by TLS name, set tls_name=NAME in the address's query"
+             If a proxy routes by TLS name, add ?tls_name=NAME to the address"
         }
         NodeFault::UnknownTlsName => {
             "the server or its proxy routes by TLS name: put the server's host name into the \
-             address, or set tls_name=NAME in its query"
+             address, or add ?tls_name=NAME to it"
         }
         NodeFault::TlsTimeout => {
             "if the port has no TLS, write redis:// in place of rediss://. Otherwise a proxy may \

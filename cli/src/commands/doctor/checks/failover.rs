@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
-use super::group_checks::each_group;
-use super::model::{Finding, Fix, Survey};
-use super::node_checks::{setting, setting_number};
+use super::each::each_group;
+use crate::commands::doctor::fix::{Fix, Note};
+use crate::commands::doctor::model::Finding;
+use crate::commands::doctor::survey::Survey;
+use crate::output::format::count;
 
 /// The estimated time that the Sentinels or the cluster need to elect a new primary.
 const ELECTION: Duration = Duration::from_secs(1);
@@ -13,6 +15,9 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// How long after a failover the new primary's extensions start to count, if the address has
 /// `confirm`.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
+
+/// The time to detect a failure that the advice takes as an example: Sentinel's default.
+const EXAMPLE_DETECTION: Duration = Duration::from_secs(30);
 
 /// The assumed speed of a full synchronisation, in bytes of the primary's memory per second.
 const SYNC_RATE: u64 = 50_000_000;
@@ -58,33 +63,34 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             if group.confirm > Some(0) { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
         let ttl = (outage.as_secs_f64() * factor).ceil();
 
-        let causes = causes.join(" and ");
-        let what = match (&detection, causes.is_empty()) {
-            (Some(_), _) => {
-                format!("needs a TTL of {ttl}s for held locks to outlast a failover, with {causes}")
-            }
-            (None, is_empty) => format!(
-                "needs a TTL of {ttl}s{}, plus {factor} times the time to detect a failure, for \
-                 held locks to outlast a failover. That time could not be read",
-                if is_empty { String::new() } else { format!(" with {causes}") }
-            ),
-        };
+        let causes =
+            if causes.is_empty() { String::new() } else { format!(" ({})", causes.join(", ")) };
+        if detection.is_none() {
+            let example = (outage.saturating_add(EXAMPLE_DETECTION).as_secs_f64() * factor).ceil();
+            let what = "does not show how soon its failure would be detected, so doctor cannot \
+                        tell which TTL outlasts a failover";
+            let advice = format!(
+                "look up that time: down-after-milliseconds, cluster-node-timeout, or your \
+                 provider's figure. If it is {} s, held locks need a TTL of {example}s. In \
+                 general, they need {factor} times that time, plus {ttl}s{causes}",
+                EXAMPLE_DETECTION.as_secs()
+            );
+            return Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)));
+        }
 
-        let advice = match detection {
-            Some(_) if survey.ttl.as_secs_f64() >= ttl => {
-                format!("nothing: the TTL of {:?} is enough", survey.ttl)
-            }
-            Some(_) => format!(
-                "give every client --restart-delay {ttl}s, and then use --ttl {ttl}s; or lower \
-                 these settings on all servers. With the TTL of {:?}, a failover may end held \
-                 locks",
-                survey.ttl
-            ),
-            None => "look up down-after-milliseconds, cluster-node-timeout or your provider's \
-                     failover time. Every client's --restart-delay must cover the TTL"
-                .to_owned(),
-        };
-        Some((what, Fix::advice(advice)))
+        let duration = format!("would take about {:.0} s to fail over", outage.as_secs_f64());
+        if survey.ttl.as_secs_f64() >= ttl {
+            let what = format!("{duration}{causes}, which a TTL of {:?} outlasts", survey.ttl);
+            return Some(Finding::new(what, Fix::advise("there is nothing to do")));
+        }
+
+        let what = format!("{duration}{causes}, which a TTL of {:?} may not outlast", survey.ttl);
+        let advice = format!(
+            "if held locks must survive a failover, lower these settings on all servers, or use a \
+             TTL of {ttl}s. New locks then wait that long after a failover, or a holder's crash. \
+             If your service has another TTL, pass it as --ttl"
+        );
+        Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)))
     })
 }
 
@@ -98,10 +104,9 @@ fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
     }
     let in_cluster = survey
         .servers_of(index)
-        .filter(|(_, server)| setting(server, "cluster-enabled") == Some("1"));
-    let millis = in_cluster
-        .filter_map(|(_, server)| setting_number(server, "cluster-node-timeout"))
-        .max()?;
+        .filter(|(_, server)| server.setting("cluster-enabled") == Some("1"));
+    let millis =
+        in_cluster.filter_map(|(_, server)| server.setting_number("cluster-node-timeout")).max()?;
     // Add half the timeout, which the cluster's nodes may need to exchange their failure reports.
     Some((
         Duration::from_millis(millis.saturating_add(millis / 2)),
@@ -114,9 +119,9 @@ fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
 fn sync_delay(survey: &Survey, index: usize) -> u64 {
     let diskless = survey
         .servers_of(index)
-        .filter(|(_, server)| setting(server, "repl-diskless-sync") == Some("yes"));
+        .filter(|(_, server)| server.setting("repl-diskless-sync") == Some("yes"));
     diskless
-        .filter_map(|(_, server)| setting_number(server, "repl-diskless-sync-delay"))
+        .filter_map(|(_, server)| server.setting_number("repl-diskless-sync-delay"))
         .max()
         .unwrap_or(0)
 }
@@ -126,7 +131,7 @@ fn sync_delay(survey: &Survey, index: usize) -> u64 {
 /// duration counts twice, less a second for its rounding.
 fn copy_time(survey: &Survey, index: usize) -> u64 {
     let estimates = survey.servers_of(index).map(|(_, server)| {
-        let number = |field| setting_number(server, field).unwrap_or(0);
+        let number = |field| server.setting_number(field).unwrap_or(0);
         (number("used_memory") / SYNC_RATE)
             .max(number("rdb_last_bgsave_time_sec").saturating_sub(1).saturating_mul(2))
     });
@@ -139,7 +144,7 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
         let seeds = &survey.members.get(index).filter(|members| !members.seeds.is_empty())?.seeds;
         let all_replicas_have = |name, value| {
             let mut settings =
-                survey.replicas_of(index).map(|(_, server)| setting(server, name)).peekable();
+                survey.replicas_of(index).map(|(_, server)| server.setting(name)).peekable();
             settings.peek().is_some() && settings.all(|setting| setting == Some(value))
         };
         let quorums: Vec<_> = seeds.iter().filter_map(|seed| seed.quorum).collect();
@@ -147,7 +152,10 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
 
         let (cause, fix) = match quorums.first() {
             Some((needed, known)) if quorums.iter().all(|(needed, known)| needed > known) => (
-                format!("its quorum is {needed}, but it has {known} Sentinels"),
+                format!(
+                    "its quorum is {needed}, but it has {}",
+                    count(*known as usize, "Sentinel")
+                ),
                 "start the missing Sentinels, or lower the quorum with SENTINEL SET on each",
             ),
             _ if is_sentinel && all_replicas_have("slave_priority", "0") => (
@@ -160,7 +168,7 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
             ),
             _ => return None,
         };
-        Some((format!("cannot fail over: {cause}"), Fix::advice(fix)))
+        Some(Finding::new(format!("cannot fail over: {cause}"), Fix::advise(fix)))
     })
 }
 
@@ -168,13 +176,10 @@ pub fn full_coverage(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |index, _| {
         let mut shards = survey.servers_of(index).filter(|(_, server)| server.has_other_shards);
         shards
-            .find(|(_, server)| setting(server, "cluster-require-full-coverage") == Some("yes"))?;
-        Some((
-            "stops all locks while any shard is down: cluster-require-full-coverage yes".to_owned(),
-            Fix::advice(
-                "set it to no on every node of the cluster, if your other applications allow that",
-            ),
-        ))
+            .find(|(_, server)| server.setting("cluster-require-full-coverage") == Some("yes"))?;
+        let advice = "if locks must go on meanwhile, set it to no on every server of the cluster. \
+                      Other applications then find only some of their keys available";
+        Some(Finding::new("has cluster-require-full-coverage yes", Fix::advise(advice)))
     })
 }
 
@@ -183,21 +188,22 @@ pub fn min_replicas(survey: &Survey) -> Vec<Finding> {
         let servers = survey.servers_of(index).filter_map(|(endpoint, server)| {
             Some((
                 &*endpoint.name,
-                setting_number(server, "min-replicas-to-write").filter(|wanted| *wanted > 0)?,
+                server.setting_number("min-replicas-to-write").filter(|wanted| *wanted > 0)?,
             ))
         });
         let (names, wanted): (Vec<_>, Vec<_>) = servers.unzip();
         let wanted = wanted.into_iter().max()?;
         let confirm = u64::from(group.confirm.unwrap_or(0));
+
         let advice = if wanted <= confirm {
-            format!("nothing: confirm={confirm} needs as many replicas")
+            format!("there is nothing to do, since confirm={confirm} needs as many replicas")
         } else {
-            format!("lower it to {confirm} on these servers, unless your other data needs it")
+            format!(
+                "unless your other data needs that many copies, lower it to {confirm} on these \
+                 servers"
+            )
         };
-        let what = format!(
-            "stops locks while it has too few replicas: min-replicas-to-write {wanted} on {}",
-            names.join(", ")
-        );
-        Some((what, Fix::advice(advice)))
+        let what = format!("has min-replicas-to-write {wanted} on {}", names.join(", "));
+        Some(Finding::new(what, Fix::advise(advice)))
     })
 }

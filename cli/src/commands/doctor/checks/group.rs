@@ -1,0 +1,295 @@
+//! Checks for replicated groups, and for nodes that should be configured as one.
+
+use super::each::{each_group, each_replica};
+use super::fault_advice::{advice_on_connection, advice_on_refusal};
+use crate::commands::doctor::fix::Fix;
+use crate::commands::doctor::model::Finding;
+use crate::commands::doctor::server::{ProbeError, rejects_connections};
+use crate::commands::doctor::survey::Survey;
+use crate::output::format::{count, strip_errno};
+
+/// What the servers in a node's address are called.
+fn seed_role(survey: &Survey, index: usize) -> &'static str {
+    let url = survey.endpoints[index].node.redacted_url();
+    let is_sentinel = url.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with("sentinel"));
+    if is_sentinel { "Sentinel" } else { "cluster node" }
+}
+
+/// Splits one of the library's messages into its first sentence, which has the diagnosis, and the
+/// rest, which has the advice.
+fn diagnosis_and_advice<'a>(message: &'a str, default_advice: &'a str) -> (&'a str, &'a str) {
+    message.split_once(". ").unwrap_or((message, default_advice))
+}
+
+pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
+    if let Some(error) = &survey.topology_error {
+        let (what, advice) = diagnosis_and_advice(error, "correct the addresses in every client");
+        let why = "a primary with its replicas and Sentinels is one node, with one address";
+        return vec![Finding::new(what, Fix::advise(advice)).because(why)];
+    }
+
+    let found = survey.servers.iter().enumerate().filter_map(|(index, server)| {
+        let Some(ProbeError::NoPrimary(why)) = &server.error else { return None };
+        let advice = match survey.probes.get(index).and_then(|node| node.fault) {
+            Some(fault) if rejects_connections(fault) || fault.stops_all_writes() => {
+                advice_on_refusal(fault)
+            }
+            fault => fault.and_then(advice_on_connection).unwrap_or(
+                "if a failover is under way, wait for it. Otherwise start the servers that the \
+                 error names, or correct the address or the user's permissions",
+            ),
+        };
+        Some(Finding::new(format!("has no usable primary: {why}"), Fix::advise(advice)).on(index))
+    });
+    found.collect()
+}
+
+pub fn unconfirmed(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |_, group| {
+        let (diagnosis, advice) = diagnosis_and_advice(
+            group.unconfirmed.as_ref()?,
+            "check the replicas and their links to this primary, and run doctor again",
+        );
+
+        let fix = if !group.replicas.is_empty() {
+            Fix::advise(advice)
+        } else if group.primary.is_some() {
+            Fix::advise("no replica is connected to this primary: start one, or repair its link")
+        } else {
+            Fix::advise(
+                "no replica is connected to this primary: start one, or repair its link. Only if \
+                 this server never has replicas, remove confirm from its address",
+            )
+        };
+        Some(Finding::new(format!("grants no locks: {diagnosis}"), fix))
+    })
+}
+
+pub fn no_spare_replica(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |index, group| {
+        let confirm = required_acks(survey, index)?;
+        let in_sync = group.replicas.iter().filter(|replica| replica.in_sync).count();
+        if group.unconfirmed.is_some() || in_sync > confirm {
+            return None;
+        }
+
+        let what = format!(
+            "has no spare replica: it has {in_sync} in sync, and confirm={confirm} needs {confirm}"
+        );
+        let advice = format!(
+            "restart any replica that is down. If none is, add replicas until this primary has {}",
+            2 * confirm
+        );
+        Some(Finding::new(what, Fix::advise(advice)))
+    })
+}
+
+pub fn layout(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |_, group| {
+        if group.unconfirmed.is_some() {
+            return None;
+        }
+        let replicas = group.replicas.iter().map(|replica| {
+            format!("{}{}", replica.address, if replica.in_sync { "" } else { " not in sync" })
+        });
+        let replicas: Vec<_> = replicas.collect();
+        let mut what = format!("is a primary with {}", count(replicas.len(), "replica"));
+        if !replicas.is_empty() {
+            what += &format!(" ({})", replicas.join(", "));
+        }
+
+        let advice = match group.confirm {
+            Some(confirm @ 1..) => {
+                format!("every client of these locks must use confirm={confirm}, as doctor did")
+            }
+            Some(0) | None => "without ?confirm=1 or more in every client's address, a failover \
+                               can give a lock two holders"
+                .to_owned(),
+        };
+        Some(Finding::new(what, Fix::advise(advice)))
+    })
+}
+
+pub fn seeds_disagree(survey: &Survey) -> Vec<Finding> {
+    let found = survey.members.iter().enumerate().filter_map(|(index, members)| {
+        let named: Vec<_> = members
+            .seeds
+            .iter()
+            .filter_map(|seed| Some((&seed.seed, seed.primary.as_ref().ok()?)))
+            .collect();
+        let (_, first) = named.first()?;
+        named.iter().find(|(_, primary)| primary != first)?;
+        let named: Vec<_> =
+            named.iter().map(|(seed, primary)| format!("{seed} names {primary}")).collect();
+
+        let role = seed_role(survey, index);
+        let what = format!("has {role}s that name different primaries: {}", named.join(", "));
+        let advice = format!(
+            "if a failover is under way, run doctor again after it. Otherwise repair the {role} \
+             that is wrong, or remove it from the address"
+        );
+        Some(Finding::new(what, Fix::advise(advice)).on(index))
+    });
+    found.collect()
+}
+
+/// Reports seeds that failed while the group is still reachable. If the whole node is down,
+/// [`wrong_address`] lists its seeds instead.
+pub fn seed_failed(survey: &Survey) -> Vec<Finding> {
+    let nodes = survey.members.iter().enumerate();
+    let working =
+        nodes.filter(|(_, members)| members.seeds.iter().any(|seed| seed.primary.is_ok()));
+    let seeds =
+        working.flat_map(|(index, members)| members.seeds.iter().map(move |seed| (index, seed)));
+    let found = seeds.filter_map(|(index, seed)| {
+        let why = strip_errno(seed.primary.as_ref().err()?);
+        let advice = seed
+            .fault
+            .and_then(advice_on_connection)
+            .unwrap_or("start it, or correct its settings or its entry in the address");
+        let finding = Finding::new(format!("did not name the primary: {why}"), Fix::advise(advice));
+        Some(finding.on(index).of_member(seed_role(survey, index), &seed.seed))
+    });
+    found.collect()
+}
+
+/// Reports replicas that could not be examined. `is_discovered` selects the nodes with a Sentinel
+/// or cluster address, as opposed to a plain one.
+fn unexamined_replicas(survey: &Survey, is_discovered: bool, advice: &str) -> Vec<Finding> {
+    let nodes = survey
+        .members
+        .iter()
+        .enumerate()
+        .filter(|(_, members)| members.seeds.is_empty() != is_discovered);
+    let replicas = nodes
+        .flat_map(|(index, members)| members.replicas.iter().map(move |replica| (index, replica)));
+
+    let found = replicas.filter_map(|(index, (endpoint, server))| {
+        let (ProbeError::Unreachable(why)
+        | ProbeError::Rejected(why, _)
+        | ProbeError::Stalled(why)
+        | ProbeError::Denied(why)
+        | ProbeError::NoPrimary(why)) = server.error.as_ref()?;
+        let what = format!("could not be checked: {}", strip_errno(why));
+        Some(Finding::new(what, Fix::advise(advice)).on(index).of_member("replica", &endpoint.name))
+    });
+    found.collect()
+}
+
+pub fn replica_unchecked(survey: &Survey) -> Vec<Finding> {
+    let advice = "give it the primary's users and certificates, and let it announce an address \
+                  that clients can reach";
+    unexamined_replicas(survey, true, advice)
+}
+
+pub fn hidden_replica(survey: &Survey) -> Vec<Finding> {
+    let advice =
+        "check that it has the primary's users and maxmemory-policy, and no replica of its own";
+    unexamined_replicas(survey, false, advice)
+}
+
+/// The `confirm` option of the node's address, if it is at least 1.
+fn required_acks(survey: &Survey, index: usize) -> Option<usize> {
+    survey.confirm(index).filter(|confirm| *confirm > 0).map(usize::from)
+}
+
+pub fn too_many_replicas(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |index, _| {
+        let confirm = required_acks(survey, index)?;
+        let replicas = survey.servers.get(index)?.replicas().len();
+        if replicas <= 2 * confirm {
+            return None;
+        }
+
+        let what = format!(
+            "has {replicas} replicas, but confirm={confirm} is safe for at most {}",
+            2 * confirm
+        );
+        let advice = format!(
+            "if the group is to stay this large, set confirm={} in every client. If a server is \
+             only being replaced, keep confirm={confirm}, and finish by shutting the old one down",
+            replicas.div_ceil(2)
+        );
+        Some(Finding::new(what, Fix::advise(advice)))
+    })
+}
+
+pub fn chained_replica(survey: &Survey) -> Vec<Finding> {
+    each_replica(survey, |index, endpoint, server| {
+        let most = 2 * required_acks(survey, index)? + 1;
+        let chained: Vec<_> = server
+            .replicas()
+            .into_iter()
+            .map(|(host, port)| endpoint.at(host, port).name)
+            .collect();
+        if chained.is_empty() {
+            return None;
+        }
+
+        let chained = endpoint.sanitize(&chained.join(", "));
+        let advice = format!(
+            "let {chained} replicate from the primary instead, if the group then has at most \
+             {most} servers. Otherwise shut {chained} down, once nothing reads from it"
+        );
+        Some(Finding::new(format!("has a replica of its own: {chained}"), Fix::advise(advice)))
+    })
+}
+
+pub fn no_restart_delay(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |index, _| {
+        let confirm = required_acks(survey, index).filter(|_| survey.delay_is_off)?;
+        let advice = "remove --no-restart-delay from the flags, the environment and the file";
+        let what = format!("has confirm={confirm}, but the restart delay is turned off");
+        Some(Finding::new(what, Fix::advise(advice)))
+    })
+}
+
+/// Reports missing ACL permissions that a replicated group can work without, but that help it
+/// through backups and topology changes.
+pub fn optional_permissions(survey: &Survey) -> Vec<Finding> {
+    let links = each_group(survey, |index, _| {
+        required_acks(survey, index)?;
+        let refusing =
+            survey.servers_of(index).filter(|(_, server)| server.hides_replica_connections);
+        let names: Vec<_> = refusing.map(|(endpoint, _)| &*endpoint.name).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let advice = "allow +client|list on every server of the group. The user then sees the \
+                      addresses and names of all connections";
+        let finding = Finding::new(
+            format!("refuses CLIENT LIST on {}", names.join(", ")),
+            Fix::advise(advice),
+        );
+        Some(finding.because(
+            "locks work without it, but a backup or a reconnecting replica can look like a \
+             failover, and pause new locks",
+        ))
+    });
+
+    let seeds = each_group(survey, |index, _| {
+        let seeds = survey
+            .members
+            .get(index)?
+            .seeds
+            .iter()
+            .filter(|seed| seed.primary.is_ok() && !seed.is_verifiable);
+        let names: Vec<_> = seeds.map(|seed| &*seed.seed).collect();
+        if names.is_empty() {
+            return None;
+        }
+
+        let role = seed_role(survey, index);
+        let (commands, rules) = match role {
+            "Sentinel" => ("SENTINEL MASTER", "+sentinel|master"),
+            _ => ("CLUSTER MYID and CLUSTER NODES", "+cluster|myid +cluster|nodes"),
+        };
+        let what = format!("has {role}s that refuse {commands}: {}", names.join(", "));
+        Some(Finding::new(what, Fix::advise(format!("allow {rules} there"))).because(
+            "locks work without that, but clients cannot recognise a server that has missed a \
+             failover, and still names the old primary",
+        ))
+    });
+
+    [links, seeds].concat()
+}

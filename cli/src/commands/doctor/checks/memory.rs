@@ -1,0 +1,116 @@
+//! Checks of a server's memory limit and eviction policy.
+//!
+//! A server that evicts is usually some application's cache. The policy that locks need would break
+//! that application, so these checks first advise another server.
+
+use super::each::each_server;
+use crate::commands::doctor::change::Setting;
+use crate::commands::doctor::fix::Fix;
+use crate::commands::doctor::model::Finding;
+use crate::commands::doctor::server::ServerInfo;
+use crate::commands::doctor::survey::Survey;
+use crate::output::format::count;
+
+const MEGABYTE: u64 = 1024 * 1024;
+
+/// The eviction policy, unless it is `noeviction`.
+fn eviction_policy(server: &ServerInfo) -> Option<&str> {
+    server.setting("maxmemory-policy").filter(|policy| *policy != "noeviction")
+}
+
+/// A hosted service can hide its limit.
+fn may_have_limit(server: &ServerInfo) -> bool {
+    server.setting_number("maxmemory") != Some(0)
+}
+
+/// Says how much of its `maxmemory` the server uses, if that is 90 % or more.
+fn high_usage(server: &ServerInfo) -> Option<String> {
+    let used = server.field_number("used_memory")?;
+    let limit = server.setting_number("maxmemory")?;
+    if limit == 0 || used * 10 < limit * 9 {
+        return None;
+    }
+    let megabytes = limit as f64 / MEGABYTE as f64;
+    Some(format!("uses {} % of its maxmemory ({megabytes:.1} MiB)", used * 100 / limit))
+}
+
+/// It has no command, because `noeviction` would make writes fail at once, and a cache grows to any
+/// `maxmemory`.
+fn full_cache_fix() -> Fix {
+    Fix::advise(
+        "move the locks to a server of their own, with maxmemory-policy noeviction. Do not set \
+         that here while this server is so full: the writes of every application on it would fail",
+    )
+}
+
+pub fn eviction(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |_, endpoint, server| {
+        let policy = eviction_policy(server).filter(|_| may_have_limit(server))?;
+        if let Some(usage) = high_usage(server) {
+            let what = format!("has maxmemory-policy {policy}, and {usage}");
+            return Some(Finding::new(what, full_cache_fix()));
+        }
+
+        let fix = Fix::advise(
+            "if this server is also a cache, move the locks to a server of their own. Only if \
+             nothing on it relies on eviction, turn that off",
+        )
+        .configure(endpoint, server, &[Setting::NoEviction]);
+        Some(Finding::new(format!("has maxmemory-policy {policy}"), fix))
+    })
+}
+
+pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |_, endpoint, server| {
+        let policy = eviction_policy(server).filter(|_| !may_have_limit(server))?;
+        let fix = Fix::advise(
+            "if this server is to become a cache, move the locks to a server of their own. \
+             Otherwise turn eviction off",
+        )
+        .configure(endpoint, server, &[Setting::NoEviction]);
+        Some(Finding::new(format!("has maxmemory-policy {policy}, but no maxmemory"), fix))
+    })
+}
+
+pub fn memory_full(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |_, endpoint, server| {
+        let usage = high_usage(server)?;
+        if eviction_policy(server).is_some() {
+            return Some(Finding::new(usage, with_counters(full_cache_fix(), server)).because(
+                "at 100 %, it evicts keys, which can be held locks. If it finds none to evict, it \
+                 refuses new locks",
+            ));
+        }
+
+        // Leave half of the machine's memory to other processes and to the fork that rewrites the
+        // AOF.
+        let room = server.field_number("total_system_memory").map_or(u64::MAX, |all| all / 2);
+        let wanted = server.field_number("used_memory")? * 2;
+        let fix = if wanted <= room {
+            let megabytes = wanted.div_ceil(MEGABYTE);
+            Fix::advise("delete data that you do not need, or raise maxmemory").configure(
+                endpoint,
+                server,
+                &[Setting::MaxMemory { megabytes }],
+            )
+        } else {
+            Fix::advise("delete data that you do not need, or use a machine with more memory")
+        };
+        Some(Finding::new(usage, with_counters(fix, server)))
+    })
+}
+
+/// Adds advice on the fencing counters, of which each fenced name leaves one, unless the server is
+/// known to have none.
+fn with_counters(fix: Fix, server: &ServerInfo) -> Fix {
+    let found = match (server.counters.len(), server.has_all_counters) {
+        (0, true) => return fix,
+        (0, false) => "it may hold fencing counters".to_owned(),
+        (number, true) => format!("it holds {}", count(number, "fencing counter")),
+        (number, false) => format!("it holds at least {}", count(number, "fencing counter")),
+    };
+    fix.and(&format!(
+        "{found} (*:redquorum:fence). Each takes about 200 bytes for 7 days, unless its client \
+         sets a shorter fencing_retention"
+    ))
+}

@@ -1,0 +1,259 @@
+//! Checks of the commands, keys and channels that a server lets the address's user use.
+
+use redquorum::{Denial, NodeFault, ServerMessage};
+
+use super::each::{each_node, each_server};
+use crate::commands::doctor::change::Change;
+use crate::commands::doctor::fix::{Fix, Note};
+use crate::commands::doctor::model::Finding;
+use crate::commands::doctor::server::{ServerInfo, is_denial, is_unknown, stops_writes};
+use crate::commands::doctor::survey::Survey;
+use crate::config::endpoint::Endpoint;
+
+/// The commands without which no lock can be acquired or released.
+const LOCK_COMMANDS: [&str; 7] = ["SET", "GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA"];
+
+/// Those of [`LOCK_COMMANDS`] that are needed only by scripts.
+const SCRIPT_COMMANDS: [&str; 6] = ["GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA"];
+
+/// A command, and the error with which the server has refused it.
+type Refusal = (&'static str, ServerMessage);
+
+/// The rejected commands, except for transient errors and `CONFIG GET`, which locks do not need.
+fn refused(server: &ServerInfo) -> Vec<&Refusal> {
+    let all = server.refused.iter();
+    all.filter(|(name, why)| *name != "CONFIG GET" && !stops_writes(why)).collect()
+}
+
+fn uses_native_commands(survey: &Survey, index: usize) -> bool {
+    survey.probes.get(index).is_some_and(|node| node.uses_native_commands)
+}
+
+/// Whether the server rejects a command that locks need. Commands used only by scripts do not count
+/// if native commands replace the scripts.
+fn refuses_locks(survey: &Survey, index: usize, server: &ServerInfo) -> bool {
+    let replaced = uses_native_commands(survey, index);
+    let needed = |name: &str| {
+        LOCK_COMMANDS.contains(&name) && !(replaced && SCRIPT_COMMANDS.contains(&name))
+    };
+    refused(server).iter().any(|(name, _)| needed(name))
+}
+
+fn renamed_command_fix() -> Fix {
+    Fix::advise(
+        "if a rename-command line of the server's configuration hides it, remove that line, and \
+         restart the server. Every client that its ACL allows can then use the command",
+    )
+    .note(Note::Restart)
+}
+
+/// Describes commands that do not exist or that an ACL denies. `None` if there are none.
+fn describe(
+    prefix: &str,
+    endpoint: &Endpoint,
+    server: &ServerInfo,
+    refused: &[&Refusal],
+) -> Option<Finding> {
+    let (_, first_error) = refused.first()?;
+    if is_unknown(first_error) {
+        let names: Vec<_> = refused.iter().map(|(name, _)| *name).collect();
+        let what = format!("refuses {}: {first_error}", names.join(", "));
+        return Some(Finding::new(what, renamed_command_fix()));
+    }
+
+    // If the error is about a key or a channel, the command itself is permitted.
+    let mut denies_keys = false;
+    let mut channel_commands = Vec::new();
+    let mut commands = Vec::new();
+    for (name, why) in refused {
+        match why.fault() {
+            NodeFault::Denied(Denial::Key) => denies_keys = true,
+            NodeFault::Denied(Denial::Channel) => channel_commands.push(*name),
+            _ => commands.push(*name),
+        }
+    }
+
+    let to_rule = |name: &&str| format!("+{}", name.to_lowercase().replace(' ', "|"));
+    let mut rules: Vec<_> = commands.iter().map(to_rule).collect();
+    if !channel_commands.is_empty() {
+        rules.push(format!("&{prefix}redquorum:wake:*"));
+    }
+    if denies_keys {
+        return Some(denied_keys(prefix, endpoint, server, rules));
+    }
+
+    let mut denied: Vec<_> = commands.into_iter().map(str::to_owned).collect();
+    if !channel_commands.is_empty() {
+        let names = channel_commands.join(" and ");
+        denied.push(format!("{names} on the channels {prefix}redquorum:wake:*"));
+    }
+    let what = format!("refuses {} to user \"{}\"", denied.join(", "), endpoint.user());
+    let fix =
+        Fix::advise("extend this user's ACL rule").allow(endpoint, server, &[Change::Allow(rules)]);
+    Some(Finding::new(what, fix))
+}
+
+/// The usual cause is a forgotten or mistyped `--prefix`. `other_rules` are what else the user
+/// lacks.
+fn denied_keys(
+    prefix: &str,
+    endpoint: &Endpoint,
+    server: &ServerInfo,
+    other_rules: Vec<String>,
+) -> Finding {
+    const WHY: &str = "a lock's key begins with the prefix, and an ACL rule usually allows only \
+                       that prefix";
+    let user = endpoint.user();
+
+    // No command is offered that opens every key.
+    if prefix.is_empty() {
+        let what = format!("denies user \"{user}\" access to keys, and doctor has no --prefix");
+        let advice = "run doctor again with your service's --prefix. If the locks have none, this \
+                      user needs the ACL rule ~*, which opens every key on the server to it";
+        return Finding::new(what, Fix::advise(advice)).because(WHY);
+    }
+
+    let mut changes = vec![Change::AllowKeys(prefix.to_owned())];
+    if !other_rules.is_empty() {
+        changes.push(Change::Allow(other_rules));
+    }
+    let fix = Fix::advise(
+        "check that --prefix is your service's prefix. Only if it is, extend this user's ACL rule",
+    )
+    .allow(endpoint, server, &changes);
+    let what = format!("denies user \"{user}\" access to keys under the prefix \"{prefix}\"");
+    Finding::new(what, fix).because(WHY)
+}
+
+/// Reports all rejected commands in one finding, since a single missing permission may explain
+/// them.
+pub fn lock_command_refused(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |index, endpoint, server| {
+        // A replica always rejects `WAIT`, but checks the ACL permission first, so a permission
+        // error is meaningful there too.
+        let wait = server
+            .wait_error
+            .clone()
+            .filter(|why| is_denial(why) && survey.confirm(index) > Some(0));
+        let wait = wait.map(|why| ("WAIT", why));
+
+        let mut all =
+            if refuses_locks(survey, index, server) { refused(server) } else { Vec::new() };
+        all.extend(&wait);
+        describe(&survey.prefix, endpoint, server, &all)
+    })
+}
+
+pub fn queue_command_refused(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |index, endpoint, server| {
+        if refuses_locks(survey, index, server) {
+            return None;
+        }
+        let mut others = refused(server);
+        others.retain(|(name, _)| !LOCK_COMMANDS.contains(name));
+
+        let finding = describe(&survey.prefix, endpoint, server, &others)?;
+        let worst = others.iter().map(|(name, _)| Loss::without(name)).max()?;
+        Some(finding.because(worst.text()))
+    })
+}
+
+/// What is lost without a command that plain locks do not need, from the least to the worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Loss {
+    Diagnostics,
+    Speed,
+    WakeUps,
+    Queue,
+    Fencing,
+    DataLossDetection,
+}
+
+impl Loss {
+    fn without(command: &str) -> Self {
+        match command {
+            "CLIENT SETNAME" | "PING" => Self::Diagnostics,
+            "MGET" | "GETRANGE" => Self::Speed,
+            "PUBLISH" | "SUBSCRIBE" => Self::WakeUps,
+            "ZADD" | "ZSCORE" => Self::Fencing,
+            "TIME" | "INFO" | "SCRIPT LOAD" | "HGET" | "HINCRBY" => Self::DataLossDetection,
+            _ => Self::Queue,
+        }
+    }
+
+    fn text(self) -> &'static str {
+        match self {
+            Self::Diagnostics => "locks still work, but their clients are harder to diagnose",
+            Self::Speed => "locks still work, but some requests are slower",
+            Self::WakeUps => "locks still work, but waiters poll instead of being woken",
+            Self::Queue => "locks still work, but waiters can get them late or out of order",
+            Self::Fencing => {
+                "plain locks still work, but this node grants no fenced locks, and waiters can be \
+                 served out of order"
+            }
+            Self::DataLossDetection => {
+                "plain locks still work, but clients can miss that this node has lost data. A lock \
+                 can then get two holders"
+            }
+        }
+    }
+}
+
+pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
+    each_node(survey, |index, endpoint, server| {
+        if !uses_native_commands(survey, index) {
+            return None;
+        }
+        let mut scripted = refused(server);
+        scripted.retain(|(name, _)| SCRIPT_COMMANDS.contains(name));
+
+        let finding = describe(&survey.prefix, endpoint, server, &scripted);
+        Some(finding.unwrap_or_else(|| {
+            let advice = format!("let user \"{}\" run EVAL and EVALSHA", endpoint.user());
+            Finding::new("does not run Lua scripts", Fix::advise(advice))
+        }))
+    })
+}
+
+/// Skips RESP2-only servers, which `no-wake-up` reports.
+pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |_, endpoint, server| {
+        let why = server.tracking_error.as_ref().filter(|_| server.speaks_resp3)?;
+        if let Some(("Kvrocks", _)) = server.product() {
+            let advice = "never flush it while locks are held, and pass --ignore no-tracking";
+            return Some(Finding::new("is Kvrocks, without CLIENT TRACKING", Fix::advise(advice)));
+        }
+
+        let fix = if is_unknown(why) {
+            renamed_command_fix()
+        } else {
+            let rules = ["+client|tracking", "+client|caching"].map(str::to_owned).into();
+            Fix::advise("extend this user's ACL rule").allow(
+                endpoint,
+                server,
+                &[Change::Allow(rules)],
+            )
+        };
+        Some(Finding::new(format!("refuses CLIENT TRACKING or CLIENT CACHING: {why}"), fix))
+    })
+}
+
+pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |_, endpoint, server| {
+        // It is harmless that the default user can read `requirepass`, since that is its own
+        // password.
+        let user = endpoint.user();
+        if !server.reveals_password || user == "default" {
+            return None;
+        }
+
+        let what = format!(
+            "lets user \"{user}\" read the default user's password, with CONFIG GET requirepass"
+        );
+        let advice = "in the server's configuration, replace requirepass by an ACL rule that gives \
+                      the default user the same password, and restart it. Or take CONFIG GET from \
+                      this user (ACL -config); this node then grants no locks for one TTL after \
+                      each restart";
+        Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
+    })
+}

@@ -1,0 +1,167 @@
+//! Checks of servers that replicate, or belong to a cluster, although their address does not say
+//! so.
+
+use super::each::{each_node, each_plain};
+use crate::commands::doctor::change::{Change, Setting};
+use crate::commands::doctor::fix::{Fix, Note};
+use crate::commands::doctor::model::Finding;
+use crate::commands::doctor::server::ServerInfo;
+use crate::commands::doctor::survey::Survey;
+use crate::config::endpoint::{Endpoint, host_and_port};
+use crate::output::format::count;
+
+/// The `host:port` of a replica's primary.
+fn primary_of(replica: &ServerInfo) -> Option<String> {
+    Some(host_and_port(replica.field("master_host")?, replica.field("master_port")?.parse().ok()?))
+}
+
+/// Whether `replica` replicates `server`. One that has not synchronised yet has a different
+/// replication ID, so the address is compared too.
+fn follows(replica: &ServerInfo, endpoint: &Endpoint, server: &ServerInfo) -> bool {
+    replica.is_replica()
+        && (replica.field("master_replid") == server.field("master_replid")
+            || primary_of(replica).as_ref() == Some(&endpoint.name))
+}
+
+pub fn replica(survey: &Survey) -> Vec<Finding> {
+    // If the configured nodes are members of one replicated group, `no-primary` suggests the
+    // group's address.
+    if survey.topology_error.is_some() {
+        return Vec::new();
+    }
+
+    each_node(survey, |index, endpoint, server| {
+        if !server.is_replica() {
+            return None;
+        }
+        let primary = primary_of(server).unwrap_or_else(|| "another server".to_owned());
+        let what = format!("is a replica of {primary}");
+
+        let listed_primary = survey
+            .distinct()
+            .find(|(_, endpoint, other)| !other.is_replica() && follows(server, endpoint, other));
+        if let Some((listed, ..)) = listed_primary {
+            // A replica is read-only, so its marker can be deleted only after promotion.
+            let changes = [Change::Detach, Change::DeleteMarker(survey.marker_key())];
+            let advice = format!(
+                "its primary is already your node n{}, so list an independent server in this \
+                 one's place. Only if this server became a replica by mistake, detach it",
+                listed + 1
+            );
+            let fix = Fix::advise(advice).run(endpoint, server, &changes);
+            return Some(Finding::new(what, fix.note(Note::Persist).note(Note::ChangeNodes)));
+        }
+
+        let mut fix = Fix::advise(format!(
+            "use the primary's address instead: {primary}?confirm=1, with the same scheme and login"
+        ));
+        if survey.confirm(index).is_some() {
+            fix = fix.and("if this address follows failovers by itself, wait until it has");
+        }
+        if survey.endpoints.len() > 1 {
+            fix = fix.note(Note::ChangeNodes);
+        }
+        Some(Finding::new(what, fix))
+    })
+}
+
+/// A non-zero secondary replication ID shows that this primary was once a replica.
+pub fn promoted(survey: &Survey) -> Vec<Finding> {
+    each_plain(survey, |_, server| {
+        let former_id = server.field("master_replid2")?;
+        if server.field("role") != Some("master") || former_id.bytes().all(|byte| byte == b'0') {
+            return None;
+        }
+        let advice = "if that was a failover, and can happen again, end the address with \
+                      ?confirm=1 in every client. Otherwise there is nothing to do";
+        Some(Finding::new("is a primary that was once a replica", Fix::advise(advice)))
+    })
+}
+
+pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
+    each_plain(survey, |endpoint, server| {
+        let wanted = server.setting_number("min-replicas-to-write").filter(|wanted| *wanted > 0)?;
+        let mut what = format!("has min-replicas-to-write {wanted}");
+        if server.field("connected_slaves").is_some() {
+            what += &format!(", and {}", count(server.replicas().len(), "replica"));
+        }
+
+        let fix = Fix::advise(
+            "if this server is meant to have replicas, keep them running, and end its address \
+             with ?confirm=1 in every client. Only if it is meant to have none, remove the setting",
+        )
+        .configure(endpoint, server, &[Setting::NoMinReplicas]);
+        Some(Finding::new(what, fix))
+    })
+}
+
+/// Reports primaries that have or hide replicas, but no `confirm` option. Replicas that are
+/// themselves configured as nodes are reported by [`replica`] instead.
+pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
+    const WITHOUT_CONFIRM: &str = "use independent servers instead. If you accept that a failover \
+                                   can give a lock two holders, use fencing tokens, and end the \
+                                   address with ?confirm=0 to silence this warning";
+
+    each_node(survey, |index, endpoint, server| {
+        if survey.confirm(index).is_some() {
+            return None;
+        }
+        let Some(all) = server.field_number("connected_slaves") else {
+            if server.field("role") != Some("master") || endpoint.node.has_confirm() {
+                return None;
+            }
+            let advice = format!("ask your provider if it can fail over. If so, {WITHOUT_CONFIRM}");
+            return Some(Finding::new(
+                "hides in INFO whether it has replicas",
+                Fix::advise(advice),
+            ));
+        };
+
+        let all = usize::try_from(all.saturating_sub(server.backups())).unwrap_or(usize::MAX);
+        let listed = survey.distinct().filter(|(.., other)| follows(other, endpoint, server));
+        let unlisted = all.saturating_sub(listed.count());
+        if unlisted == 0 {
+            return None;
+        }
+
+        let confirm = all.div_ceil(2);
+        let advice = if server.supports_confirm() {
+            format!(
+                "add ?confirm={confirm} to this address in every client. Locks are then granted \
+                 only while at least {} can be reached. If no replica can ever be promoted, \
+                 ?confirm=0 silences this warning, without preventing two holders",
+                count(confirm, "replica")
+            )
+        } else {
+            format!(
+                "the address option confirm would prevent that, but this server lacks WAIT or \
+                 INFO's replication fields. So {WITHOUT_CONFIRM}"
+            )
+        };
+        let what = format!("has {}, and its address has no ?confirm=", count(unlisted, "replica"));
+        Some(Finding::new(what, Fix::advise(advice)))
+    })
+}
+
+pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
+    each_plain(survey, |_, server| {
+        if !server.is_shard {
+            return None;
+        }
+        let advice = "give the whole cluster as one node, redis+cluster://HOST:PORT?confirm=1, \
+                      and use a prefix in braces, such as --prefix '{locks}:'";
+        Some(Finding::new("is one shard of a Redis Cluster", Fix::advise(advice)))
+    })
+}
+
+pub fn cluster(survey: &Survey) -> Vec<Finding> {
+    each_plain(survey, |_, server| {
+        if server.field("cluster_enabled") != Some("1") || server.is_shard {
+            return None;
+        }
+        let advice = "use a redis+cluster:// address with a prefix in braces, such as --prefix \
+                      '{locks}:', or a server with cluster-enabled no. Stop all clients first: \
+                      those with different prefixes or servers can hold the same lock";
+        Some(Finding::new("has cluster-enabled yes, but a plain address", Fix::advise(advice)))
+    })
+}

@@ -1,0 +1,184 @@
+//! The checks, on fabricated surveys.
+
+use std::time::Duration;
+
+use super::*;
+use crate::commands::doctor::server::{Clock, ServerInfo};
+use crate::config::TTL;
+use crate::config::endpoint::Endpoint;
+
+fn survey(server: Vec<ServerInfo>) -> Survey {
+    let endpoint = |index| Endpoint::of(format!("redis://node{index}")).expect("an address");
+    Survey {
+        endpoints: (0..server.len()).map(endpoint).collect(),
+        servers: server,
+        members: Vec::new(),
+        topology_error: None,
+        probes: Vec::new(),
+        lists: Default::default(),
+        is_changing_nodes: false,
+        prefix_fingerprint: String::new(),
+        prefix: String::new(),
+        ttl: TTL,
+        reply_timeout: Duration::from_millis(200),
+        delay_is_off: false,
+        ages: Default::default(),
+    }
+}
+
+fn with_info(fields: &[(&str, &str)]) -> ServerInfo {
+    let info =
+        fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    ServerInfo { info, speaks_resp3: true, ..ServerInfo::default() }
+}
+
+fn names(survey: &Survey) -> Vec<&'static str> {
+    CHECKS.iter().filter(|fault| !(fault.find)(survey).is_empty()).map(|fault| fault.name).collect()
+}
+
+/// The node-list fingerprints in a client's name show which step of a reconfiguration it is at.
+#[test]
+fn reports_clients_at_other_reconfiguration_steps() {
+    let with = |next: Option<&str>, names: &[&str]| {
+        let clients =
+            names.iter().map(|name| ((*name).to_owned(), "10.0.0.7".to_owned())).collect();
+        let server = vec![
+            ServerInfo { clients: Some(clients), ..with_info(&[]) },
+            with_info(&[]),
+            with_info(&[]),
+        ];
+        let lists = ("aa".to_owned(), next.map(str::to_owned));
+        Survey { lists, is_changing_nodes: next.is_some(), ..survey(server) }
+    };
+
+    let joint = Some("bb");
+    for (next, clients, expected) in [
+        (joint, &["a@aa+bb", "b@bb+aa"][..], &[][..]),
+        (joint, &["a@aa+bb", "b@aa"], &["step-open"]),
+        (joint, &["a@aa+bb", "b@bb"], &["step-open"]),
+        (joint, &["a@aa+cc"], &["step-open"]),
+        (joint, &["a@aa", "b@bb"], &["step-skipped", "step-open"]),
+        (joint, &["a@aa/5c", "b@bb/5c", "c@cc/5c"], &["other-prefix", "unused-prefix"]),
+        (joint, &["a@aa+bb/5c"], &["unused-prefix"]),
+        (None, &["a@aa/5c", "c@cc/5c"], &["unused-prefix"]),
+        (None, &["a@aa+bb/5c"], &["other-prefix", "unused-prefix"]),
+        (joint, &["a@cc"], &["step-open", "other-lists"]),
+        (None, &["a@aa", "b@bb"], &["other-lists"]),
+        (None, &["a@aa", "b@bb+aa"], &["step-open"]),
+    ] {
+        assert_eq!(names(&with(next, clients)), expected, "{clients:?}");
+    }
+
+    let open = clients::step_open(&with(joint, &["a@aa+bb", "b@aa"]));
+    assert_eq!(open[0].what, "1 client uses only the old list of nodes (b at 10.0.0.7)");
+}
+
+/// Uses fabricated `INFO` fields, since no such old server is available to the tests.
+#[test]
+fn reports_old_and_mixed_versions() {
+    let old = survey(vec![
+        with_info(&[("redis_version", "6.0.16")]),
+        with_info(&[("redis_version", "6.2.1")]),
+        with_info(&[("valkey_version", "7.2.5"), ("redis_version", "7.2.4")]),
+    ]);
+    assert_eq!(names(&old), ["old-version", "versions-differ"]);
+    let new = || with_info(&[("redis_version", "8.0.0")]);
+    assert_eq!(names(&survey(vec![new(), new(), new()])), [""; 0]);
+}
+
+/// Invariant: no suggested command exposes the default user's password, allows more memory than
+/// the machine has, or makes a server restart without its data.
+#[test]
+fn suggested_commands_are_safe() {
+    let refuses = |why: &str| {
+        let (code, detail) = why.split_once(' ').expect("an error reply");
+        let fault = redquorum::NodeFault::of_reply(code, detail);
+        let refused = vec![("CONFIG GET", redquorum::ServerMessage::new(fault, why))];
+        survey(vec![ServerInfo { refused, ..with_info(&[("aof_enabled", "0")]) }])
+    };
+    let fix = |findings: Vec<Finding>| findings.into_iter().next().expect("a fault").fix;
+    let forbidden = refuses("NOPERM User app has no permissions to run the 'config|get' command");
+    assert_eq!(permissions::queue_command_refused(&forbidden), []);
+
+    let renamed = refuses("ERR unknown command 'CONFIG'");
+    let durable = fix(persistence::no_append_only_file(&renamed));
+    assert!(
+        durable.commands().is_empty() && durable.advice().contains("new, empty server"),
+        "{durable:?}"
+    );
+
+    let full = |machine: &str| {
+        let info = [
+            ("used_memory", "3000000000"),
+            ("maxmemory", "3000000000"),
+            ("total_system_memory", machine),
+        ];
+        fix(memory::memory_full(&survey(vec![with_info(&info)])))
+    };
+    assert_eq!((full("4000000000").commands().len(), full("16000000000").commands().len()), (0, 1));
+}
+
+#[test]
+fn every_valkey_is_new_enough() {
+    let valkey = || with_info(&[("valkey_version", "7.2.5"), ("redis_version", "7.2.4")]);
+    assert_eq!(names(&survey(vec![valkey(), valkey(), valkey()])), [""; 0]);
+
+    let kvrocks = with_info(&[("kvrocks_version", "2.13.0"), ("redis_version", "4.0.0")]);
+    assert_eq!(versions::old_version(&survey(vec![kvrocks])).len(), 1);
+}
+
+#[test]
+fn an_acl_rule_opens_only_the_keys_under_the_prefix() {
+    let denied = redquorum::NodeFault::Denied(redquorum::Denial::Key);
+    let refused = vec![("SET", redquorum::ServerMessage::new(denied, "NOPERM"))];
+    let server = ServerInfo { refused, ..with_info(&[]) };
+    let survey = Survey { prefix: "a*[1]:".to_owned(), ..survey(vec![server]) };
+
+    let findings = permissions::lock_command_refused(&survey);
+
+    assert!(findings[0].fix.commands()[0].ends_with(r"'~a\*\[1\]:*'"), "{findings:?}");
+}
+
+#[test]
+fn io_threads_are_reported_only_for_durable_redis_8() {
+    let found = |version: (&str, &str), fsync: &str, threads: &str| {
+        let settings = [("appendfsync", fsync), ("io-threads", threads)];
+        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let server = with_info(&[("redis_version", "8.0.0"), version, ("aof_enabled", "1")]);
+        !persistence::io_threads(&survey(vec![ServerInfo { settings, ..server }])).is_empty()
+    };
+    let redis = ("redis_version", "8.2.3");
+    assert!(found(redis, "always", "2"));
+    assert!(!found(redis, "always", "1") && !found(redis, "everysec", "4"));
+    assert!(!found(("redis_version", "7.0.15"), "always", "4"));
+    assert!(!found(("valkey_version", "9.1.0"), "always", "4"));
+}
+
+/// A slow reply makes the reading uncertain, so the clock may be correct.
+#[test]
+fn clock_differences_within_measurement_error_are_ignored() {
+    let clock = |offset, drift, uncertainty, rate_uncertainty| ServerInfo {
+        clock: Some(Clock { offset, drift, uncertainty, rate_uncertainty }),
+        ..with_info(&[])
+    };
+    let accurate = || clock(0.0, 0.0, 100.0, 0.001);
+
+    assert_eq!(
+        names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 100.0, 0.001)])),
+        ["clock-rate", "clock-offset"]
+    );
+    assert_eq!(names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 2e6, 0.02)])), [""; 0]);
+
+    // Fencing tokens are at risk if a quorum of the nodes' clocks is behind another node's. If
+    // all are equally far behind the client's, only the client is reported.
+    let behind = |uncertainty| clock(-11e6, 0.0, uncertainty, 0.001);
+    let found = names(&survey(vec![accurate(), behind(100.0), behind(100.0)]));
+    assert_eq!(found, ["fencing-clocks", "clock-offset", "client-clock"]);
+    assert!(
+        !names(&survey(vec![accurate(), behind(100.0), behind(2e6)])).contains(&"fencing-clocks")
+    );
+    assert!(
+        !names(&survey(vec![accurate(), accurate(), behind(100.0)])).contains(&"fencing-clocks")
+    );
+    assert_eq!(names(&survey(vec![behind(100.0), behind(100.0), behind(100.0)])), ["client-clock"]);
+}

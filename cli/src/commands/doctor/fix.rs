@@ -1,0 +1,172 @@
+//! What to do about a finding: advice, then the price of any commands, then those commands.
+
+use super::change::{Change, Setting};
+use super::server::{ServerInfo, is_unknown};
+use crate::config::endpoint::Endpoint;
+use crate::output::advice::{CHANGE_NODES, RAISE_TTL, RESTART};
+
+/// Advice that many findings share. The text output prints each once, below all findings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Note {
+    /// No fix offers `CONFIG REWRITE`. It fails on a mounted file, and a flag overrides its result.
+    /// It also copies `--loadmodule` flags into the file, so that Redis 8's official image no
+    /// longer starts (redis/redis#14178).
+    Persist,
+    Reconnect,
+    Restart,
+    ChangeNodes,
+    RaiseTtl,
+}
+
+impl Note {
+    pub fn text(self) -> String {
+        match self {
+            Self::Persist => {
+                "The commands above change only the running server. So that a restart \
+                              does not undo them, make the same change in its configuration file \
+                              or flags afterwards. Avoid CONFIG REWRITE: a server with modules may \
+                              not start after it"
+                    .to_owned()
+            }
+            Self::Reconnect => {
+                "Running clients notice a new ACL permission only when they reconnect".to_owned()
+            }
+            Self::Restart => capitalise(RESTART),
+            Self::ChangeNodes => capitalise(CHANGE_NODES),
+            Self::RaiseTtl => capitalise(RAISE_TTL),
+        }
+    }
+}
+
+/// What to do about a fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fix {
+    advice: String,
+    price: String,
+    commands: Vec<String>,
+    notes: Vec<Note>,
+}
+
+impl Fix {
+    /// A fix without commands.
+    pub fn advise(advice: impl Into<String>) -> Self {
+        Self { advice: advice.into(), price: String::new(), commands: vec![], notes: vec![] }
+    }
+
+    /// Adds a command line that makes `changes` in order, and their price. The advice must say when
+    /// to run it.
+    pub fn run(mut self, endpoint: &Endpoint, server: &ServerInfo, changes: &[Change]) -> Self {
+        let commands: Vec<_> =
+            changes.iter().map(|change| change.command(endpoint, server)).collect();
+        self.commands.push(commands.join(" && "));
+        self.with_price(changes)
+    }
+
+    /// Adds the commands for `settings`, or says where to put them if the server has no `CONFIG`.
+    pub fn configure(self, endpoint: &Endpoint, server: &ServerInfo, settings: &[Setting]) -> Self {
+        let changes: Vec<_> = settings.iter().copied().map(Change::Set).collect();
+        // A server that restarts with `appendonly` newly enabled loads the empty AOF instead of its
+        // snapshot.
+        let enables_aof = settings.iter().any(|setting| matches!(setting, Setting::AppendOnly));
+
+        if !server.refused.iter().any(|(name, why)| *name == "CONFIG GET" && is_unknown(why)) {
+            let fix = self.run(endpoint, server, &changes).note(Note::Persist);
+            if enables_aof {
+                return fix.and(
+                    "do that by command: with only its configuration edited, a server \
+                                can restart empty",
+                );
+            }
+            return fix;
+        }
+
+        let lines: Vec<_> = settings.iter().map(|it| format!("\"{}\"", it.line())).collect();
+        let lines = lines.join(", ");
+        let advice = if enables_aof {
+            format!(
+                "this server has no CONFIG command, so set {lines} at your provider, or in a new, \
+                 empty server that replaces it. If you restart this one with those settings, it \
+                 loses all data"
+            )
+        } else {
+            format!(
+                "this server has no CONFIG command, so set {lines} at your provider, or in its \
+                 configuration file, and restart it"
+            )
+        };
+        self.and(&advice).with_price(&changes).note(Note::Restart)
+    }
+
+    /// Adds the commands for these changes of an ACL user, and saves them if there is an ACL file.
+    pub fn allow(self, endpoint: &Endpoint, server: &ServerInfo, changes: &[Change]) -> Self {
+        if server.setting("aclfile").is_none_or(str::is_empty) {
+            return self.run(endpoint, server, changes).note(Note::Persist).note(Note::Reconnect);
+        }
+        self.run(endpoint, server, &[changes, &[Change::SaveAcl]].concat())
+            .and("if the ACL file is read-only or generated, make the change in its source too")
+            .note(Note::Reconnect)
+    }
+
+    fn with_price(mut self, changes: &[Change]) -> Self {
+        for change in changes {
+            append_sentence(&mut self.price, change.price());
+        }
+        self
+    }
+
+    /// Appends a sentence to the advice.
+    pub fn and(mut self, sentence: &str) -> Self {
+        append_sentence(&mut self.advice, sentence);
+        self
+    }
+
+    pub fn note(mut self, note: Note) -> Self {
+        self.notes.push(note);
+        self
+    }
+
+    pub fn advice(&self) -> &str {
+        &self.advice
+    }
+
+    /// What the advised change costs. Never empty if there are commands.
+    pub fn price(&self) -> &str {
+        &self.price
+    }
+
+    /// Shell commands that can be pasted unchanged.
+    pub fn commands(&self) -> &[String] {
+        &self.commands
+    }
+
+    pub fn notes(&self) -> &[Note] {
+        &self.notes
+    }
+
+    /// The advice, the price and the notes as one text, for a finding that is read by itself.
+    pub fn full_text(&self) -> String {
+        let mut text = self.advice.clone();
+        if !self.price.is_empty() {
+            append_sentence(&mut text, &format!("cost: {}", self.price));
+        }
+        for note in &self.notes {
+            append_sentence(&mut text, &note.text());
+        }
+        text
+    }
+}
+
+fn append_sentence(text: &mut String, sentence: &str) {
+    if text.is_empty() {
+        text.push_str(sentence);
+    } else {
+        text.push_str(". ");
+        text.push_str(&capitalise(sentence));
+    }
+}
+
+fn capitalise(sentence: &str) -> String {
+    let mut characters = sentence.chars();
+    let first = characters.next().into_iter().flat_map(char::to_uppercase);
+    first.chain(characters).collect()
+}
