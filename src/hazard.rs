@@ -3,12 +3,17 @@
 //! This file knows their names, and how they reach the log and the metrics. It does not know how
 //! they are found, and no vote depends on it. `docs/hazards.md` has each one's harm and cure.
 
+use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::metrics;
 use crate::protocol::lock::NodeId;
+use crate::sync::Mutex;
+
+/// A copy of the gauge `redquorum_lasting_hazards`, for the CLI, which has no recorder.
+static LASTING_COUNTS: Mutex<BTreeMap<&str, i64>> = Mutex::new(BTreeMap::new());
 
 macro_rules! hazards {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
@@ -136,6 +141,17 @@ impl Hazard {
     pub(crate) fn register_all() {
         Self::ALL.iter().for_each(|hazard| metrics::hazard_reports(hazard.name(), 0));
     }
+
+    /// How often each lasting hazard is present now, by its name, over all clients of the process.
+    /// A client withdraws its hazards when it closes.
+    pub fn lasting_counts() -> BTreeMap<&'static str, i64> {
+        LASTING_COUNTS.lock().clone()
+    }
+
+    fn change_lasting_count(self, change: i8) {
+        *LASTING_COUNTS.lock().entry(self.name()).or_default() += i64::from(change);
+        metrics::lasting_hazards(self.name(), change);
+    }
 }
 
 /// A hazard that lasts until somebody corrects the set-up. While it is present, it counts in the
@@ -148,7 +164,7 @@ pub(crate) struct Lasting {
 
 impl Lasting {
     pub(crate) fn absent(hazard: Hazard) -> Self {
-        metrics::lasting_hazards(hazard.name(), 0);
+        hazard.change_lasting_count(0);
         Self { hazard, is_present: AtomicBool::new(false) }
     }
 
@@ -171,7 +187,7 @@ impl Lasting {
     pub(crate) fn set_present(&self, is_present: bool) -> bool {
         let was_present = self.is_present.swap(is_present, Ordering::Relaxed);
         if is_present != was_present {
-            metrics::lasting_hazards(self.hazard.name(), if is_present { 1 } else { -1 });
+            self.hazard.change_lasting_count(if is_present { 1 } else { -1 });
         }
         was_present
     }

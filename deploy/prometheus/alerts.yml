@@ -110,7 +110,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The set-up is unsafe ({{ $labels.hazard }}). The service's log has the details, and docs/hazards.md the cure.
+          summary: The set-up is unsafe ({{ $labels.hazard }}). The client's log has the details, except under run -q. See docs/hazards.md for the cure.
       # One service that reports keeps this quiet. If you have several, repeat the rule with {job="…"} for each.
       - alert: RedquorumNoMetrics
         expr: absent(redquorum_node_votes unless redquorum_node_listed == 0)

@@ -2,6 +2,7 @@
 
 use crate::output::json::Event;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -26,6 +27,8 @@ pub struct Job<'a> {
     /// The number of the scheduled job's current attempt. It is set when the lock is acquired, and
     /// cleared when the attempt succeeds.
     pub open_attempt: Cell<Option<u32>>,
+    /// The lasting hazards just before the client closed. Empty if it never connected.
+    pub hazards: Cell<BTreeMap<&'static str, i64>>,
 }
 
 impl Job<'_> {

@@ -66,6 +66,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
         period,
         waited: Cell::new(None),
         open_attempt: Cell::new(None),
+        hazards: Cell::default(),
     };
     job.warn_of_suspect_flags();
 
@@ -109,12 +110,12 @@ impl Job<'_> {
             Ok(Some(guard)) => guard,
             Ok(None) => {
                 self.warn_of_other_times(&redlock).await;
-                redlock.close(CLOSE_TIMEOUT).await;
+                self.close(&redlock).await;
                 return Ok(exit::OK);
             }
             Err(stopped) => {
                 // Remove any keys that the interrupted acquisition has set.
-                redlock.close(CLOSE_TIMEOUT).await;
+                self.close(&redlock).await;
                 return self.stopped(stopped);
             }
         };
@@ -145,16 +146,27 @@ impl Job<'_> {
         if code.as_ref().is_err_and(|failure| matches!(failure.kind, Kind::StillRunning { .. })) {
             // The command survived SIGKILL. Its lock must stay until it expires, so there is no
             // release to wait for.
+            self.note_hazards();
             return code;
         }
         tokio::select! {
             biased;
-            _ = redlock.close(CLOSE_TIMEOUT) => {}
+            _ = self.close(&redlock) => {}
             // The release has been sent. Another termination signal cancels the wait for the
             // replies.
             _ = signals.next_termination() => {}
         }
         code
+    }
+
+    /// Closes the client. That withdraws its hazards, so they are noted first, for `--metrics`.
+    async fn close(&self, redlock: &Redlock) {
+        self.note_hazards();
+        redlock.close(CLOSE_TIMEOUT).await;
+    }
+
+    fn note_hazards(&self) {
+        self.hazards.set(redquorum::Hazard::lasting_counts());
     }
 
     /// Acquires the lock, and reports its holder or an outage if the wait is long.

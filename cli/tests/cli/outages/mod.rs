@@ -3,6 +3,7 @@
 
 mod alerts;
 mod dashboard;
+mod quiet_jobs;
 mod routine;
 mod service;
 mod table;

@@ -37,6 +37,20 @@ pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, t
         metrics.add(&format!("redquorum_run_{name}"), help, [(&labels[..], value)]);
     }
 
+    // The library's name for this gauge, so that the same alert fires. With `key`, the files of
+    // several jobs repeat no series, which the collector would refuse.
+    let hazards = job.hazards.take();
+    let hazard_labels: Vec<_> = hazards
+        .keys()
+        .map(|hazard| [("key", job.args.key.clone()), ("hazard", hazard.to_string())])
+        .collect();
+    let counts = hazards.values().map(|count| *count as f64);
+    metrics.add(
+        "redquorum_lasting_hazards",
+        "Mistakes of the set-up at the end of the last run, by name",
+        hazard_labels.iter().map(|labels| &labels[..]).zip(counts),
+    );
+
     let path = path.to_owned();
     let (done, written) = mpsc::channel();
     let write = move || {
