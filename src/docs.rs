@@ -25,6 +25,7 @@ macro_rules! document {
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [addresses.md#settings-and-defaults]: crate::docs::addresses#settings-and-defaults
         /// [addresses.md#settings-from-your-configuration]: crate::docs::addresses#settings-from-your-configuration
+        /// [addresses.md#systems-that-hide-a-dns-outage]: crate::docs::addresses#systems-that-hide-a-dns-outage
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#method]: crate::docs::benchmarks#method
         /// [benchmarks.md#peak-rate]: crate::docs::benchmarks#peak-rate
@@ -35,7 +36,9 @@ macro_rules! document {
         /// [cli.md#list-revoke]: crate::docs::cli#list-revoke
         /// [cli.md#run]: crate::docs::cli#run
         /// [cli.md#scheduled-jobs]: crate::docs::cli#scheduled-jobs
+        /// [cli.md#signals-and-terminals]: crate::docs::cli#signals-and-terminals
         /// [cli.md#when-the-lock-is-lost]: crate::docs::cli#when-the-lock-is-lost
+        /// [cli.md#when-the-main-process-ends]: crate::docs::cli#when-the-main-process-ends
         /// [concepts.md]: crate::docs::concepts
         /// [concepts.md#locks-with-different-ttls]: crate::docs::concepts#locks-with-different-ttls
         /// [concepts.md#the-restart-delay]: crate::docs::concepts#the-restart-delay
@@ -56,9 +59,7 @@ macro_rules! document {
         /// [errors.md#another-crates-error-type]: crate::docs::errors#another-crates-error-type
         /// [failover.md]: crate::docs::failover
         /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
-        /// [failover.md#limits]: crate::docs::failover#limits
         /// [failover.md#restart-a-sentinel-primary]: crate::docs::failover#restart-a-sentinel-primary
-        /// [failover.md#slow-replicas]: crate::docs::failover#slow-replicas
         /// [failover.md#why-confirmation-is-needed]: crate::docs::failover#why-confirmation-is-needed
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#a-damaged-counter]: crate::docs::fencing#a-damaged-counter
@@ -70,6 +71,8 @@ macro_rules! document {
         /// [guide.md#errors]: crate::docs::guide#errors
         /// [guide.md#keep-one-instance-active]: crate::docs::guide#keep-one-instance-active
         /// [guide.md#release-in-the-background]: crate::docs::guide#release-in-the-background
+        /// [guide.md#rules-for-the-work]: crate::docs::guide#rules-for-the-work
+        /// [guide.md#shutdown]: crate::docs::guide#shutdown
         /// [guide.md#skip-the-work-if-the-lock-is-held]: crate::docs::guide#skip-the-work-if-the-lock-is-held
         /// [guide.md#start-while-the-nodes-are-down]: crate::docs::guide#start-while-the-nodes-are-down
         /// [guide.md#under-overload]: crate::docs::guide#under-overload
@@ -77,25 +80,18 @@ macro_rules! document {
         /// [guide.md#work-that-blocks]: crate::docs::guide#work-that-blocks
         /// [guide.md#work-that-may-be-cancelled]: crate::docs::guide#work-that-may-be-cancelled
         /// [hazards.md]: crate::docs::hazards
+        /// [hazards.md#mistakes-that-draw-no-warning-in-time]: crate::docs::hazards#mistakes-that-draw-no-warning-in-time
         /// [hazards.md#several-servers-behind-one-address]: crate::docs::hazards#several-servers-behind-one-address
         /// [hazards.md#the-alert]: crate::docs::hazards#the-alert
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#every-n-minutes]: crate::docs::jobs#every-n-minutes
         /// [jobs.md#from-rust]: crate::docs::jobs#from-rust
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
-        /// [jobs.md#limits]: crate::docs::jobs#limits
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
         /// [jobs.md#remote-work]: crate::docs::jobs#remote-work
-        /// [limits.md]: crate::docs::limits
-        /// [limits.md#a-client-without-a-quorum]: crate::docs::limits#a-client-without-a-quorum
-        /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
-        /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
-        /// [limits.md#close-takes-long-and-returns-false]: crate::docs::limits#close-takes-long-and-returns-false
-        /// [limits.md#supported-conditions]: crate::docs::limits#supported-conditions
-        /// [limits.md#threads-and-exit]: crate::docs::limits#threads-and-exit
-        /// [limits.md#waiting]: crate::docs::limits#waiting
         /// [metrics.md]: crate::docs::metrics
         /// [metrics.md#logs-and-traces]: crate::docs::metrics#logs-and-traces
+        /// [metrics.md#metrics]: crate::docs::metrics#metrics
         /// [migrating.md#sharing-locks]: crate::docs::migrating#sharing-locks
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-permissions]: crate::docs::operations#change-permissions
@@ -109,14 +105,9 @@ macro_rules! document {
         /// [operations.md#three-nodes-or-five]: crate::docs::operations#three-nodes-or-five
         /// [primitives.md]: crate::docs::primitives
         /// [primitives.md#leader-election]: crate::docs::primitives#leader-election
-        /// [primitives.md#limits]: crate::docs::primitives#limits
         /// [primitives.md#pass-a-lock-to-another-process]: crate::docs::primitives#pass-a-lock-to-another-process
         /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
         /// [reference/keys.md]: crate::docs::reference::keys
-        /// [reference/rare-limits.md]: crate::docs::reference::rare_limits
-        /// [reference/rare-limits.md#a-new-password-at-maxclients]: crate::docs::reference::rare_limits#a-new-password-at-maxclients
-        /// [reference/rare-limits.md#a-servers-memory]: crate::docs::reference::rare_limits#a-servers-memory
-        /// [reference/rare-limits.md#systems-that-hide-a-dns-outage]: crate::docs::reference::rare_limits#systems-that-hide-a-dns-outage
         /// [reference/run.md#cron-syntax]: crate::docs::reference::run#cron-syntax
         /// [reference/run.md#nested-calls]: crate::docs::reference::run#nested-calls
         /// [reference/run.md#retention-of-a-named-period]: crate::docs::reference::run#retention-of-a-named-period
@@ -124,6 +115,7 @@ macro_rules! document {
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
+        /// [safety.md#supported-conditions]: crate::docs::safety#supported-conditions
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
         /// [security.md]: crate::docs::security
         /// [security.md#hardening]: crate::docs::security#hardening
@@ -143,15 +135,23 @@ macro_rules! document {
         /// [time-limits.md]: crate::docs::time_limits
         /// [time-limits.md#limit-only-your-callers-time]: crate::docs::time_limits#limit-only-your-callers-time
         /// [troubleshooting.md]: crate::docs::troubleshooting
+        /// [troubleshooting.md#a-burst-on-slow-nodes]: crate::docs::troubleshooting#a-burst-on-slow-nodes
+        /// [troubleshooting.md#a-client-starts-with-an-old-list-of-nodes]: crate::docs::troubleshooting#a-client-starts-with-an-old-list-of-nodes
+        /// [troubleshooting.md#a-client-without-a-quorum]: crate::docs::troubleshooting#a-client-without-a-quorum
         /// [troubleshooting.md#a-lock-is-lost-when-one-node-fails]: crate::docs::troubleshooting#a-lock-is-lost-when-one-node-fails
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
+        /// [troubleshooting.md#a-new-password-at-maxclients]: crate::docs::troubleshooting#a-new-password-at-maxclients
         /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
         /// [troubleshooting.md#a-node-is-erratic-or-waits-are-long]: crate::docs::troubleshooting#a-node-is-erratic-or-waits-are-long
-        /// [troubleshooting.md#closed-connections]: crate::docs::troubleshooting#closed-connections
-        /// [troubleshooting.md#delays-after-a-fault]: crate::docs::troubleshooting#delays-after-a-fault
-        /// [troubleshooting.md#exceptions-to-the-order]: crate::docs::troubleshooting#exceptions-to-the-order
-        /// [troubleshooting.md#exit-without-close]: crate::docs::troubleshooting#exit-without-close
-        /// [troubleshooting.md#tries-that-are-refused]: crate::docs::troubleshooting#tries-that-are-refused
+        /// [troubleshooting.md#a-proxy-that-leads-to-a-stray-primary]: crate::docs::troubleshooting#a-proxy-that-leads-to-a-stray-primary
+        /// [troubleshooting.md#a-servers-memory-fills-up]: crate::docs::troubleshooting#a-servers-memory-fills-up
+        /// [troubleshooting.md#a-short-wait-ends-after-a-crash]: crate::docs::troubleshooting#a-short-wait-ends-after-a-crash
+        /// [troubleshooting.md#a-waiter-is-overtaken]: crate::docs::troubleshooting#a-waiter-is-overtaken
+        /// [troubleshooting.md#clients-that-reach-different-nodes]: crate::docs::troubleshooting#clients-that-reach-different-nodes
+        /// [troubleshooting.md#close-takes-long-and-returns-false]: crate::docs::troubleshooting#close-takes-long-and-returns-false
+        /// [troubleshooting.md#locks-stay-after-the-program-has-ended]: crate::docs::troubleshooting#locks-stay-after-the-program-has-ended
+        /// [troubleshooting.md#replicated-groups]: crate::docs::troubleshooting#replicated-groups
+        /// [troubleshooting.md#slow-replicas]: crate::docs::troubleshooting#slow-replicas
         /// [troubleshooting.md#who-holds-my-lock]: crate::docs::troubleshooting#who-holds-my-lock
         ///
         #[doc = include_str!($file)]
@@ -206,8 +206,6 @@ document! {
     hazards "../docs/hazards.md"
     /// Running a job once per period.
     jobs "../docs/jobs.md"
-    /// The supported conditions, and the limits that an ordinary service can meet.
-    limits "../docs/limits.md"
     /// Metrics and logs.
     metrics "../docs/metrics.md"
     /// Moving from rslock, and sharing locks with other clients.
@@ -241,8 +239,6 @@ pub mod reference {
     document! {
         /// Every key that a client writes.
         keys "../docs/reference/keys.md"
-        /// Limits that few services meet.
-        rare_limits "../docs/reference/rare-limits.md"
         /// How `redquorum run` stops its command.
         run "../docs/reference/run.md"
     }

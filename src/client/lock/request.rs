@@ -158,7 +158,7 @@ impl Redlock {
 /// # Fairness
 ///
 /// Waiters get the lock in order of arrival, across processes, with
-/// [a few exceptions](crate::docs::limits#waiting): for example, a newcomer can win between a
+/// [a few exceptions](crate::docs::troubleshooting#a-waiter-is-overtaken): for example, a newcomer can win between a
 /// release and the next waiter's claim. With [`RedlockBuilder::without_wait_queue`] there is no
 /// order.
 ///

@@ -3,8 +3,8 @@
 //!
 //! An [`Excuse`] waives one failed check, and the score counts it. An *allowance* is the time or
 //! the number of turns that a check grants to every call. A name in quotes is a section of
-//! `docs/limits.md` or `docs/reference/rare-limits.md`, with the design pages that it links. Add
-//! nothing here that the documentation does not state.
+//! `docs/troubleshooting.md`, or "Supported conditions" of `docs/safety.md`. Add nothing here that
+//! the documentation does not state.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -25,12 +25,14 @@ pub enum Excuse {
     MajorityAway,
     /// The waiters of a client without a quorum let the others pass ("A client without a quorum").
     StoodAside,
-    /// A holder cannot replace a failed node while the others have foreign keys ("Locks").
+    /// A holder cannot replace a failed node while the others have foreign keys ("A lock is lost
+    /// when one node fails").
     HealingBlocked,
     /// With round trips of over half a second, a lock on a bare quorum needs a TTL of 20 s to
     /// outlive a node ("Supported conditions").
     TtlTooShort,
-    /// A try can collide with a `lock_all` or a `try_write` that then fails too ("Locks").
+    /// A try can collide with a `lock_all` or a `try_write` that then fails too ("A try is refused
+    /// although the lock is free").
     Collision,
     /// A burst of over 64 requests on slow nodes can be delayed or refused ("Supported
     /// conditions").
@@ -305,7 +307,7 @@ impl Case<'_> {
             ..call.ended + RELEASE_ROUND_TRIPS * round_trip
     }
 
-    /// A request can take longer than its wait ("Locks").
+    /// A request can take longer than its wait ("Waiting").
     pub(super) fn time_for_last_attempt(&self) -> Time {
         let Self { history, call, .. } = self;
         let timeouts = match history.conditions_in(&call.span()) {
