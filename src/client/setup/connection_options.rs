@@ -65,8 +65,17 @@ impl RedlockBuilder {
     ///
     /// **A longer interval weakens safety.** A client detects a rollback only by the loss of its
     /// own last probe. If a node goes back to a later state, as with a restored backup, this client
-    /// never notices, and a lock can get a second holder. The manual has
-    /// [the other costs](crate::docs::servers#idle-traffic).
+    /// never notices, and a lock can get a second holder. There are further costs:
+    ///
+    /// - If a node goes back to a state before this client's last probe, the client notices that
+    ///   only at its next probe. Clients that start in between count the node's votes, since they
+    ///   cannot notice the loss by themselves.
+    /// - A jump of a node's clock goes unnoticed if it is below about 1 % of the interval, which is
+    ///   37 s for an hour.
+    /// - New clients no longer see this one, so they cannot check their node list against it. One
+    ///   with an outdated list can then start.
+    /// - With an interval of over a minute, even a durable node's restart usually costs a restart
+    ///   delay. A firewall may also drop the quiet connection.
     pub fn probe_interval(mut self, interval: Duration) -> Self {
         self.config.connection.probe_interval = interval.min(Duration::from_secs(86_400));
         self

@@ -3,6 +3,8 @@
 //!
 //! It has a resolver and connections of its own, and writes to no state of the node. So it cannot
 //! affect the last address, the back-off or a vote.
+//!
+//! Each connection of the check sends the login and two commands.
 
 use std::convert::Infallible;
 use std::future::pending;
