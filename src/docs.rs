@@ -4,8 +4,10 @@
 //! | --- | --- |
 //! | Start | [concepts], [guide], [service_tests], [migrating] |
 //! | Tasks | [time_limits], [jobs], [primitives], [fencing], [failover], [operations], [troubleshooting] |
-//! | Reference | [cli], [addresses], [defaults], [errors], [hazards], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [benchmarks], [changelog], [further details](crate::docs::reference) |
-//! | Contributing | [design], [testing] |
+//! | Reference | [cli], [addresses], [errors], [hazards], [acl], [keys], [metrics], [changelog] |
+//! | Evaluation | [safety], [servers], [security], [benchmarks] |
+//!
+//! The maintainers' notes are [design] and [testing].
 //!
 //! These modules exist only in the documentation. Diagrams appear as their source text, and plots
 //! only as their captions; a Git host renders both.
@@ -33,7 +35,7 @@ macro_rules! document {
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [cli.md#configuration]: crate::docs::cli#configuration
         /// [cli.md#exit-codes]: crate::docs::cli#exit-codes
-        /// [cli.md#list-revoke]: crate::docs::cli#list-revoke
+        /// [cli.md#nested-calls]: crate::docs::cli#nested-calls
         /// [cli.md#run]: crate::docs::cli#run
         /// [cli.md#scheduled-jobs]: crate::docs::cli#scheduled-jobs
         /// [cli.md#signals-and-terminals]: crate::docs::cli#signals-and-terminals
@@ -108,10 +110,6 @@ macro_rules! document {
         /// [primitives.md#pass-a-lock-to-another-process]: crate::docs::primitives#pass-a-lock-to-another-process
         /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
         /// [reference/keys.md]: crate::docs::reference::keys
-        /// [reference/run.md#cron-syntax]: crate::docs::reference::run#cron-syntax
-        /// [reference/run.md#nested-calls]: crate::docs::reference::run#nested-calls
-        /// [reference/run.md#retention-of-a-named-period]: crate::docs::reference::run#retention-of-a-named-period
-        /// [reference/run.md#signals-and-terminals]: crate::docs::reference::run#signals-and-terminals
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
@@ -190,9 +188,9 @@ document! {
         /// The wait queue.
         waiting "../docs/design/waiting.md"
     } [
-        // Releases have published these pages under `design`, and links to them must keep working.
+        // Releases have published this page under `design`, and links to it must keep working.
         #[doc(inline)]
-        pub use super::reference::{keys, run};
+        pub use super::reference::keys;
     ]
     /// Each error, and how to respond.
     errors "../docs/errors.md"
@@ -239,7 +237,5 @@ pub mod reference {
     document! {
         /// Every key that a client writes.
         keys "../docs/reference/keys.md"
-        /// How `redquorum run` stops its command.
-        run "../docs/reference/run.md"
     }
 }

@@ -11,7 +11,6 @@ use harness::{Server, ServerSet};
 
 const PAGE: &str = include_str!("../../../docs/cli.md");
 const JOBS: &str = include_str!("../../../docs/jobs.md");
-const RUN_REFERENCE: &str = include_str!("../../../docs/reference/run.md");
 const OPERATIONS: &str = include_str!("../../../docs/operations.md");
 const README: &str = include_str!("../../../README.md");
 
@@ -357,7 +356,7 @@ fn the_documented_jobs_on_one_resource_each_run_once_and_never_together() {
     let Some(faketime) = harness::faketime() else { return harness::skip("needs libfaketime") };
     let home = Home::with(durable_node());
     home.write("backup.sh", "#!/bin/sh\nmkdir busy && sleep 0.5 && rmdir busy && echo $1 >> ran\n");
-    let jobs = block(RUN_REFERENCE, "sh\n", "repository").replace("\\\n", "");
+    let jobs = block(PAGE, "sh\n", "repository").replace("\\\n", "");
     let starts: String = jobs.lines().map(|job| format!("{job} &\n{job} &\n")).collect();
     let mut shell = home.calls(&format!("chmod +x backup.sh\n{starts}wait"));
     let clock = home.scratch.path("clock");

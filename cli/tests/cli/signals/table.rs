@@ -2,7 +2,7 @@
 //! compares the effects.
 //!
 //! [`expected_of_holder`] and [`expected_of_standby`] have the only differences that are allowed.
-//! "Signals and terminals" in `docs/reference/run.md` gives the reason for each.
+//! The [parent module](super) gives the reason for each.
 
 use harness::Poller;
 use nix::sys::signal::Signal::{self, *};
