@@ -13,6 +13,7 @@ mod hazards;
 mod hints;
 mod layers;
 mod leader;
+mod manual;
 mod reference;
 mod service_tests;
 mod settings;
