@@ -1,5 +1,7 @@
 //! What a request must know before it leaves the queue with the answer "held".
 //!
+//! That answer is true if another waiter is ahead, or if a majority of the nodes has the key.
+//!
 //! The queue node's key alone proves no holder. A waiter may be about to claim the other nodes, or
 //! a release may have missed the queue node. Both leave the same data there, so only time tells
 //! them apart.
