@@ -7,6 +7,22 @@ use redquorum_bench::locker::Locker;
 
 use crate::TTL;
 
+/// A socket option that can make `rslock` faster or slower, depending on the load. A comparison
+/// must use the one that suits `rslock`, or measure both.
+#[derive(Clone, Copy)]
+pub enum Tcp {
+    /// As `rslock` connects by itself: the kernel joins requests while an earlier one is
+    /// unacknowledged. That delays them, but saves CPU time under load.
+    Default,
+    /// `TCP_NODELAY`, as redquorum sets it.
+    NoDelay,
+}
+
+impl Tcp {
+    /// For a comparison in which either can be better.
+    pub const BOTH: [Self; 2] = [Self::Default, Self::NoDelay];
+}
+
 /// `rslock`: one multiplexed connection per node. An attempt ends when every node has answered or
 /// failed.
 #[derive(Clone)]
@@ -20,9 +36,12 @@ impl Rslock {
         if let Some(pause) = pauses_ms { client.with_endless_retries(pause) } else { client }
     }
 
-    /// With its default retries, and with `TCP_NODELAY` as redquorum sets it. Without that option,
-    /// a request may wait for the acknowledgement of an earlier one.
-    pub fn connect_with_nodelay(urls: &[String]) -> RedisResult<Self> {
+    /// With its default retries.
+    pub fn connect_with(urls: &[String], tcp: Tcp) -> RedisResult<Self> {
+        if let Tcp::Default = tcp {
+            return Ok(Self::connect(urls, None));
+        }
+
         let mut clients = Vec::new();
         for url in urls {
             let info = url.as_str().into_connection_info()?;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use comparison::rslock::Rslock;
+use comparison::rslock::{Rslock, Tcp};
 use harness::{Network, Server, ServerSet};
 use redquorum_bench::goal::Goal;
 use redquorum_bench::locker::Locker;
@@ -110,7 +110,7 @@ fn run() -> Fallible<()> {
     for group in GROUPS {
         step(&format!("rslock: {}", group[0].fault.name()));
         rslock.extend(bench.measure_together(group, async |urls| {
-            Ok(Rslock::connect_with_nodelay(urls)?.with_endless_retries(RSLOCK_PAUSE_MS))
+            Ok(Rslock::connect_with(urls, Tcp::NoDelay)?.with_endless_retries(RSLOCK_PAUSE_MS))
         })?);
     }
 

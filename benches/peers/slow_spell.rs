@@ -68,6 +68,7 @@ fn run() -> Fallible<()> {
             measure(spell, length, async |urls| Ok(Ours::connect(urls, how).await?))?;
         step(&format!("{}, rslock", spell.name));
         let (rslock, _) = measure(spell, length, async |urls| {
+            // With `TCP_NODELAY`, more of its requests fail.
             let client = Rslock::connect(urls, None);
             Ok(if spell.retries { client } else { client.without_retries() })
         })?;

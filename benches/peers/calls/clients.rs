@@ -1,8 +1,8 @@
-//! The ways to run work under a lock that are compared. All of them set `TCP_NODELAY`.
+//! The ways to run work under a lock that are compared.
 
 use std::error::Error;
 
-use comparison::rslock::Rslock;
+use comparison::rslock::{Rslock, Tcp};
 use redquorum::Redlock;
 use redquorum_bench::baseline::Baseline;
 use redquorum_bench::locker::Locker;
@@ -11,8 +11,8 @@ use redquorum_bench::locker::Locker;
 #[derive(Clone, Copy)]
 pub enum Way {
     Baseline,
-    Rslock,
-    RslockSpawned,
+    Rslock(Tcp),
+    RslockSpawned(Tcp),
     Ours,
     OursInBackground,
     OursOnCurrentRuntime,
@@ -22,8 +22,8 @@ impl Way {
     pub fn name(self) -> &'static str {
         match self {
             Self::Baseline => "bare commands",
-            Self::Rslock => "rslock",
-            Self::RslockSpawned => "rslock, unlock spawned",
+            Self::Rslock(_) => "rslock",
+            Self::RslockSpawned(_) => "rslock, unlock spawned",
             Self::Ours => "redquorum",
             Self::OursInBackground => "redquorum, `release_in_background`",
             Self::OursOnCurrentRuntime => "redquorum, `on_current_runtime`",
@@ -34,8 +34,8 @@ impl Way {
         let ours = Redlock::builder().nodes(urls);
         Ok(match self {
             Self::Baseline => Client::Baseline(Baseline::connect(urls, None).await?),
-            Self::Rslock => Client::Rslock(Rslock::connect_with_nodelay(urls)?),
-            Self::RslockSpawned => Client::RslockSpawned(Rslock::connect_with_nodelay(urls)?),
+            Self::Rslock(tcp) => Client::Rslock(Rslock::connect_with(urls, tcp)?),
+            Self::RslockSpawned(tcp) => Client::RslockSpawned(Rslock::connect_with(urls, tcp)?),
             Self::Ours => Client::Ours(ours.build().await?),
             Self::OursInBackground => Client::OursInBackground(ours.build().await?),
             Self::OursOnCurrentRuntime => Client::Ours(ours.on_current_runtime().build().await?),

@@ -2,10 +2,11 @@
 
 use std::error::Error;
 
+use comparison::rslock::Tcp;
 use redquorum_bench::goal::Goal;
 use redquorum_bench::locker::Locker;
 use redquorum_bench::measure::{Entrant, interleave};
-use redquorum_bench::results::{HEALTHY, RUNTIMES, ratio};
+use redquorum_bench::results::{HEALTHY, RUNTIMES, Row, ratio};
 use redquorum_bench::settings::{Settings, step};
 use redquorum_bench::table::{Table, client, count};
 
@@ -13,36 +14,38 @@ use crate::clients::{Client, Way};
 use crate::servers::Persistence::{self, Fsync, Off};
 use crate::servers::Servers;
 
-/// The ways that are compared with rslock.
-const WAYS: [Way; 4] =
-    [Way::RslockSpawned, Way::Ours, Way::OursInBackground, Way::OursOnCurrentRuntime];
+const OUR_WAYS: [Way; 3] = [Way::Ours, Way::OursInBackground, Way::OursOnCurrentRuntime];
 
 struct Load {
     nodes: usize,
     persistence: Persistence,
     tasks: usize,
-    /// The lowest multiples of rslock's rate: by default, and with the release in the background.
+    /// The lowest multiples of rslock's better rate: by default, and with the release in the
+    /// background.
     goals: Option<[f64; 2]>,
 }
 
 const LOADS: [Load; 6] = [
     Load { nodes: 1, persistence: Off, tasks: 1, goals: None },
-    Load { nodes: 1, persistence: Off, tasks: 64, goals: Some([0.85, 0.9]) },
+    Load { nodes: 1, persistence: Off, tasks: 64, goals: Some([0.7, 0.75]) },
     Load { nodes: 5, persistence: Off, tasks: 1, goals: Some([0.8, 1.3]) },
-    Load { nodes: 5, persistence: Off, tasks: 64, goals: Some([1.8, 2.3]) },
+    Load { nodes: 5, persistence: Off, tasks: 64, goals: Some([1.5, 1.95]) },
     Load { nodes: 5, persistence: Fsync, tasks: 1, goals: None },
     Load { nodes: 5, persistence: Fsync, tasks: 64, goals: None },
 ];
 
 pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Box<dyn Error>> {
-    let heads = ["nodes", "tasks", "rslock, calls/s"].into_iter().chain(WAYS.map(Way::name));
+    let heads =
+        ["nodes", "tasks", "rslock, calls/s", "with `TCP_NODELAY`", "rslock, unlock spawned"];
+    let heads = heads.into_iter().chain(OUR_WAYS.map(Way::name));
     let mut table = Table::new(heads.chain(["goal", "goal in the background"]));
     for load in LOADS {
         let nodes = servers.with(load.persistence);
         let name = load.persistence.label(&load.nodes.to_string());
         step(&format!("loopback: {} tasks, nodes: {name}", load.tasks));
         let mut entrants = Vec::new();
-        for way in [Way::Rslock].into_iter().chain(WAYS) {
+        let peers = [Tcp::BOTH.map(Way::Rslock), Tcp::BOTH.map(Way::RslockSpawned)];
+        for way in peers.into_iter().flatten().chain(OUR_WAYS) {
             let client = way.connect(&nodes.urls(load.nodes)).await?;
             entrants.push(Entrant::new(way.name(), HEALTHY, load.nodes, WholeCall(client)));
         }
@@ -50,17 +53,26 @@ pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Bo
         if let Some(row) = rows.iter().find(|row| row.stuck || row.failures > 0) {
             return Err(client(row).into());
         }
-        let rslock = &rows[0];
-        let ratios: Vec<_> =
-            rows[1..].iter().map(|row| ratio(row, rslock, |round| round.rate)).collect();
 
-        let mut cells = vec![name, load.tasks.to_string(), count(rslock.rate)];
-        cells.extend(ratios.iter().map(|ratio| format!("{ratio:.2}")));
-        let goals = load.goals.into_iter().flatten().zip(&ratios[1..]);
-        cells.extend(goals.map(|(least, ratio)| Goal::AtLeast(least).judge(&[*ratio])));
+        let [default, nodelay, spawned, spawned_nodelay, ours @ ..] = &rows[..] else {
+            return Err("a client was not measured".into());
+        };
+        let to_rslock = |row| ratio(row, faster(default, nodelay), |round| round.rate);
+        let ours: Vec<_> = ours.iter().map(to_rslock).collect();
+        let spawned = to_rslock(faster(spawned, spawned_nodelay));
+
+        let mut cells =
+            vec![name, load.tasks.to_string(), count(default.rate), count(nodelay.rate)];
+        cells.extend([spawned].iter().chain(&ours).map(|ratio| format!("{ratio:.2}")));
+        let goals = load.goals.into_iter().flatten().zip(ours);
+        cells.extend(goals.map(|(least, ratio)| Goal::AtLeast(least).judge(&[ratio])));
         table.push(cells);
     }
     Ok(table)
+}
+
+fn faster<'a>(one: &'a Row, other: &'a Row) -> &'a Row {
+    if one.rate >= other.rate { one } else { other }
 }
 
 /// A call whose work yields once, as real work does at least. All of it counts as the acquire.

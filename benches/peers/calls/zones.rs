@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use comparison::rslock::Tcp;
 use redquorum_bench::goal::Goal;
 use redquorum_bench::nodes::Nodes;
 use redquorum_bench::settings::{Settings, step};
@@ -15,8 +16,14 @@ use crate::servers::{Persistence, Servers};
 
 const CALL_INTERVAL: Duration = Duration::from_millis(2);
 
-const WAYS: [Way; 5] =
-    [Way::Baseline, Way::Rslock, Way::RslockSpawned, Way::Ours, Way::OursInBackground];
+/// Without `TCP_NODELAY`, rslock's requests would wait for acknowledgements from distant nodes.
+const WAYS: [Way; 5] = [
+    Way::Baseline,
+    Way::Rslock(Tcp::NoDelay),
+    Way::RslockSpawned(Tcp::NoDelay),
+    Way::Ours,
+    Way::OursInBackground,
+];
 
 struct Layout {
     name: &'static str,

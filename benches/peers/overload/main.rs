@@ -10,7 +10,7 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use comparison::rslock::Rslock;
+use comparison::rslock::{Rslock, Tcp};
 use redquorum_bench::baseline::Baseline;
 use redquorum_bench::goal::Goal;
 use redquorum_bench::load::{Callers, HOT_KEY, THIN_LINKS, Workload};
@@ -103,7 +103,8 @@ fn measure(who: &str, workload: Workload, what: Measure, length: Duration) -> Fa
             measure_on(&Callers::connect(workload, true, connect)?, what, length)
         }
         RSLOCK => {
-            let connect = async || Ok(Rslock::connect(urls, None).without_retries());
+            // With its default, rslock gets far fewer locks of a hot key, and no more of free ones.
+            let connect = async || Ok(Rslock::connect_with(urls, Tcp::NoDelay)?.without_retries());
             measure_on(&Callers::connect(workload, false, connect)?, what, length)
         }
         _ => {
