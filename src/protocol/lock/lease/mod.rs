@@ -11,8 +11,11 @@
 //! [`Lease::handle_sent`]. Then call [`Lease::poll_event`], and wait for [`Lease::poll_timeout`] or
 //! the next reply.
 //!
-//! Upholds rules 1 to 7 of the design.
+//! This file holds the state, and routes each reply. `acquiring.rs`, `extending.rs` and
+//! `releasing.rs` have the steps of each kind of round. Together they uphold rules 1 to 7 of the
+//! design.
 
+mod acquiring;
 mod extending;
 mod fenced;
 mod healing;
@@ -321,57 +324,6 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Starts an acquire. `now` must precede the first send (rule 1), and `owner` must never have
-    /// been used (rule 2).
-    pub fn acquire(
-        params: Params,
-        key: Key,
-        owner: Owner,
-        asking: Asking,
-        options: Options,
-        now: Instant,
-    ) -> Self {
-        let mut doubts = PerNode::<Doubt>::new(params.quorum.node_count());
-        if let Some(reservation) = options.reservation
-            && let Some(doubt) = doubts.get_mut(reservation.node.index())
-        {
-            *doubt = reservation.doubt;
-        }
-
-        let limit = options.max_hold.map_or(Instant::FAR_FUTURE, |max_hold| now.after(max_hold));
-        let mut lease = Self {
-            params,
-            key,
-            owner,
-            phase: Phase::Acquiring,
-            request: Purpose::Acquire(asking),
-            call: CallId(0),
-            round: Round::new(params.quorum, now),
-            unsent: params.quorum.all(),
-            longest_ttl: params.ttl,
-            doubts,
-            voters: NodeSet::EMPTY,
-            event: None,
-            limit,
-            confirmed_limit: limit,
-            queue: QueueDuties::new(&options),
-            healing: Healing::default(),
-            skipped: options.skipped,
-            was_valid_at_release: false,
-            releasing: NodeSet::EMPTY,
-            reader: None,
-            hold_until: Instant::default(),
-            retry_budget: None,
-            fencing: options
-                .fence
-                .map(|fence| Box::new(Fencing::new(fence, options.near, options.expected, now))),
-        };
-        if options.reservation.is_some_and(|reservation| reservation.retries_refusals) {
-            lease.retry_refusals();
-        }
-        lease
-    }
-
     /// Makes the acquire ask refusing nodes again within the same round. A woken waiter needs this,
     /// because the previous holder's release may not have reached all nodes. Call it before the
     /// first send.
@@ -418,18 +370,7 @@ impl Lease {
         let ttl = self.params.ttl;
         let carry = self.carry();
         match self.request {
-            Purpose::Acquire(asking) => match &self.fencing {
-                None if asking == Asking::Set || self.is_expected_free(node) => {
-                    Operation::Set { key, owner, ttl }
-                }
-                None => Operation::Claim { key, owner, ttl, fence: None },
-                Some(fencing) => match fencing.plain().filter(|_| asking == Asking::Set) {
-                    Some((candidate, retention)) => {
-                        Operation::SetFenced { key, owner, ttl, candidate, retention }
-                    }
-                    None => Operation::Claim { key, owner, ttl, fence: Some(fencing.advance()) },
-                },
-            },
+            Purpose::Acquire(asking) => self.acquire_operation(node, key, asking),
             Purpose::Raise(carry) => Operation::Raise { key, owner, carry },
             Purpose::Resume { .. } => Operation::Extend { key, owner, ttl, carry },
             Purpose::Extend { sent: ttl, .. } => Operation::Extend { key, owner, ttl, carry },
@@ -440,13 +381,6 @@ impl Lease {
     /// Whether [`Lease::poll_send`] has a call.
     pub fn has_unsent(&self) -> bool {
         !(self.unsent | self.healing.due).is_empty()
-    }
-
-    /// Whether the key is probably free on this node, so that a plain `SET NX` is tried instead of
-    /// the more expensive claim script. That is the case for a waiter's first request to each node,
-    /// just after the previous holder's release. If the node refuses, the retry uses the script.
-    fn is_expected_free(&self, node: NodeId) -> bool {
-        self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
 
     /// Reports whether the node accepted a call: on which connection, or why not.
@@ -801,34 +735,5 @@ impl Lease {
                 self.event = Some(Event::Released(self.released(verdict)))
             }
         }
-    }
-
-    /// Completes an acquire that reached its quorum. The validity is checked after the deciding
-    /// reply (rule 1).
-    fn acquired(&mut self, now: Instant) {
-        let validity = match self.fresh_validity(now) {
-            Ok(validity) => validity,
-            Err(exhausted) => return self.fail(exhausted),
-        };
-        self.settle_token();
-        self.queue.round_trip = self.round.time_of_last_grant();
-        self.phase = Phase::Held(validity);
-        self.event = Some(Event::Held(validity));
-    }
-
-    /// The validity of an acquire, counted from before its first command. Fails if too little is
-    /// left at `now`.
-    fn fresh_validity(&self, now: Instant) -> Result<Validity, Failure> {
-        let started =
-            self.fencing.as_ref().map_or(self.round.started(), |fencing| fencing.started());
-        let granted = Validity::new(started, self.params.ttl, self.params.drift);
-        let validity = granted.until_at_most(self.limit);
-        // Check the minimum validity before applying `max_hold`: a short hold does not mean that
-        // the grant was slow.
-        let remaining = granted.remaining(now);
-        if remaining < self.params.min_validity || validity.remaining(now).is_zero() {
-            return Err(Failure::Exhausted { remaining });
-        }
-        Ok(validity)
     }
 }

@@ -1,6 +1,7 @@
 //! Acquires one of a request's keys. The key's [`WaitStrategy`] decides whether to attempt, queue
 //! or back off, and this module carries that out.
 
+mod attempt;
 mod confirmation;
 mod failures;
 mod yielding;
@@ -9,10 +10,9 @@ use super::queued::Queued;
 use super::spec::{Role, Spec};
 use super::{Host, RequestEvent, Retries, Retry};
 use crate::protocol::lock::answer::Answer;
-use crate::protocol::lock::lease::{Asking, Event, Failure, Lease};
-use crate::protocol::lock::message::{Key, Reply};
+use crate::protocol::lock::lease::{Asking, Event, Failure};
+use crate::protocol::lock::message::Reply;
 use crate::protocol::lock::{Instant, NodeSet};
-use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::waiting::signal::Signals;
 use crate::protocol::waiting::strategy::{
@@ -465,48 +465,6 @@ impl KeyRequest {
                 Step::Fail => return,
             }
         }
-    }
-
-    /// Starts one attempt to acquire the key, with a new owner value (rule 2). A semaphore's is for
-    /// `slot`, if that is given.
-    fn attempt(&mut self, asking: Asking, slot: Option<Key>, spec: &Spec, host: &mut impl Host) {
-        let role = spec.target.role(self.index);
-        let (key, kind) = match role {
-            Role::Lock(key) | Role::Reader { key, .. } => (key.clone(), OwnerKind::Plain),
-            Role::Gate(key) => (key.clone(), OwnerKind::Writer),
-            Role::Permit(semaphore) => {
-                let next = || {
-                    let candidate = self.candidates.as_mut().and_then(Vec::pop);
-                    semaphore
-                        .slot(candidate.unwrap_or_else(|| semaphore.random_slot(host.random())))
-                };
-                (slot.unwrap_or_else(next), OwnerKind::Plain)
-            }
-        };
-        let Some(owner) = host.new_owner(kind) else {
-            self.activity = Activity::Stopped;
-            return;
-        };
-
-        let params = spec.params(role, host);
-        let mut options = spec.options(role, host);
-        // Only a first attempt, which leaves time for a full round from the queue.
-        if self.strategy.is_first_attempt()
-            && self.strategy.would_queue(host.now().after(params.timeouts.reply))
-        {
-            options.skipped = host.avoided_nodes();
-        } else if let Some(earlier) = host.lease(self.index) {
-            // A hung node costs a request one reply timeout, and not one for each immediate retry.
-            options.skipped = earlier.round().timed_out();
-        }
-
-        // The clock is read last, so that the preparation does not shorten the validity.
-        let mut lease = Lease::acquire(params, key, owner, asking, options, host.now());
-        if let Role::Reader { gate, .. } = role {
-            lease.share(Some(gate.clone()));
-        }
-        self.activity = Activity::Attempting;
-        host.start_lease(self.index, lease, Some(role.queue()));
     }
 
     /// Enters the queue if necessary, and handles the waiter's next event. Returns whether there
