@@ -19,7 +19,6 @@ pub(crate) mod redis;
 #[cfg(feature = "runtime")]
 mod silence_log;
 // For nodes in memory, and for the simulation, which builds the library without any feature.
-#[cfg(any(test, feature = "testing", not(feature = "runtime")))]
 pub mod store;
 #[cfg(feature = "runtime")]
 pub(crate) mod topology;

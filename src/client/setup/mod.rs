@@ -6,6 +6,7 @@ pub(crate) mod builder;
 mod connection_options;
 pub(crate) mod diagnostics;
 pub(crate) mod prefix;
+mod provider_runtime;
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
 pub(crate) mod start;

@@ -22,53 +22,75 @@ impl Store {
         now: Instant,
     ) -> Reply {
         let holder = self.holder(key, now);
-        let members =
-            self.members(key, now).map(|members| (members.contains_key(&owner), members.len()));
-        let (is_member, count) = members.unwrap_or_default();
+        let members = self.members(key, now);
+        let is_shared = members.is_some();
+        let count = members.as_ref().map_or(0, |members| members.len());
+        let is_member = members.is_some_and(|members| members.contains_key(&owner));
 
-        match (action, holder) {
-            (ReaderAction::Claim { .. }, Some(holder))
-                if members.is_none() || !is_member && count >= MAX_READERS =>
-            {
-                Reply::Held(holder)
+        // A writer has the key, or another program's value is there. Only a claim learns its TTL.
+        if !is_shared && let Some(holder) = holder {
+            let is_claim = matches!(action, ReaderAction::Claim { .. });
+            return Reply::Held(if is_claim {
+                holder
+            } else {
+                Holder { remaining: None, ..holder }
+            });
+        }
+
+        match action {
+            // A member may repeat its claim, whatever has changed since.
+            ReaderAction::Claim { ttl, .. } | ReaderAction::Extend { ttl } if is_member => {
+                self.join(key, owner, *ttl, now)
             }
-            (_, Some(holder)) if members.is_none() => {
-                Reply::Held(Holder { remaining: None, ..holder })
-            }
-            (ReaderAction::Claim { ttl, gate }, _) => {
-                let is_writer = |holder: &Holder| {
-                    matches!(
-                        holder.value,
-                        HolderValue::Owner(owner) if OwnerKind::of(owner) == OwnerKind::Writer
-                    )
-                };
-                match gate.as_ref().and_then(|gate| self.holder(gate, now)).filter(is_writer) {
-                    Some(writer) if !is_member => Reply::Held(writer),
-                    _ => self.join(key, owner, *ttl, now),
+            ReaderAction::Claim { ttl, gate } => {
+                if count >= MAX_READERS
+                    && let Some(readers) = holder
+                {
+                    return Reply::Held(readers);
+                }
+                match gate.as_ref().and_then(|gate| self.writer_at(gate, now)) {
+                    Some(writer) => Reply::Held(writer),
+                    None => self.join(key, owner, *ttl, now),
                 }
             }
-            (ReaderAction::Release { .. }, Some(_)) if count == 0 => {
-                self.entries.remove(key);
+            ReaderAction::Extend { .. } => Reply::Absent,
+            ReaderAction::Release { asks } if is_member => {
+                self.leave_readers(key, owner, *asks, now)
+            }
+            ReaderAction::Release { .. } => {
+                // A set whose readers have all expired would still block writers.
+                if is_shared && count == 0 {
+                    self.entries.remove(key);
+                }
                 Reply::Absent
             }
-            _ if !is_member => Reply::Absent,
-            (ReaderAction::Extend { ttl }, _) => self.join(key, owner, *ttl, now),
-            (ReaderAction::Release { asks }, _) if count == 1 => {
-                self.entries.remove(key);
-                if *asks && self.is_awaited(key, now) { Reply::Awaited } else { Reply::Granted }
-            }
-            (ReaderAction::Release { .. }, _) => {
-                if let Some(members) = self.members(key, now) {
-                    members.remove(&owner);
-                    let latest = members
-                        .values()
-                        .max()
-                        .map_or(0, |deadline| deadline.saturating_sub(millis(now) + 1));
-                    self.set_ttl(key, Duration::from_millis(latest.max(1)), now);
-                }
-                Reply::Granted
-            }
         }
+    }
+
+    /// The writer that has the gate, and so keeps new readers out.
+    fn writer_at(&mut self, gate: &Key, now: Instant) -> Option<Holder> {
+        self.holder(gate, now).filter(|holder| {
+            matches!(
+                holder.value,
+                HolderValue::Owner(owner) if OwnerKind::of(owner) == OwnerKind::Writer
+            )
+        })
+    }
+
+    /// Removes a member. The key lasts as long as its last reader.
+    fn leave_readers(&mut self, key: &Key, owner: Owner, asks: bool, now: Instant) -> Reply {
+        let last_deadline = self.members(key, now).and_then(|members| {
+            members.remove(&owner);
+            members.values().max().copied()
+        });
+
+        let Some(deadline) = last_deadline else {
+            self.entries.remove(key);
+            return if asks && self.is_awaited(key, now) { Reply::Awaited } else { Reply::Granted };
+        };
+        let remaining = deadline.saturating_sub(millis(now) + 1);
+        self.set_ttl(key, Duration::from_millis(remaining.max(1)), now);
+        Reply::Granted
     }
 
     /// The readers of a key that have not expired.

@@ -90,8 +90,9 @@ pub trait Host: NodeStates {
     /// [`Host::start_lease`].
     fn attempts_in_flight(&self, queue: &Key) -> u32;
 
-    /// The fencing options for a lease that starts now.
-    fn fencing(&mut self) -> Options;
+    /// The options of a fenced lease that starts now. Those that do not concern fencing have their
+    /// defaults.
+    fn fenced_lease_options(&mut self) -> Options;
 
     /// Starts a lease, replacing any earlier one at `index`.
     ///

@@ -196,7 +196,8 @@ impl Spec {
             Role::Lock(_) => (queues, self.is_contended(role, host)),
         };
         let is_gate = matches!(role, Role::Gate(_));
-        let fencing = if self.fenced && !is_gate { host.fencing() } else { Options::default() };
-        Options { max_hold: self.max_hold.filter(|_| !is_gate), queues, contended, ..fencing }
+        let base =
+            if self.fenced && !is_gate { host.fenced_lease_options() } else { Options::default() };
+        Options { max_hold: self.max_hold.filter(|_| !is_gate), queues, contended, ..base }
     }
 }

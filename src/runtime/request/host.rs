@@ -356,7 +356,7 @@ impl Host for RequestHost {
         self.epoch.attempts.in_flight(queue)
     }
 
-    fn fencing(&mut self) -> Options {
+    fn fenced_lease_options(&mut self) -> Options {
         let candidate = self.epoch.candidate();
         let retention = self.epoch.config.retention();
         let near = self.epoch.is_near(candidate);

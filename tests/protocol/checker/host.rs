@@ -216,7 +216,7 @@ impl Host for Actor<'_> {
         0
     }
 
-    fn fencing(&mut self) -> Options {
+    fn fenced_lease_options(&mut self) -> Options {
         let candidate = self.scope.candidate(self.client.number, self.now);
         let fence = Fence::Advance { candidate, retention: Retention::new(Retention::LONGEST) };
         Options { fence: Some(fence), near: true, ..Options::default() }

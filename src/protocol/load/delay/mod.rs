@@ -4,8 +4,8 @@
 //! With a threshold of its own, a mechanism would disagree with the others in some range. Timeouts
 //! are no part of this: see [`Timeouts`](crate::protocol::lock::Timeouts).
 //!
-//! A node that is quick most of the time has no telling delay. [`stall`] and [`erratic`] judge it
-//! by its silences.
+//! The latest delay does not reveal a node that is usually quick, but sometimes stops replying.
+//! [`stall`] and [`erratic`] detect such a node by the periods in which it does not reply.
 
 pub mod erratic;
 pub mod stall;
@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use crate::protocol::lock::{Instant, MAX_NODES, NodeId, NodeSet, Quorum};
 
-/// What a delay may add to one and a half times the usual one before the node is slow, congested or
-/// saturated.
+/// A node is slow, congested or saturated if its delay exceeds [`tolerated`] by these margins.
 pub const SLOW_MARGIN: Duration = Duration::from_millis(15);
 const CONGESTED_MARGIN: Duration = Duration::from_millis(100);
 const SATURATED_MARGIN: Duration = Duration::from_millis(400);
@@ -23,16 +22,27 @@ const SATURATED_MARGIN: Duration = Duration::from_millis(400);
 /// A longer delay soon costs attempts and renewals, whatever its cause.
 const HARMFUL_DELAY: Duration = Duration::from_secs(1);
 
-/// A queue changes when the clients hold back. So a delay that stays within an eighth for this
-/// long, and for so many round trips, is distance.
+// A higher delay comes either from a backlog at the node, or from a longer network path, which is
+// called distance. A backlog shrinks when the clients send less, and distance does not. So
+// `ShortestDelay` accepts a higher delay as the new usual one if it is steady, or if it lasts.
+
+/// A delay is steady if it varies by at most an eighth for this long,
 const STEADY_FOR: Duration = Duration::from_secs(3);
+/// and for at least this many round trips.
 const STEADY_ROUND_TRIPS: u32 = 5;
+/// The highest steady delay that counts as distance.
 const MAX_STEADY_DISTANCE: Duration = Duration::from_millis(1_500);
 
-/// So is the part of any delay that never lets up for this long. Its bound is lower, or lasting
-/// congestion would become the norm step by step.
+/// A delay lasts if no reply is quicker for this long, however much the delay varies.
 const LASTING_FOR: Duration = Duration::from_secs(10);
+/// The highest lasting delay that counts as distance. It is lower than that of a steady delay, or
+/// lasting congestion would become the usual delay, step by step.
 const MAX_LASTING_DISTANCE: Duration = Duration::from_millis(400);
+
+/// The usual delay, plus half of it for jitter.
+fn tolerated(usual: Duration) -> Duration {
+    usual + usual / 2
+}
 
 /// How long a node or a quorum takes to reply, to calls of any kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,7 +66,7 @@ pub enum Load {
 
 impl Load {
     fn of(delay: Duration, usual: Duration) -> Self {
-        match delay.saturating_sub(usual + usual / 2) {
+        match delay.saturating_sub(tolerated(usual)) {
             excess if excess > SATURATED_MARGIN => Self::Saturated,
             excess if excess > CONGESTED_MARGIN => Self::Congested,
             excess if excess > SLOW_MARGIN => Self::Slow,
@@ -67,7 +77,7 @@ impl Load {
 
 /// The longest delay that is not [`Load::Slow`] beside this usual one.
 pub fn slow_after(usual: Duration) -> Duration {
-    usual + usual / 2 + SLOW_MARGIN
+    tolerated(usual) + SLOW_MARGIN
 }
 
 impl Delay {
@@ -101,7 +111,7 @@ impl Delay {
 
     /// The share of the present calls that would be in flight at the onset of congestion.
     pub fn share_that_fits(self) -> f64 {
-        (self.shortest + self.shortest / 2 + CONGESTED_MARGIN).div_duration_f64(self.latest)
+        (tolerated(self.shortest) + CONGESTED_MARGIN).div_duration_f64(self.latest)
     }
 
     /// The share of the calls in flight that wait at the node, and are not on their way.

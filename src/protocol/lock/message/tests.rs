@@ -14,7 +14,7 @@ fn a_key_equals_strings_and_slices_with_the_same_bytes() {
     assert_eq!((key.as_ref(), &*key), (&b"k:1"[..], &b"k:1"[..]));
 }
 
-/// Design section 3: the owner on the wire is 32 upper-case hex digits, and only that form is
+/// The owner on the wire is 32 upper-case hex digits, and only that form is
 /// parsed as an owner.
 #[test]
 fn an_owner_round_trips_as_upper_case_hex() {

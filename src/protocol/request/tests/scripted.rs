@@ -179,7 +179,7 @@ impl Host for Client {
         self.attempts_in_flight
     }
 
-    fn fencing(&mut self) -> Options {
+    fn fenced_lease_options(&mut self) -> Options {
         Options { near: true, ..Options::default() }
     }
 

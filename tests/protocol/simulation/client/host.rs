@@ -353,7 +353,7 @@ impl Host for Actor<'_> {
         }
     }
 
-    fn fencing(&mut self) -> Options {
+    fn fenced_lease_options(&mut self) -> Options {
         let options = self.world.draw_fence(self.client);
         self.world.tasks[self.task].acquiring.expected = options.expected;
         options
