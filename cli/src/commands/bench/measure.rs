@@ -10,7 +10,7 @@ use indicatif::ProgressBar;
 use redquorum::{LockGuard, Redlock};
 
 use super::monitor::{Cause, Monitor};
-use super::sample::{GRANTED, INTERRUPTED, Sample, failure_kind, is_complete, votes};
+use super::sample::{Ending, Sample, is_complete, votes};
 use super::series::Series;
 
 /// After a lock is acquired, how long to wait for the slower nodes' replies so that they are
@@ -134,9 +134,9 @@ pub async fn uncontended(
         let key = format!("{key}:{number}");
         let at = began.elapsed();
         match monitor.until_stopped(redlock.try_acquire(&key)).await {
-            None => measured.samples.push(Sample::new(at, began.elapsed(), INTERRUPTED)),
+            None => measured.samples.push(Sample::new(at, began.elapsed(), Ending::Interrupted)),
             Some(Ok(guard)) => {
-                let sample = Sample::new(at, began.elapsed(), GRANTED);
+                let sample = Sample::new(at, began.elapsed(), Ending::Granted);
                 monitor.record_grant();
                 measured.quorum.add(at, sample.latency());
                 open.push_back(OpenLock {
@@ -147,7 +147,7 @@ pub async fn uncontended(
             }
             Some(Err(error)) => {
                 measured.failed += 1;
-                measured.samples.push(Sample::new(at, began.elapsed(), failure_kind(&error)));
+                measured.samples.push(Sample::new(at, began.elapsed(), Ending::of(&error)));
                 measured.last_error = Some(error.to_string());
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }

@@ -148,7 +148,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         };
         write(page, &|| html::load_page(&load))?;
         write(samples, &|| {
-            sample::csv(load.nodes.len(), parts(), load.interrupted.then_some(sample::INTERRUPTED))
+            sample::csv(
+                load.nodes.len(),
+                parts(),
+                load.interrupted.then_some(sample::Ending::Interrupted.name()),
+            )
         })?;
         if output.json { output.value(&load.value()) } else { load.show(output) }?;
     }

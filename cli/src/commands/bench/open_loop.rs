@@ -8,7 +8,7 @@ use redquorum::Redlock;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::sample::{GRANTED, INTERRUPTED, NOT_STARTED, Sample, failure_kind, is_complete, votes};
+use super::sample::{Ending, Sample, is_complete, votes};
 use super::series::Series;
 use crate::config::duration::Wait;
 
@@ -162,7 +162,7 @@ impl Shared {
                 let rest =
                     (number..self.schedule.requests()).map(|number| self.schedule.due(number));
                 for scheduled in rest.take_while(|due| *due < now) {
-                    self.record(Sample { scheduled, ..Sample::new(now, now, INTERRUPTED) });
+                    self.record(Sample { scheduled, ..Sample::new(now, now, Ending::Interrupted) });
                 }
                 break;
             }
@@ -171,9 +171,8 @@ impl Shared {
             lag.add(due, now.saturating_sub(due.max(unblocked)));
             match permit {
                 Some(permit) => drop(runtime.spawn(self.clone().request(number, permit))),
-                None => {
-                    self.record(Sample { scheduled: due, ..Sample::new(now, now, NOT_STARTED) })
-                }
+                None => self
+                    .record(Sample { scheduled: due, ..Sample::new(now, now, Ending::NotStarted) }),
             }
         }
 
@@ -188,11 +187,11 @@ impl Shared {
         let mut stop = self.stop.subscribe();
         let acquired = tokio::select! {
             biased;
-            acquired = self.schedule.wait.of(request, self.began + scheduled) => acquired.map_err(|error| failure_kind(&error)),
-            () = async { drop(stop.wait_for(|stop| *stop).await) } => Err(INTERRUPTED),
+            acquired = self.schedule.wait.of(request, self.began + scheduled) => acquired.map_err(|error| Ending::of(&error)),
+            () = async { drop(stop.wait_for(|stop| *stop).await) } => Err(Ending::Interrupted),
         };
 
-        let outcome = acquired.as_ref().map_or_else(|kind| *kind, |_| GRANTED);
+        let outcome = acquired.as_ref().map_or_else(|kind| *kind, |_| Ending::Granted);
         let mut sample =
             Sample { scheduled, ..Sample::new(started, self.began.elapsed(), outcome) };
 

@@ -7,7 +7,7 @@ use redquorum::NodeStatus;
 use super::UNCONFIRMED_RELEASES;
 use super::measure::{Contended, Uncontended};
 use super::monitor::Cause;
-use super::sample::{GRANTED, INTERRUPTED, Sample, csv};
+use super::sample::{Ending, Sample, csv};
 use super::what_if::WhatIf;
 use crate::exit::Failure;
 use crate::output::format::{count, escape_controls, time};
@@ -67,7 +67,7 @@ impl Partial {
     /// The reason in JSON and CSV.
     pub fn reason(&self) -> &'static str {
         match self.cause {
-            Cause::Signal => INTERRUPTED,
+            Cause::Signal => Ending::Interrupted.name(),
             Cause::Failure(_) => "failed",
         }
     }
@@ -118,7 +118,7 @@ impl Measured {
     pub fn csv(&self) -> String {
         let waits = self.contended.wait.points.iter();
         let contended: Vec<_> =
-            waits.map(|(held, wait)| Sample::new(*held - *wait, *held, GRANTED)).collect();
+            waits.map(|(held, wait)| Sample::new(*held - *wait, *held, Ending::Granted)).collect();
         let slowed = self.slowed.as_ref().map_or(&[][..], |slowed| &slowed.samples);
         let parts = [
             (Part::OneClient, &self.uncontended.samples[..]),

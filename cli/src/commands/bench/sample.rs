@@ -5,12 +5,47 @@ use std::time::Duration;
 
 use redquorum::{AcquireError, Outcome, Report};
 
-/// The outcome of a request that got its lock.
-pub const GRANTED: &str = "granted";
-/// The outcome of a request that the in-flight limit held back until the schedule had ended.
-pub const NOT_STARTED: &str = "not_started";
-/// The outcome of a request that was pending when the run ended early.
-pub const INTERRUPTED: &str = "interrupted";
+/// How a request has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Granted,
+    /// The in-flight limit held it back until the schedule had ended.
+    NotStarted,
+    /// It was pending when the run ended early.
+    Interrupted,
+    Contended,
+    NoQuorum,
+    TooYoung,
+    TooLate,
+    OtherFailure,
+}
+
+impl Ending {
+    pub fn of(error: &AcquireError) -> Self {
+        match error {
+            AcquireError::TimedOut { last, .. } => Self::of(last),
+            AcquireError::Held { .. } => Self::Contended,
+            AcquireError::NoQuorum { .. } => Self::NoQuorum,
+            AcquireError::NodesTooYoung { .. } => Self::TooYoung,
+            AcquireError::TooSlow { .. } => Self::TooLate,
+            _ => Self::OtherFailure,
+        }
+    }
+
+    /// The name in reports. Failures are named as in the library's metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Granted => "granted",
+            Self::NotStarted => "not_started",
+            Self::Interrupted => "interrupted",
+            Self::Contended => "contended",
+            Self::NoQuorum => "no_quorum",
+            Self::TooYoung => "too_young",
+            Self::TooLate => "too_late",
+            Self::OtherFailure => "other",
+        }
+    }
+}
 
 /// One acquire. Times count from the start of its phase.
 #[derive(Clone, Debug)]
@@ -18,8 +53,7 @@ pub struct Sample {
     pub scheduled: Duration,
     pub started: Duration,
     pub ended: Duration,
-    /// [`GRANTED`], or the kind of failure.
-    pub outcome: &'static str,
+    pub outcome: Ending,
     /// For each node, the time from the start of the successful round to its grant. Empty if that
     /// was not measured.
     pub votes: Box<[Option<Duration>]>,
@@ -27,7 +61,7 @@ pub struct Sample {
 
 impl Sample {
     /// A request that started on schedule.
-    pub fn new(started: Duration, ended: Duration, outcome: &'static str) -> Self {
+    pub fn new(started: Duration, ended: Duration, outcome: Ending) -> Self {
         Self { scheduled: started, started, ended, outcome, votes: Box::default() }
     }
 
@@ -52,18 +86,6 @@ pub fn is_complete(report: &Report) -> bool {
     report.nodes().iter().all(|node| node.outcome != Outcome::Pending)
 }
 
-/// The kind of a failure, named as in the library's metrics.
-pub fn failure_kind(error: &AcquireError) -> &'static str {
-    match error {
-        AcquireError::TimedOut { last, .. } => failure_kind(last),
-        AcquireError::Held { .. } => "contended",
-        AcquireError::NoQuorum { .. } => "no_quorum",
-        AcquireError::NodesTooYoung { .. } => "too_young",
-        AcquireError::TooSlow { .. } => "too_late",
-        _ => "other",
-    }
-}
-
 /// Formats a header and one row per sample of each named phase. Times are in milliseconds.
 ///
 /// `partial` is the reason why the run has ended early. It gets a column, since CSV has no
@@ -84,7 +106,8 @@ pub fn csv<'a>(
         for sample in samples {
             let [scheduled, started, latency] =
                 [sample.scheduled, sample.started, sample.latency()].map(millis);
-            let _ = write!(text, "\n{part},{scheduled},{started},{latency},{}", sample.outcome);
+            let _ =
+                write!(text, "\n{part},{scheduled},{started},{latency},{}", sample.outcome.name());
             for node in 0..nodes {
                 let _ = write!(
                     text,

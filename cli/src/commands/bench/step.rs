@@ -6,7 +6,7 @@ use std::time::Duration;
 use redquorum::NodeStatus;
 
 use super::open_loop::Run;
-use super::sample::{GRANTED, INTERRUPTED, Sample};
+use super::sample::{Ending, Sample};
 use super::series::{PERCENTILES, Series, format_percentile};
 use super::what_if::WhatIf;
 use crate::output::format::{millis, time};
@@ -42,11 +42,11 @@ impl Step {
         let mut failed = Series::new("failed");
         let mut failures = BTreeMap::new();
         for sample in &run.samples {
-            if sample.outcome == GRANTED {
+            if sample.outcome == Ending::Granted {
                 latency.add(sample.scheduled, sample.latency());
             } else {
                 failed.add(sample.scheduled, sample.latency());
-                *failures.entry(sample.outcome).or_default() += 1;
+                *failures.entry(sample.outcome.name()).or_default() += 1;
             }
         }
 
@@ -63,7 +63,7 @@ impl Step {
             latency.len() as f64 / planned.max(last.saturating_sub(latency.min())).as_secs_f64();
 
         // An interrupted request counts with its wait so far, but not toward the achieved rate.
-        for sample in run.samples.iter().filter(|sample| sample.outcome == INTERRUPTED) {
+        for sample in run.samples.iter().filter(|sample| sample.outcome == Ending::Interrupted) {
             latency.add(sample.scheduled, sample.latency());
         }
         latency.points.sort_by_key(|(at, _)| *at);
@@ -92,7 +92,8 @@ impl Step {
     /// This rate's table row, with the columns of [`Self::head`].
     pub fn row(&self) -> Vec<String> {
         let latencies = PERCENTILES.iter().map(|(_, percentile)| *percentile).chain([100.0]);
-        let failed = self.failed.len() as u64 - self.failures.get(INTERRUPTED).unwrap_or(&0);
+        let failed =
+            self.failed.len() as u64 - self.failures.get(Ending::Interrupted.name()).unwrap_or(&0);
         let verdict = if self.run.interrupted.is_some() {
             "-"
         } else if self.is_sustained() {
@@ -115,7 +116,7 @@ impl Step {
         let notes = [
             interrupted.map(|at| format!("interrupted after {}", time(at))),
             (!kinds.is_empty()).then(|| format!("not granted: {}", kinds.join(", "))),
-            self.failures.contains_key(INTERRUPTED).then(|| {
+            self.failures.contains_key(Ending::Interrupted.name()).then(|| {
                 "interrupted requests count with their wait so far, so the latencies are lower \
                  bounds"
                     .to_owned()
@@ -140,7 +141,7 @@ impl Step {
     pub fn value(&self) -> json::Rate {
         let interval = |samples: &[Sample]| {
             let mut granted = Series::new("");
-            for sample in samples.iter().filter(|sample| sample.outcome == GRANTED) {
+            for sample in samples.iter().filter(|sample| sample.outcome == Ending::Granted) {
                 granted.add(sample.scheduled, sample.latency());
             }
             let figure =
@@ -186,7 +187,7 @@ mod tests {
 
     /// Simulates one second at 100 requests per second. `request` returns the latency, start lag
     /// and outcome of each.
-    fn step(request: impl Fn(u64) -> (u64, u64, &'static str)) -> Step {
+    fn step(request: impl Fn(u64) -> (u64, u64, Ending)) -> Step {
         let schedule =
             Schedule { rate: 100, duration: ms(1_000), max_in_flight: 1_000, wait: Wait::No };
         let mut samples = Vec::new();
@@ -208,24 +209,30 @@ mod tests {
 
     #[test]
     fn a_rate_counts_as_sustained_only_without_growing_latency_or_failures() {
-        let distant = step(|_| (300, 0, GRANTED));
+        let distant = step(|_| (300, 0, Ending::Granted));
         assert!(distant.is_sustained() && distant.achieved == 100.0 && distant.notes().is_empty());
 
-        let backlog = step(|number| (10 * number, 0, GRANTED));
+        let backlog = step(|number| (10 * number, 0, Ending::Granted));
         assert!(
             !backlog.is_sustained() && (50.0..51.0).contains(&backlog.achieved),
             "{}",
             backlog.achieved
         );
 
-        let failing = step(|number| (1, 0, if number == 7 { "no_quorum" } else { GRANTED }));
+        let failing =
+            step(|number| (1, 0, if number == 7 { Ending::NoQuorum } else { Ending::Granted }));
         assert!(!failing.is_sustained());
         assert_eq!(failing.notes(), ["100/s: not granted: 1 no_quorum"]);
     }
 
     #[test]
     fn delayed_request_starts_count_as_client_side_latency() {
-        let late = step(|number| if number < 5 { (51, 50, GRANTED) } else { (1, 0, GRANTED) });
+        let late =
+            step(
+                |number| {
+                    if number < 5 { (51, 50, Ending::Granted) } else { (1, 0, Ending::Granted) }
+                },
+            );
         assert!(late.is_client_behind() && late.latency.percentile(99.0) == ms(51));
     }
 }

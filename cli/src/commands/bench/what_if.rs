@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redquorum::NodeStatus;
 
-use super::sample::{GRANTED, INTERRUPTED, Sample};
+use super::sample::{Ending, Sample};
 use super::series::{Series, format_percentile};
 use crate::client::nodes::lists;
 use crate::output::format::{millis, time};
@@ -100,14 +100,14 @@ impl WhatIf {
             deciding[node] += 1;
         }
 
-        let granted = samples.iter().filter(|sample| sample.outcome == GRANTED);
+        let granted = samples.iter().filter(|sample| sample.outcome == Ending::Granted);
         let measured = granted.map(|sample| sample.ended.saturating_sub(sample.started));
         let slowest =
             measured.chain(without_each.iter().map(|scenario| scenario.quorum.max())).max();
-        let others = || samples.iter().filter(|sample| sample.outcome != GRANTED);
+        let others = || samples.iter().filter(|sample| sample.outcome != Ending::Granted);
         let covers_others = |ttl: &Duration| {
             others().all(|sample| {
-                sample.outcome == INTERRUPTED && shortest_ttl(sample.latency()) <= *ttl
+                sample.outcome == Ending::Interrupted && shortest_ttl(sample.latency()) <= *ttl
             })
         };
 
@@ -291,7 +291,7 @@ mod tests {
     fn what_if(lists: &[Vec<usize>], rounds: &[&[u64]]) -> WhatIf {
         let sample = |times: &&[u64]| Sample {
             votes: times.iter().map(|time| (*time > 0).then_some(ms(*time))).collect(),
-            ..Sample::new(ms(0), ms(1), GRANTED)
+            ..Sample::new(ms(0), ms(1), Ending::Granted)
         };
         WhatIf::of_lists(rounds[0].len(), lists, &rounds.iter().map(sample).collect::<Vec<_>>())
             .expect("rounds")
@@ -339,11 +339,12 @@ mod tests {
 
     #[test]
     fn no_ttl_is_suggested_after_a_failed_request() {
-        let granted = Sample { votes: [Some(ms(1))].into(), ..Sample::new(ms(0), ms(1), GRANTED) };
+        let granted =
+            Sample { votes: [Some(ms(1))].into(), ..Sample::new(ms(0), ms(1), Ending::Granted) };
         let ttl = |other| {
             WhatIf::of_lists(1, &[vec![0]], &[granted.clone(), Sample::new(ms(0), ms(9), other)])?
                 .ttl
         };
-        assert_eq!((ttl(INTERRUPTED), ttl("no_quorum")), (Some(MIN_TTL), None));
+        assert_eq!((ttl(Ending::Interrupted), ttl(Ending::NoQuorum)), (Some(MIN_TTL), None));
     }
 }
