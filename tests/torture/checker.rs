@@ -188,18 +188,46 @@ fn saw_failover(holds: &[&Request], waiter: &Request, node: &str) -> bool {
         .any(|other| other.asked < granted(waiter) && other.queued.iter().any(|(_, at)| at != node))
 }
 
+/// The confirmation of the place in which each request waited last: its time and its node.
+///
+/// Places belong to a client. A task that gets its turn cedes it to a task of the same client that
+/// has asked earlier, and then waits in that task's place, which is a later one.
+fn places<'a>(holds: &[&'a Request]) -> Vec<Option<&'a (Nanos, String)>> {
+    let mut places: Vec<_> = holds.iter().map(|request| request.queued.first()).collect();
+    for (index, waiter) in holds.iter().enumerate() {
+        let meanwhile = (0..index).rev().take_while(|other| granted(holds[*other]) > waiter.asked);
+        let sibling = meanwhile.filter(|other| holds[*other].process == waiter.process);
+        for served in sibling.filter(|other| holds[*other].asked < waiter.asked) {
+            let Some((own, _)) = places[index] else { break };
+            if *own > granted(holds[served]) {
+                continue;
+            }
+            places[index] = match places[served] {
+                Some(place) if place.0 > *own => Some(place),
+                Some(_) => continue,
+                // That place was confirmed only after it had changed hands.
+                None => waiter.queued.iter().find(|(at, _)| *at > granted(holds[served])),
+            };
+        }
+    }
+    places
+}
+
 /// Waiters in the queue of one node are served in the order of their arrival, unless the node or a
 /// waiter hangs.
 ///
 /// The start of a request says little about its arrival: a slow node delays it, or sends it to
-/// another queue. So one waiter precedes another only if it was confirmed before the other began.
+/// another queue. So one waiter precedes another only if its place was confirmed before the other
+/// began.
 fn order(holds: &[&Request], faults: &[Fault], findings: &mut Findings) {
     let gaps = holds.windows(2).map(|pair| (granted(pair[0]), granted(pair[1])));
     let stalls = gaps.filter(|(from, to)| to - from >= STALL);
     let disturbed: Vec<_> =
         faults.iter().map(|fault| (fault.from, fault.to + CALM)).chain(stalls).collect();
+    let places = places(holds);
+
     for (index, second) in holds.iter().enumerate() {
-        let Some(&(since, ref node)) = second.queued.first() else { continue };
+        let Some(&(since, ref node)) = places[index] else { continue };
         if saw_failover(holds, second, node) {
             continue;
         }
@@ -469,6 +497,28 @@ mod tests {
         assert_eq!(overtakings(&[], &[(11, "n1")]), 0, "a newcomer");
         assert_eq!(overtakings(&[(21, "n2")], &[(11, "n1")]), 0, "two queues");
         assert_eq!(overtakings(&[(21, "n1")], &[(11, "n1"), (45, "n2")]), 0, "a failover");
+    }
+
+    /// The first task's entry is delayed, so the second gets the client's older place.
+    #[test]
+    fn a_ceded_turn_is_no_overtaking_but_the_later_place_still_counts() {
+        let request = |process, asked, queued: &[Nanos], granted| Request {
+            process,
+            queued: queued.iter().map(|at| (*at, "n1".to_owned())).collect(),
+            ..held(asked, granted, granted + 1, 0)
+        };
+        let overtakings = |first_queued: &[Nanos], second_queued: &[Nanos], rival_asked| {
+            let first = request(1, 10, first_queued, 50);
+            let second = request(1, 11, second_queued, 90);
+            let rival = request(2, rival_asked, &[rival_asked + 1], 80);
+            found(&[first, second, rival]).overtakings.len()
+        };
+
+        assert_eq!(overtakings(&[30], &[12], 20), 0, "the rival is between the two places");
+        assert_eq!(overtakings(&[30], &[12], 40), 1, "the rival is behind both places");
+        assert_eq!(overtakings(&[12], &[13], 20), 1, "nothing was ceded");
+        assert_eq!(overtakings(&[], &[12, 60], 20), 0, "the later place is confirmed afterwards");
+        assert_eq!(overtakings(&[], &[12, 60], 70), 1, "the rival is behind that place too");
     }
 
     #[test]
