@@ -439,7 +439,7 @@ pub fn silent_before_release(now: Instant, valid_until: Option<Instant>) -> Find
     })
 }
 
-/// Section 4: an acquire sends no more requests after a quorum has reported exhausted fencing
+/// An acquire sends no more requests after a quorum has reported exhausted fencing
 /// counters. Without waiting, it makes only one attempt, with its immediate retries and a few after
 /// a split vote.
 pub fn asks_no_more(acquiring: &Acquiring, index: usize) -> Finding {
@@ -452,13 +452,13 @@ pub fn asks_no_more(acquiring: &Acquiring, index: usize) -> Finding {
     require(acquiring.waits || fresh <= 1 + extra, || "asks again, and was not to wait".into())
 }
 
-/// Section 4: if a quorum refused an acquire because another owner holds the key, the acquire waits
+/// If a quorum refused an acquire because another owner holds the key, the acquire waits
 /// in the queue next, provided that it may wait and no queue has refused it.
 pub fn contention_queues(acquiring: &Acquiring) -> Finding {
     require(!acquiring.must_queue, || "asks again beside the queue".into())
 }
 
-/// Section 4: when all faults are over, every task gets its lock.
+/// When all faults are over, every task gets its lock.
 pub fn progress(world: &World) -> Finding {
     let waiting = world.tasks.iter().filter(|task| !task.is_done()).count();
     require(waiting == 0, || format!("{waiting} tasks still wait"))

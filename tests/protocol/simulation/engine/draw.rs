@@ -56,6 +56,18 @@ impl Draw {
         self.between(from, (2 * from).min(most.max(from)))
     }
 
+    /// One of `choices`, whose probabilities must add up to a thousand.
+    pub fn weighted<T: Copy>(&mut self, choices: &[(T, PerMille)]) -> T {
+        let mut number = self.below(1_000);
+        for (choice, PerMille(share)) in choices {
+            if number < *share {
+                return *choice;
+            }
+            number -= share;
+        }
+        panic!("the probabilities add up to less than a thousand")
+    }
+
     /// One of `choices`, which must not be empty.
     pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len() as u64) as usize]

@@ -33,6 +33,12 @@ use crate::simulation::nodes::steps;
 use crate::simulation::workload::jobs::{PERIODS, PeriodWitness};
 use crate::simulation::workload::task::Task;
 
+/// Indices into the world's `tasks`, `drivers`, `owners` and `clients`.
+pub type TaskId = usize;
+pub type DriverId = usize;
+pub type OwnerIndex = usize;
+pub type ClientIndex = usize;
+
 /// An event at a moment.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
@@ -108,7 +114,7 @@ pub enum Event {
     RequestTimer(usize),
     /// A request in the backlog has been admitted.
     Admitted {
-        client: usize,
+        client: ClientIndex,
         ticket: Ticket,
     },
     AdmissionTimer(usize),
@@ -116,9 +122,9 @@ pub enum Event {
     /// A client stops waiting for the replies to a broadcast.
     BroadcastEnds(usize),
     /// A holder is told that its lock is about to end.
-    LossAlarm(usize),
+    LossAlarm(DriverId),
     Task {
-        task: usize,
+        task: TaskId,
         alarm: u32,
     },
 }
@@ -204,9 +210,9 @@ pub struct World {
     /// When a waiter last left a node that had given it no position, for each client, key and node.
     pub failed_entries: BTreeMap<(usize, usize, usize), Instant>,
     /// Leases whose holder may act, or believes that it may.
-    pub holders: Vec<usize>,
+    pub holders: Vec<DriverId>,
     /// Leases that were lost before their deadline.
-    pub lost_early: Vec<usize>,
+    pub lost_early: Vec<DriverId>,
     pub owners: Vec<OwnerWitness>,
     pub broadcasts: Vec<Broadcast>,
     /// By key: the owner that acquired it last, the periods of its job, and the features that have
