@@ -1,43 +1,8 @@
-//! Checks that the public types are thread-safe, and that errors are small.
+//! Checks the auto traits of the public futures. `make compat` checks those of the named types.
 
-use std::error::Error;
-use std::fmt::{Debug, Display};
 use std::time::Duration;
 
 use redquorum::*;
-
-#[test]
-fn public_types_are_send_and_sync() {
-    fn check<T: Send + Sync + Unpin + Debug + 'static>() {}
-    check::<Redlock>();
-    check::<RedlockBuilder>();
-    check::<NodeAddress>();
-    check::<LockRequest>();
-    check::<ResumeRequest>();
-    check::<LockGuard>();
-    check::<LockParts>();
-    check::<FencingToken>();
-    check::<Report>();
-    check::<NodeReport>();
-    check::<Outcome>();
-    check::<Inspection>();
-    check::<NodeInspection>();
-    check::<NodeState>();
-    check::<NodeStatus>();
-    check::<Health>();
-    check::<NodeVote>();
-    check::<NodeList>();
-    check::<Role>();
-    check::<Persistence>();
-    check::<Lost>();
-    check::<testing::MemoryCluster>();
-    check::<testing::MemoryNode>();
-    check::<testing::ManualClock>();
-    check::<blocking::Redlock>();
-    check::<blocking::LockRequest>();
-    check::<blocking::ResumeRequest>();
-    check::<blocking::LockGuard>();
-}
 
 /// Every future can be spawned. The signatures promise it, so that it stays true.
 #[test]
@@ -127,27 +92,4 @@ fn futures_keep_their_released_auto_traits() {
         send(any::<OnceRequest>().run(async |_| Ok::<_, redquorum::Error>(())));
         send(any::<OnceRequest>().run_reporting(async |_| Ok::<_, redquorum::Error>(())));
     };
-}
-
-/// Every error can go through channels, boxes and threads, can be stored, and is small enough to be
-/// returned by value.
-#[test]
-fn errors_are_thread_safe_and_small() {
-    fn check<T: Error + Send + Sync + Unpin + Clone + Display + 'static>() -> usize {
-        size_of::<T>()
-    }
-    let sizes = [
-        ("BuildError", check::<BuildError>()),
-        ("ChangeError", check::<ChangeError>()),
-        ("InvalidRequest", check::<InvalidRequest>()),
-        ("AcquireError", check::<AcquireError>()),
-        ("ExtendError", check::<ExtendError>()),
-        ("ReleaseError", check::<ReleaseError>()),
-        ("Lost", check::<Lost>()),
-        ("ResumeError", check::<ResumeError>()),
-        ("WithLockError", check::<WithLockError>()),
-    ];
-    for (name, size) in sizes {
-        assert!(size <= 128, "{name}: {size} bytes");
-    }
 }

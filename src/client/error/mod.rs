@@ -170,19 +170,26 @@ mod tests {
         assert_eq!(printed(&BuildError::from(invalid.clone())), invalid.to_string());
     }
 
-    /// Errors go through channels, boxes and threads.
+    /// Errors go through channels, boxes and threads, and Clippy lets users return them by value.
     #[test]
     fn errors_are_send_sync_and_small() {
-        fn check<T: std::error::Error + Send + Sync + Clone + 'static>() {}
+        fn check<T: std::error::Error + Send + Sync + Unpin + Clone + 'static>() -> usize {
+            size_of::<T>()
+        }
+
         check::<Error>();
-        check::<BuildError>();
-        check::<ChangeError>();
-        check::<AcquireError>();
-        check::<ExtendError>();
-        check::<ReleaseError>();
-        check::<ResumeError>();
-        check::<WithLockError>();
-        check::<InvalidRequest>();
-        assert!(size_of::<AcquireError>() < 128, "{}", size_of::<AcquireError>());
+        assert!(check::<AcquireError>() < 128, "{}", size_of::<AcquireError>());
+        let sizes = [
+            check::<BuildError>(),
+            check::<ChangeError>(),
+            check::<ExtendError>(),
+            check::<InvalidRequest>(),
+            check::<crate::Lost>(),
+            check::<QueryError>(),
+            check::<ReleaseError>(),
+            check::<ResumeError>(),
+            check::<WithLockError>(),
+        ];
+        assert!(sizes.iter().all(|size| *size <= 128), "{sizes:?}");
     }
 }
