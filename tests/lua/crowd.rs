@@ -1,7 +1,6 @@
-//! What a crowd in the queue costs a real server: entries of dead clients, and looks of clients
-//! that left.
+//! What a crowd in the queue costs a real server: entries of dead clients, and poll times of
+//! clients that left.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,8 +13,8 @@ use redquorum::testing::{script_command, script_reply};
 
 use crate::history::{channel, client, helper, keys, owner};
 
-/// The life of votes and claims here.
-fn life() -> Ttl {
+/// The TTL of reservations and claims here.
+fn ttl() -> Ttl {
     Ttl::unchecked(Duration::from_secs(30))
 }
 
@@ -34,11 +33,11 @@ fn command(operation: &Operation) -> redis::Cmd {
 }
 
 fn ask(connection: &mut Connection, operation: &Operation) -> Reply {
-    let answer: Value = command(operation).query(connection).expect("an answer");
-    script_reply(operation, answer)
+    let reply: Value = command(operation).query(connection).expect("a reply");
+    script_reply(operation, reply)
 }
 
-fn look(key: &Key, owner: Owner, client: ClientId) -> Operation {
+fn poll(key: &Key, owner: Owner, client: ClientId) -> Operation {
     let (polls, rename_from, score) = (false, None, None);
     Operation::Queue {
         key: key.clone(),
@@ -48,12 +47,12 @@ fn look(key: &Key, owner: Owner, client: ClientId) -> Operation {
         rename_from,
         yields: false,
         score,
-        hand_over: life(),
+        hand_over: ttl(),
     }
 }
 
 fn leave(key: &Key, owner: Owner, client: ClientId) -> Operation {
-    Operation::HandOver { key: key.clone(), owner, client, hand_over: life() }
+    Operation::HandOver { key: key.clone(), owner, client, hand_over: ttl() }
 }
 
 fn numbered(number: u64) -> (Owner, ClientId) {
@@ -67,42 +66,29 @@ fn numbered(number: u64) -> (Owner, ClientId) {
 enum Crowd {
     /// The clients are silent.
     Silent,
-    /// The clients looked just now, but their connections are gone.
+    /// The clients polled just now, but their connections are gone.
     Deaf,
 }
 
 /// Puts this number of dead entries into the queue, each of another client.
 fn add_crowd(connection: &mut Connection, key: &Key, crowd: Crowd, size: u64) {
     let now = std::time::UNIX_EPOCH.elapsed().expect("a year after 1970").as_millis() as u64;
-    let looked = if crowd == Crowd::Silent { now - 10_000 } else { now };
+    let polled_at = if crowd == Crowd::Silent { now - 10_000 } else { now };
     for first in (0..size).step_by(1_000) {
-        let (mut entries, mut looks) = (redis::cmd("ZADD"), redis::cmd("HSET"));
+        let (mut entries, mut polls) = (redis::cmd("ZADD"), redis::cmd("HSET"));
         entries.arg(helper(key, "line"));
-        looks.arg(helper(key, "lives"));
+        polls.arg(helper(key, "lives"));
         for number in first..(first + 1_000).min(size) {
             let (owner, client) = numbered(number);
             entries.arg(1_000 + number).arg([owner.to_hex(), client.to_hex()].concat());
-            looks.arg(&client.to_hex()[..]).arg(format!("w{looked}1"));
+            polls.arg(&client.to_hex()[..]).arg(format!("w{polled_at}1"));
         }
         let mut both = Pipeline::new();
-        both.add_command(entries).add_command(looks).exec(connection).expect("a crowd");
+        both.add_command(entries).add_command(polls).exec(connection).expect("a crowd");
     }
 }
 
-/// The longest answer to a `PING` until the flag is set.
-fn longest_ping(server: &Server, over: &AtomicBool) -> Duration {
-    let mut connection = connect(server);
-    let mut longest = Duration::ZERO;
-    while !over.load(Ordering::SeqCst) {
-        let asked = Instant::now();
-        redis::cmd("PING").exec(&mut connection).expect("an answer");
-        longest = longest.max(asked.elapsed());
-        thread::sleep(Duration::from_millis(1));
-    }
-    longest
-}
-
-/// The cost of a crowd: how long scripts took, and the longest answer to a `PING` at the same time.
+/// The cost of a crowd: how long scripts took, and the longest reply to a `PING` at the same time.
 #[derive(Debug)]
 struct Figures {
     middle: Duration,
@@ -110,22 +96,22 @@ struct Figures {
     ping: Duration,
 }
 
-/// Puts a waiter behind a dead crowd. Each of its looks passes over a bounded part of the crowd,
+/// Puts a waiter behind a dead crowd. Each of its polls passes over a bounded part of the crowd,
 /// until it has its turn.
 fn pass_over(crowd: Crowd, size: u64) -> Figures {
     let server = Server::start();
     let mut connection = connect(&server);
-    let (mut ears, [key, _]) = (connect(&server), keys());
-    let mut ears = ears.as_pubsub();
+    let (mut subscriber, [key, _]) = (connect(&server), keys());
+    let mut subscriber = subscriber.as_pubsub();
     let (holder, holders_client) = (owner(0), client(1));
     let (waiter, waiters_client) = (owner(1), client(2));
     for client in [holders_client, waiters_client] {
-        ears.subscribe(channel(client)).expect("a channel");
+        subscriber.subscribe(channel(client)).expect("a channel");
     }
-    let claim = Operation::Claim { key: key.clone(), owner: holder, ttl: life(), fence: None };
+    let claim = Operation::Claim { key: key.clone(), owner: holder, ttl: ttl(), fence: None };
     assert_eq!(ask(&mut connection, &claim), Reply::Granted);
     add_crowd(&mut connection, &key, crowd, size);
-    let Reply::Queued(place) = ask(&mut connection, &look(&key, waiter, waiters_client)) else {
+    let Reply::Queued(place) = ask(&mut connection, &poll(&key, waiter, waiters_client)) else {
         panic!("no place")
     };
     assert_eq!(u64::from(place.before), size);
@@ -139,9 +125,14 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
     }
     redis::cmd("SLOWLOG").arg("RESET").exec(&mut connection).expect("an empty log");
 
-    let over = AtomicBool::new(false);
-    let ping = thread::scope(|scope| {
-        let pings = scope.spawn(|| longest_ping(&server, &over));
+    let (mut pinging, mut ping) = (connect(&server), Duration::ZERO);
+    let measure_ping = || {
+        let asked = Instant::now();
+        redis::cmd("PING").exec(&mut pinging).expect("a reply");
+        ping = ping.max(asked.elapsed());
+        thread::sleep(Duration::from_millis(1));
+    };
+    harness::while_repeating(measure_ping, || {
         let released = ask(&mut connection, &leave(&key, holder, holders_client));
         assert_eq!(
             released,
@@ -150,14 +141,14 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
         );
         let mut before = size - MAX_SKIPPED_ENTRIES;
         loop {
-            match ask(&mut connection, &look(&key, waiter, waiters_client)) {
+            match ask(&mut connection, &poll(&key, waiter, waiters_client)) {
                 Reply::Queued(place) => {
                     let left = u64::from(place.before);
                     assert!(place.unfinished && place.holder.is_none(), "{place:?}");
                     assert_eq!(
                         left,
                         before - MAX_SKIPPED_ENTRIES,
-                        "{crowd:?}: each look passes over so many"
+                        "{crowd:?}: each poll passes over so many"
                     );
                     before = left;
                 }
@@ -166,10 +157,8 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
             }
         }
         assert!(before <= MAX_SKIPPED_ENTRIES, "{before} dead entries were passed over at once");
-        over.store(true, Ordering::SeqCst);
-        pings.join().expect("pings")
     });
-    let held = server.get("k").expect("the waiter's vote");
+    let held = server.get("k").expect("the waiter's reservation");
     assert_eq!(held.as_bytes(), &waiter.to_hex()[..]);
 
     let log: Vec<Vec<Value>> =
@@ -196,11 +185,11 @@ fn dead_waiters_are_skipped_in_bounded_batches() {
     }
 }
 
-/// The promised figures for the largest crowd that a queue takes. Half of the scripts take at most
-/// 1 ms, none takes more than 2 ms, and no `PING` takes more than 10 ms.
+/// A benchmark: it prints the times for the largest crowd that a queue takes, beside their goals.
+/// It asserts only that the batches are bounded, since the times depend on the machine.
 #[test]
 #[ignore = "measures: make bench-scripts"]
-fn skipping_a_full_queue_of_dead_waiters_stays_fast() {
+fn skipping_a_full_queue_of_dead_waiters_is_measured() {
     for crowd in [Crowd::Silent, Crowd::Deaf] {
         let Figures { middle, longest, ping } = pass_over(crowd, harness::soak_size(99_900));
         println!(
@@ -209,47 +198,47 @@ fn skipping_a_full_queue_of_dead_waiters_stays_fast() {
     }
 }
 
-/// Lets this number of clients wait for a key and leave again, some of them with the vote, while
-/// one always waits. Returns the number of looks that are left.
-fn looks_after(clients: u64) -> u64 {
+/// Lets this number of clients wait for a key and leave again, some of them with a reservation,
+/// while one always waits. Returns the number of poll times that are left.
+fn poll_times_after(clients: u64) -> u64 {
     let server = Server::start();
     let mut connection = connect(&server);
     let [key, _] = keys();
     let (waiter, its_client) = (owner(1), client(2));
-    let claim = Operation::Claim { key: key.clone(), owner: owner(0), ttl: life(), fence: None };
+    let claim = Operation::Claim { key: key.clone(), owner: owner(0), ttl: ttl(), fence: None };
     assert_eq!(ask(&mut connection, &claim), Reply::Granted);
-    assert!(matches!(ask(&mut connection, &look(&key, waiter, its_client)), Reply::Queued(_)));
+    assert!(matches!(ask(&mut connection, &poll(&key, waiter, its_client)), Reply::Queued(_)));
     for first in (0..clients).step_by(500) {
         let mut all = Pipeline::new();
         for number in first..(first + 500).min(clients) {
             let (owner, client) = numbered(number);
-            // Every second client looks twice, and has a second entry that leaves first.
+            // Every second client polls twice, and has a second entry that leaves first.
             let second = Owner::from_bytes([0xbb; 16]);
-            all.add_command(command(&look(&key, owner, client)));
+            all.add_command(command(&poll(&key, owner, client)));
             if number % 2 == 0 {
-                all.add_command(command(&look(&key, second, client)));
-                all.add_command(command(&look(&key, owner, client)));
+                all.add_command(command(&poll(&key, second, client)));
+                all.add_command(command(&poll(&key, owner, client)));
                 all.add_command(command(&leave(&key, second, client)));
             }
             all.add_command(command(&leave(&key, owner, client)));
         }
-        all.add_command(command(&look(&key, waiter, its_client)));
-        let answers: Vec<Value> = all.query(&mut connection).expect("answers");
-        let errors = answers.iter().filter(|answer| matches!(answer, Value::ServerError(_)));
+        all.add_command(command(&poll(&key, waiter, its_client)));
+        let replies: Vec<Value> = all.query(&mut connection).expect("replies");
+        let errors = replies.iter().filter(|reply| matches!(reply, Value::ServerError(_)));
         assert_eq!(errors.count(), 0);
     }
     redis::cmd("HLEN").arg(helper(&key, "lives")).query(&mut connection).expect("a number")
 }
 
-/// The looks of clients that left are not kept. Only those of waiting clients are.
+/// The poll times of clients that left are not kept. Only those of waiting clients are.
 #[test]
 fn poll_times_are_kept_only_for_waiting_clients() {
-    assert_eq!(looks_after(1_000), 1);
+    assert_eq!(poll_times_after(1_000), 1);
 }
 
 /// The same after a hundred thousand clients.
 #[test]
 #[ignore = "half a minute"]
 fn poll_times_stay_bounded_after_100_000_clients() {
-    assert_eq!(looks_after(harness::soak_size(100_000)), 1);
+    assert_eq!(poll_times_after(harness::soak_size(100_000)), 1);
 }

@@ -751,3 +751,11 @@ fn the_set_up_accepts_valkey_7_2_and_keeps_the_name_of_a_link() {
     let output = output.expect("a shell");
     assert!(output.status.success() && output.stdout.ends_with(b"/server\n"), "{output:?}");
 }
+
+#[test]
+fn a_failed_assertion_ends_the_step_that_is_repeated_beside_it() {
+    harness::ends("the failure is reported", || {
+        let failing = || harness::while_repeating(std::thread::yield_now, || panic!("as planned"));
+        assert!(std::panic::catch_unwind(failing).is_err());
+    });
+}

@@ -174,9 +174,8 @@ impl Torture {
     }
 
     fn wait_for_age(&self) {
-        while !self.nodes.are_older_than(TTL) {
-            thread::sleep(ms(50));
-        }
+        let are_old = || self.nodes.are_older_than(TTL);
+        harness::eventually_blocking(Duration::from_secs(60), "the nodes are old enough", are_old);
     }
 
     /// Starts a client in its place, for the first time or again.

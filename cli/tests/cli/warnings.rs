@@ -1,7 +1,5 @@
 //! Whatever allows a second holder is reported without `--verbose`.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use crate::support::*;
 use harness::{Proxy, Server, ServerSet};
 
@@ -97,23 +95,18 @@ fn a_key_ttl_above_the_restart_delay_causes_a_warning() {
 
 #[test]
 fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
-    let (cluster, stop) = (ServerSet::start(4), AtomicBool::new(false));
+    let cluster = ServerSet::start(4);
     let proxies = connecting_last(&cluster, &[1, 2]);
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     let run = |urls: &[String]| run_to_end(cli_with(urls, &["run", "job", "--", "true"]));
     assert_eq!(code(&run(&urls[1..])), 0);
 
-    let outdated = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !stop.load(Ordering::Relaxed) {
-                assert_eq!(code(&run(&urls[1..])), 0);
-                std::thread::sleep(std::time::Duration::from_millis(200));
-            }
-        });
-        let output = run(&urls[..3]);
-        stop.store(true, Ordering::Relaxed);
-        output
-    });
+    let short_job = || {
+        assert_eq!(code(&run(&urls[1..])), 0);
+        std::thread::sleep(std::time::Duration::from_millis(200));
+    };
+    let outdated = harness::while_repeating(short_job, || run(&urls[..3]));
+
     assert!(
         code(&outdated) == exit::CONFIG && err(&outdated).contains("--allow-other-lists"),
         "{outdated:?}"

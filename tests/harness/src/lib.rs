@@ -47,7 +47,7 @@ pub use memory::resident_bytes;
 pub use miscount::Miscount;
 pub use name_server::{Lookups, NameServer};
 pub use network::{Network, PacketLoss};
-pub use polling::{Poller, ends, eventually, eventually_blocking};
+pub use polling::{Poller, ends, eventually, eventually_blocking, while_repeating};
 pub use port::Port;
 pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;

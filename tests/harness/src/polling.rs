@@ -1,5 +1,6 @@
 //! Waiting for a condition by checking it repeatedly.
 
+use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::Duration;
 
@@ -79,4 +80,21 @@ pub fn ends(what: &str, work: impl FnOnce() + Send + 'static) {
     let thread = thread::spawn(work);
     eventually_blocking(Duration::from_secs(20), what, || thread.is_finished());
     assert!(thread.join().is_ok(), "{what}: panicked");
+}
+
+/// Calls `step` again and again on another thread, until `work` has returned or panicked.
+///
+/// A flag that `work` sets at its end would stay unset after a failed assertion. The test would then
+/// wait for that thread for ever, without showing its message.
+pub fn while_repeating<T>(mut step: impl FnMut() + Send, work: impl FnOnce() -> T) -> T {
+    thread::scope(|scope| {
+        // Unwinding drops the sender too.
+        let (_working, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.try_recv() == Err(TryRecvError::Empty) {
+                step();
+            }
+        });
+        work()
+    })
 }

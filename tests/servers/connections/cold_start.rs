@@ -183,11 +183,13 @@ async fn a_lost_script_is_sent_once_for_the_calls_that_are_in_flight() {
 async fn a_client_that_is_dropped_while_it_reconnects_still_releases() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let redlock = client([proxy.url()]).await;
+    let redlock = clients::connected(builder([proxy.url()]).on_current_runtime()).await;
     let guard = redlock.try_acquire("k").await.expect("free");
     proxy.reset();
     // This thread runs the client's tasks, so they can reconnect only in steps between the checks.
+    let reset = std::time::Instant::now();
     while redlock.nodes()[0].health == Health::Up {
+        assert!(reset.elapsed() < SOON, "the client has not noticed the reset");
         tokio::task::yield_now().await;
     }
 

@@ -364,9 +364,7 @@ async fn extending_in_a_tight_loop_is_rate_limited() {
     let (mut guard, mut renewed) =
         (redlock.acquire("a").await.unwrap(), redlock.lock("b").keep_alive().await.unwrap());
     server.kill9();
-    while redlock.has_quorum() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    harness::eventually(clients::SOON, "the server is missed", || !redlock.has_quorum()).await;
 
     let (began, mut calls) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(1) {
