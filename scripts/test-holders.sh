@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Every case in which two clients could believe that they hold one lock, against each supported server version, many times,
-# with faults at random moments.
+# Repeats the regression tests of mutual exclusion on independent nodes, against each supported server version, with faults
+# at random moments. `make soak` repeats the failovers of groups.
 #
 #   scripts/test-holders.sh [RUNS]      50 runs for each server, if RUNS is not given
 #
@@ -11,12 +11,14 @@ cd "$(dirname "$0")/.." || exit
 
 runs=${1:-50}
 beside=${BESIDE:-2}
-cases=(data_loss:: different_ttls:: transfers:: node_clocks:: key_ttls:: starved_work::)
+cases=(data_loss:: different_ttls:: transfers:: node_clocks:: key_ttls:: starved_work:: restart_delay:: replicas::
+    miscounted_replies:: last_addresses:: stale_node_lists::)
 logs=target/holders
 
 built=(cargo test --features redquorum-harness/slow --test servers --no-run)
 program=$("${built[@]}" 2>&1 | tee >(cat >&2) | sed -E 's/\x1b\[[0-9;]*m//g; s/^ *Executable .* \((.*)\)$/\1/; t; d')
-[ -n "$program" ] && scripts/servers.sh matrix >/dev/null || exit
+. scripts/tools.sh
+[ -n "$program" ] && need_test_programs >/dev/null || exit
 mkdir -p "$logs"
 rm -f "$logs"/*
 
