@@ -256,8 +256,9 @@ impl Redlock {
 ///
 /// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding
 /// releases and then ends. The end of the program waits for them
-/// [as a best effort](crate::docs::troubleshooting#threads-and-exit). Call [`Redlock::close`] to let work
-/// finish first, to learn whether all locks were released, and before [`std::process::exit`].
+/// [as a best effort](crate::docs::troubleshooting#threads-and-exit). Call [`Redlock::close`] to
+/// let work finish first, to learn whether all locks were released, and before
+/// [`std::process::exit`].
 impl Redlock {
     /// Closes the client and all its clones. Drain your service's requests first. The work of
     /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call

@@ -158,9 +158,9 @@ impl Redlock {
 /// # Fairness
 ///
 /// Waiters get the lock in order of arrival, across processes, with
-/// [a few exceptions](crate::docs::troubleshooting#a-waiter-is-overtaken): for example, a newcomer can win between a
-/// release and the next waiter's claim. With [`RedlockBuilder::without_wait_queue`] there is no
-/// order.
+/// [a few exceptions](crate::docs::troubleshooting#a-waiter-is-overtaken): for example, a newcomer
+/// can win between a release and the next waiter's claim. With
+/// [`RedlockBuilder::without_wait_queue`] there is no order.
 ///
 /// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
 #[must_use = "a request does nothing until it is awaited"]

@@ -84,8 +84,8 @@ pub fn ends(what: &str, work: impl FnOnce() + Send + 'static) {
 
 /// Calls `step` again and again on another thread, until `work` has returned or panicked.
 ///
-/// A flag that `work` sets at its end would stay unset after a failed assertion. The test would then
-/// wait for that thread for ever, without showing its message.
+/// A flag that `work` sets at its end would stay unset after a failed assertion. The test would
+/// then wait for that thread for ever, without showing its message.
 pub fn while_repeating<T>(mut step: impl FnMut() + Send, work: impl FnOnce() -> T) -> T {
     thread::scope(|scope| {
         // Unwinding drops the sender too.

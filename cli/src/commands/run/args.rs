@@ -106,8 +106,8 @@ pub struct Args {
     /// Writes the outcome to this file, in the Prometheus text format
     ///
     /// The metrics are exit_code, acquired, lost, wait_seconds, held_seconds and end_time_seconds,
-    /// each with the prefix redquorum_run_. The file also has redquorum_lasting_hazards, which counts
-    /// unsafe settings even with --quiet.
+    /// each with the prefix redquorum_run_. The file also has redquorum_lasting_hazards, which
+    /// counts unsafe settings even with --quiet.
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 

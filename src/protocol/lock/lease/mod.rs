@@ -612,7 +612,8 @@ impl Lease {
     }
 
     /// Moves the limit, for a key that has waited for the others of its request. The validity stays
-    /// as it is until a quorum confirms an extension. If none does, the lease ends at its old limit.
+    /// as it is until a quorum confirms an extension. If none does, the lease ends at its old
+    /// limit.
     pub fn postpone_limit(&mut self, limit: Instant) {
         self.limit = self.limit.max(limit);
     }

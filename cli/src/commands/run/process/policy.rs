@@ -111,8 +111,8 @@ impl MainExit {
             return Drain::All;
         }
         match self.ended {
-            // A script has reported a step's crash, or lost its reader. What has left the session is
-            // a service.
+            // A script has reported a step's crash, or lost its reader. What has left the session
+            // is a service.
             Ended::Code(_) if self.ended.is_crash() => Drain::Session,
             Ended::Signal(_) if self.ended.signal() == Some(Signal::SIGPIPE) => Drain::Session,
             Ended::Signal(_) => Drain::All,
