@@ -2,6 +2,7 @@
 //!
 //! `cli/tests/cli/documentation.rs` compares the CLI's page with its output.
 
+mod auditors_map;
 mod bad_record;
 mod blocking;
 mod buckets;
