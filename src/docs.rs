@@ -116,9 +116,12 @@ macro_rules! document {
         /// [safety.md#supported-conditions]: crate::docs::safety#supported-conditions
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
         /// [security.md]: crate::docs::security
+        /// [security.md#a-self-signed-certificate]: crate::docs::security#a-self-signed-certificate
         /// [security.md#hardening]: crate::docs::security#hardening
+        /// [security.md#renew-certificates]: crate::docs::security#renew-certificates
         /// [security.md#through-a-tunnel-or-by-ip-address]: crate::docs::security#through-a-tunnel-or-by-ip-address
         /// [security.md#tls]: crate::docs::security#tls
+        /// [security.md#which-feature]: crate::docs::security#which-feature
         /// [servers.md]: crate::docs::servers
         /// [servers.md#active-active-databases]: crate::docs::servers#active-active-databases
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
