@@ -24,7 +24,7 @@ spec:
           containers:
             - name: report
               # Replace this with an image that adds your job to deploy/Dockerfile.
-              image: redquorum:0.1.13
+              image: redquorum:0.1.14
               # The schedule and the zone must match those above. A duplicate waits, and takes over if the first run fails.
               args: [run, --schedule, "0 3 * * *", --zone, UTC, --wait, 1h, nightly-report, --, echo, report written]
               env:
