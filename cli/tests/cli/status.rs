@@ -1,6 +1,5 @@
 //! `status` and `nodes`: their text and JSON output.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -52,7 +51,7 @@ fn status_distinguishes_free_from_held() {
 /// waiting for them.
 #[test]
 fn a_node_that_refuses_locks_is_reported_while_clients_run() {
-    let (cluster, is_over) = (ServerSet::start(3), AtomicBool::new(false));
+    let cluster = ServerSet::start(3);
     let _holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     let list = "redquorum:lists";
     eventually("a client has written down its nodes", || {
@@ -66,17 +65,11 @@ fn a_node_that_refuses_locks_is_reported_while_clients_run() {
         server.command(&["EVAL", renewed, "1", list]);
     };
 
-    let shown = thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                cluster.iter().skip(1).for_each(renew);
-                thread::sleep(Duration::from_millis(200));
-            }
-        });
-        let shown = run_to_end(cli(&cluster, &["nodes"]));
-        is_over.store(true, Ordering::Relaxed);
-        out(&shown)
-    });
+    let service = || {
+        cluster.iter().skip(1).for_each(renew);
+        thread::sleep(Duration::from_millis(200));
+    };
+    let shown = out(&harness::while_repeating(service, || run_to_end(cli(&cluster, &["nodes"]))));
 
     assert_eq!(shown.matches("OOM").count(), 1, "{shown}");
 }
