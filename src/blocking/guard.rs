@@ -157,7 +157,8 @@ impl<G: Guard> LockGuard<G> {
     /// # Errors
     ///
     /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely
-    /// unconfirmed. Neither needs a retry.
+    /// unconfirmed. After a loss, check the work's result, since another holder may have worked
+    /// beside it. Do not retry the release in either case.
     pub fn release(self) -> Result<(), ReleaseError> {
         self.release_by(Guard::release)
     }

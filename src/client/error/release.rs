@@ -10,8 +10,8 @@ use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Released;
 use crate::protocol::lock::message::Key;
 
-/// The lock had ended before its release, or the nodes have not confirmed the release. Neither
-/// needs a retry.
+/// The lock had ended before its release, or the nodes have not confirmed the release. After a
+/// loss, check the work's result. Do not retry the release in either case.
 ///
 /// `{error}` is one sentence without addresses; `{error:#}` adds each node's reply.
 ///

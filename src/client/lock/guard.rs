@@ -222,9 +222,12 @@ impl LockGuard {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// use redquorum::ReleaseError;
+    ///
     /// let guard = redlock.lock("report").keep_alive().await?;
-    /// if let Err(error) = guard.release().await {
-    ///     eprintln!("the lock had ended, or its release goes on in the background: {error}");
+    /// match guard.release().await {
+    ///     Ok(()) | Err(ReleaseError::Unconfirmed { .. } | ReleaseError::Closed { .. }) => {}
+    ///     Err(loss) => return Err(loss.into()),
     /// }
     /// # Ok(())
     /// # }
@@ -233,7 +236,8 @@ impl LockGuard {
     /// # Errors
     ///
     /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely
-    /// unconfirmed. Neither needs a retry.
+    /// unconfirmed. After a loss, check the work's result, since another holder may have worked
+    /// beside it. Do not retry the release in either case.
     ///
     /// If the client reconnects during the release of a valid lock, it cannot tell who deleted the
     /// key, and counts the lock as released. `Ok` then does not rule out that somebody deleted or

@@ -108,14 +108,40 @@ pub(crate) async fn release_all(locks: Vec<LockGuard>) -> Result<(), ReleaseErro
     errors.min_by_key(|error| (was_held(error), error.had_run_out())).map_or(Ok(()), Err)
 }
 
+/// Which losses are known to have come after a job's work.
+#[derive(Clone, Copy)]
+pub(crate) enum Leniency {
+    None,
+    /// The lock may have run out while the job's success was being recorded.
+    RunningOut,
+    /// A failover has come between the job's success and its record.
+    AnyLoss,
+}
+
+impl Leniency {
+    pub(crate) fn apply(self, released: Result<(), ReleaseError>) -> Result<(), ReleaseError> {
+        let Err(ReleaseError::Expired { key, report } | ReleaseError::TakenOver { key, report }) =
+            &released
+        else {
+            return released;
+        };
+        match self {
+            Self::AnyLoss => Ok(()),
+            Self::RunningOut if report.had_run_out => {
+                Err(ReleaseError::Unconfirmed { key: key.clone(), report: report.clone() })
+            }
+            Self::RunningOut | Self::None => released,
+        }
+    }
+}
+
 /// Implements [`Guard`], and its methods as inherent ones, for a struct with the field
-/// `locks: Vec<LockGuard>`. `ignores_loss` tells for a guard whether its release succeeds even if
-/// the lock is gone.
+/// `locks: Vec<LockGuard>`. `leniency` tells for a guard which losses its release need not report.
 macro_rules! impl_guard {
     ($name:ident) => {
-        impl_guard!($name, ignores_loss: |_| false);
+        impl_guard!($name, leniency: |_| $crate::client::lock::guard_trait::Leniency::None);
     };
-    ($name:ident, ignores_loss: $ignores_loss:expr) => {
+    ($name:ident, leniency: $leniency:expr) => {
         impl $name {
             /// The remaining validity, or zero once the lock is lost. See [`LockGuard::remaining`].
             pub fn remaining(&self) -> std::time::Duration {
@@ -140,13 +166,9 @@ macro_rules! impl_guard {
 
             /// Releases the lock. Errors and cancellation are those of [`LockGuard::release`].
             pub async fn release(self) -> Result<(), $crate::ReleaseError> {
-                use $crate::ReleaseError::{Expired, TakenOver};
-                let ignores_loss: fn(&Self) -> bool = $ignores_loss;
-                let ignores_loss = ignores_loss(&self);
-                match $crate::client::lock::guard_trait::release_all(self.locks).await {
-                    Err(Expired { .. } | TakenOver { .. }) if ignores_loss => Ok(()),
-                    released => released,
-                }
+                let leniency: fn(&Self) -> $crate::client::lock::guard_trait::Leniency = $leniency;
+                let leniency = leniency(&self);
+                leniency.apply($crate::client::lock::guard_trait::release_all(self.locks).await)
             }
         }
 

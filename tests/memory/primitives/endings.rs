@@ -266,6 +266,31 @@ async fn a_job_stays_a_success_if_its_lock_ends_while_reachable_nodes_record_it(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_jobs_guard_reports_no_loss_if_only_its_record_has_outlasted_the_lock() {
+    // The nodes fail before or after the record, and the caller goes on for a while.
+    for (is_recorded, work_before, expected) in [
+        (false, Duration::ZERO, Told::Unconfirmed),
+        (false, 2 * TTL, Told::Loss),
+        (true, Duration::ZERO, Told::Loss),
+    ] {
+        let (cluster, [redlock]) = start().await;
+        let job = redlock.lock("job").once_per("today", RETENTION);
+        let Ok(OnceStart::Due(guard)) = job.begin().await else { panic!("not due") };
+
+        if !is_recorded {
+            cluster.nodes().iter().for_each(MemoryNode::crash);
+        }
+        sleep(work_before).await;
+        assert_eq!(guard.mark_done().await, is_recorded);
+        cluster.nodes().iter().for_each(MemoryNode::crash);
+        guard.lost().await;
+
+        let told = Told::by_release(guard.release().await);
+        assert_eq!(told, expected, "{is_recorded}, {work_before:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_valid_guard_of_a_closed_client_is_left_to_its_ttl() {
     let (_cluster, [redlock]) = start().await;
     let guard = redlock.acquire("k").await.unwrap();
