@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::join;
 use nix::sys::signal::Signal;
-use redquorum::{LockGuard, Lost, Redlock};
+use redquorum::{Health, LockGuard, Lost, Redlock};
 
 use super::args::Args;
 use super::job::Job;
@@ -23,6 +23,7 @@ use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
 use super::process::{launch, signals, watchdog};
 use super::supervisor;
 use crate::client::nested::{READERS_MARKER, enclosing_locks, readers_marker, refuse_nested};
+use crate::client::nodes::try_all_nodes;
 use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
@@ -36,6 +37,9 @@ use crate::signals::{ctrl_c, sigttou};
 
 /// How long to wait at exit for pending releases. Whatever remains expires with its TTL.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long `--metrics` waits at exit for nodes that are still connecting.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for queued messages to reach stderr before the command starts.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(10);
@@ -146,7 +150,7 @@ impl Job<'_> {
         if code.as_ref().is_err_and(|failure| matches!(failure.kind, Kind::StillRunning { .. })) {
             // The command survived SIGKILL. Its lock must stay until it expires, so there is no
             // release to wait for.
-            self.note_hazards();
+            self.note_hazards(&redlock);
             return code;
         }
         tokio::select! {
@@ -161,12 +165,21 @@ impl Job<'_> {
 
     /// Closes the client. That withdraws its hazards, so they are noted first, for `--metrics`.
     async fn close(&self, redlock: &Redlock) {
-        self.note_hazards();
+        if self.args.metrics.is_some() {
+            // A short command can end before a distant node has shown its settings.
+            let _ = tokio::time::timeout(SURVEY_TIMEOUT, try_all_nodes(redlock)).await;
+        }
+        self.note_hazards(redlock);
         redlock.close(CLOSE_TIMEOUT).await;
     }
 
-    fn note_hazards(&self) {
-        self.hazards.set(redquorum::Hazard::lasting_counts());
+    fn note_hazards(&self, redlock: &Redlock) {
+        let mut counts = redquorum::Hazard::lasting_counts();
+        // A zero would deny the hazards of a node that has not replied.
+        if redlock.nodes().iter().any(|node| node.health != Health::Up) {
+            counts.retain(|_, count| *count > 0);
+        }
+        self.hazards.set(counts);
     }
 
     /// Acquires the lock, and reports its holder or an outage if the wait is long.

@@ -1,6 +1,8 @@
 //! A job with `-q` prints no hazard, so the file of `--metrics` must raise the alert.
 
-use harness::{Proxy, ServerSet};
+use std::time::Duration;
+
+use harness::{Mode, Proxy, ServerSet};
 
 use super::alerts::{RuleTest, Scrape, parse_scrape};
 use crate::support::*;
@@ -47,6 +49,26 @@ fn a_quiet_job_on_a_server_that_evicts_fires_the_alert() {
     rules.fires(&format!("{ALERT},job='evicting',hazard='eviction'"), 360);
     rules.never_fires(&format!("{ALERT},job='safe'"), 360);
     rules.run();
+}
+
+/// A short command ends before a distant node has connected.
+#[test]
+fn the_file_denies_no_hazard_of_a_node_that_has_not_replied() {
+    let nodes = ServerSet::start_with(3, |_| good());
+    nodes[2].command(&["CONFIG", "SET", "maxmemory", "100mb"]);
+    nodes[2].command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    let (distant, scratch) = (Proxy::start(&nodes[2]), Scratch::new());
+    let eviction = |mode| {
+        distant.replies(mode);
+        let urls = [nodes[0].url(), nodes[1].url(), distant.url()];
+        let mut run = cli_with(&urls, &["run", "-q", "--metrics"]);
+        run.arg(scratch.path("job.prom")).args(["report", "--", "true"]);
+        assert_eq!(code(&run_to_end(run)), 0);
+        count(&parse_scrape(&scratch.read("job.prom")), "report", "eviction").map(str::to_owned)
+    };
+
+    assert_eq!(eviction(Mode::Delay(Duration::from_millis(100))).as_deref(), Some("1"));
+    assert_eq!(eviction(Mode::Hold), None);
 }
 
 /// The file stays until the next run, so a hazard that has passed would alert for a whole period.
