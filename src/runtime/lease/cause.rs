@@ -3,14 +3,16 @@
 use crate::protocol::lock::message::{NodeFault, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::round::Round;
+use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
 use crate::protocol::nodes::restart::Evidence;
 use crate::runtime::epoch::Epoch;
 
 /// Like [`describe`], but begins with the outage if there is one, since one node's failure does not
 /// explain it.
-pub(crate) fn describe_with_outage(obstacle: Obstacle, epoch: &Epoch) -> String {
-    let cause = describe(obstacle, epoch);
+pub(crate) fn describe_with_outage(obstacle: Obstacle, round: &Round, epoch: &Epoch) -> String {
+    let cause =
+        shared_data_loss(obstacle, round, epoch).unwrap_or_else(|| describe(obstacle, epoch));
     if obstacle.outage.is_empty() {
         return cause;
     }
@@ -25,6 +27,49 @@ pub(crate) fn describe_with_outage(obstacle: Obstacle, epoch: &Epoch) -> String 
     let adds_nothing =
         obstacle.kind == Kind::Unreachable && !epoch.node_table.group(obstacle.node).is_group;
     if adds_nothing { outage } else { format!("{outage}; {cause}") }
+}
+
+/// Names all independent nodes that may have lost data, if the obstacle's node is one of several.
+/// One such node alone would not explain why there is no quorum.
+fn shared_data_loss(obstacle: Obstacle, round: &Round, epoch: &Epoch) -> Option<String> {
+    let table = &epoch.node_table;
+    let evidence = |node| {
+        let objection = table.last_eligibility(node).objection(epoch.clock.now())?;
+        if !matches!(objection, Uncounted::TooYoung { .. }) || table.group(node).is_group {
+            return None;
+        }
+        table.server_info(node).delayed_by
+    };
+
+    // A node can deny a renewal before the probe that finds the cause has returned.
+    let denied = match obstacle.kind {
+        Kind::KeyMissing => round.denied(),
+        Kind::TooYoung => NodeSet::EMPTY,
+        _ => return None,
+    };
+    let has_lost = |node: &NodeId| denied.contains(*node) || evidence(*node).is_some();
+    let nodes: NodeSet = epoch.quorum.all().filter(has_lost).collect();
+    let known: Vec<_> = nodes.filter_map(evidence).collect();
+    if nodes.len() < 2 || !nodes.contains(obstacle.node) || known.is_empty() {
+        return None;
+    }
+
+    let names: Vec<_> = nodes.map(|node| node.to_string()).collect();
+    let share =
+        format!("{} of {} nodes ({})", nodes.len(), epoch.quorum.node_count(), names.join(", "));
+    if known.iter().all(|evidence| is_flush(*evidence)) {
+        return Some(format!("{share} have lost data, as after FLUSHALL"));
+    }
+    let cause = |node| match evidence(node) {
+        Some(evidence) => format!("{node}, since {evidence}"),
+        None => format!("{node}, since it lacks the key"),
+    };
+    let causes: Vec<_> = nodes.map(cause).collect();
+    Some(format!("{share} may have lost data: {}", causes.join("; ")))
+}
+
+fn is_flush(evidence: Evidence) -> bool {
+    matches!(evidence, Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately)
 }
 
 /// A clause that begins with the node's name.
@@ -72,11 +117,9 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
             "was not asked, since too many of this client's requests wait for it"
         }
         (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart",
-        (
-            Kind::KeyMissing,
-            _,
-            Some(Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately),
-        ) => "has lost the key: it was flushed, or its address now leads to another server",
+        (Kind::KeyMissing, _, Some(evidence)) if is_flush(evidence) => {
+            "has lost the key: it was flushed, or its address now leads to another server"
+        }
         (Kind::KeyMissing, _, Some(evidence)) => {
             return format!("{node} has lost the key, since {evidence}");
         }
@@ -92,7 +135,10 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
                 "{node} {event}, and extends no lock for at least {seconds} s afterwards"
             );
         }
-        (Kind::TooYoung, ..) => "is in its restart delay",
+        (Kind::TooYoung, _, Some(evidence)) => {
+            return format!("{node} may have lost data, since {evidence}");
+        }
+        (Kind::TooYoung, _, None) => "may have lost data",
         (Kind::Unconfirmed | Kind::Unreachable, Some(why), _) => {
             return format!("{node} is not confirmed: {why}");
         }
@@ -139,8 +185,8 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
         NodeFault::ReadOnly => "is a replica",
         NodeFault::Sentinel => "is a Sentinel, which stores no locks",
         NodeFault::CertificateName => {
-            "has a certificate for another name: if it is the right server, set tls_name=NAME in \
-             its address's query"
+            "has a certificate for another name: if it is the right server, add ?tls_name=NAME to \
+             its address"
         }
         NodeFault::CertificateDate => {
             "has a certificate that has expired or is not valid yet: renew it, or check this \
@@ -154,8 +200,7 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
              all nodes must trust"
         }
         NodeFault::UnknownTlsName => {
-            "demands another TLS name: use its host name, or set tls_name=NAME in its address's \
-             query"
+            "demands another TLS name: use its host name, or add ?tls_name=NAME to its address"
         }
         NodeFault::Http => {
             "replies in HTTP: use the server's own port, or a proxy that forwards plain TCP"

@@ -46,6 +46,26 @@ fn run_kills_its_command_within_the_restart_delay_after_data_loss() {
 }
 
 #[test]
+fn a_lock_that_is_lost_to_a_flush_names_all_flushed_nodes() {
+    let nodes = harness::ServerSet::start(3);
+    let script = "echo started >&2; sleep 60";
+    let mut job = spawn(cli(&nodes, &["run", "job", "--", "sh", "-c", script]));
+    job.wait_for_stderr("started");
+    eventually("all nodes have the lock", || nodes.iter().all(|node| node.exists("job")));
+
+    for node in nodes.iter().take(2) {
+        node.command(&["FLUSHALL"]);
+    }
+
+    let job = job.end();
+    let told = err(&job);
+    assert!(
+        code(&job) == exit::LOST && told.contains("2 of 3 nodes (n1, n2) have lost data"),
+        "{told}"
+    );
+}
+
+#[test]
 fn a_missing_replica_is_named_as_the_cause() {
     let group = Group::with_defaults(2, 0);
     let drill = Drill::start(vec![format!("{}?confirm=1", group[0].url())]);

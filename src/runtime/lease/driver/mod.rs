@@ -183,7 +183,7 @@ impl Driver {
         let has_expired = self.watched.lost_by(self.epoch.clock.now()) == Some(Lost::Expired);
 
         let cause = if let Some(obstacle) = obstacle {
-            super::cause::describe_with_outage(obstacle, &self.epoch)
+            super::cause::describe_with_outage(obstacle, round, &self.epoch)
         } else if !has_expired || self.is_renewed != Some(true) {
             return None;
         } else if self.has_tried_in_time {
