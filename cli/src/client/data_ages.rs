@@ -29,6 +29,10 @@ impl DataAges {
         }
     }
 
+    pub fn of_node(&self, index: usize) -> Option<Duration> {
+        *self.ages.get(index)?
+    }
+
     pub fn restart_delay_ms(&self) -> Option<f64> {
         self.restart_delay.map(millis)
     }

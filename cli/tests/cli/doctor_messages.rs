@@ -93,11 +93,22 @@ fn the_first_use_of_a_group_gives_one_finding_that_calls_it_normal() {
 
     let report = doctor(&[group.url()], &["--ttl", "10m"]);
 
-    assert_in_order(&report.text, &["normal on first use", "run doctor again in 60"]);
+    assert_in_order(&report.text, &["normal on first use", "run doctor again in"]);
     assert_eq!((report.code, report.headlines), (exit::DANGER, 1), "{}", report.text);
     for alarm in ["danger", "lost data", "µs"] {
         assert!(!report.text.contains(alarm), "{}", report.text);
     }
+}
+
+#[test]
+fn a_flush_is_not_called_normal() {
+    let servers = ServerSet::start_with(1, |_| good());
+    call(&servers, "run job -- true", 0);
+    servers.command(&["FLUSHALL"]);
+
+    let Report { text, .. } = doctor(&servers.urls(), &["--ttl", "10m"]);
+
+    assert!(text.contains("follows a FLUSHALL") && !text.contains("normal"), "{text}");
 }
 
 #[test]

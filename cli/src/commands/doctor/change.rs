@@ -44,8 +44,8 @@ impl Setting {
                  at its maxmemory"
             }
             Self::MaxMemory { .. } => {
-                "the server can then take that much of its host's memory. If its container has a \
-                 lower limit, which doctor cannot see, the server can be killed"
+                "the server can then take more of its host's memory. If its container has a lower \
+                 limit, which doctor cannot see, the server can be killed"
             }
             Self::AppendOnly => "the server forks, and writes all its data to disk",
             Self::FsyncAlways => {
@@ -65,7 +65,7 @@ impl Setting {
             }
             Self::MaxClients(_) => "each further connection takes memory and a file descriptor",
             Self::IdleTimeout { .. } => {
-                "the idle connections of every application then stay open that long, and count \
+                "the idle connections of every application then stay open longer, and count \
                  towards maxclients"
             }
         }

@@ -100,14 +100,14 @@ fn is_effect(
     };
 
     match check.name {
-        // Waiting does not help such a node.
-        "too-young" => finding.node.is_some_and(has_named_outage),
+        // Neither waiting nor a longer TTL helps such a node.
+        "too-young" | "failover-ttl" => finding.node.is_some_and(has_named_outage),
         // With `confirm`, a primary that has replicas is a group.
         "one-node" => has_named_outage(0) || is_found_on("has-replicas", Some(0)),
         "group" => is_found_on("has-replicas", finding.node),
-        "replica" => false,
+        "replica" | "sharded-cluster" => false,
         // The settings of a server do not matter if its address is the mistake.
-        _ => is_found_on("replica", finding.node),
+        _ => is_found_on("replica", finding.node) || is_found_on("sharded-cluster", finding.node),
     }
 }
 

@@ -8,6 +8,9 @@ use crate::commands::doctor::server::{ProbeError, rejects_connections};
 use crate::commands::doctor::survey::Survey;
 use crate::output::format::{count, strip_errno};
 
+const NO_PRIMARY: &str = "if a failover is under way, wait for it. Otherwise start the servers \
+                          that the error names, or correct the address or the user's permissions";
+
 /// What the servers in a node's address are called.
 fn seed_role(survey: &Survey, index: usize) -> &'static str {
     let url = survey.endpoints[index].node.redacted_url();
@@ -30,14 +33,16 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
 
     let found = survey.servers.iter().enumerate().filter_map(|(index, server)| {
         let Some(ProbeError::NoPrimary(why)) = &server.error else { return None };
+        // The library's advice on a primary that was named but not reached goes into the fix.
+        let (why, default_advice) = match why.split_once(". If ") {
+            Some((diagnosis, advice)) => (diagnosis, format!("if {advice}")),
+            None => (why.as_str(), NO_PRIMARY.to_owned()),
+        };
         let advice = match survey.probes.get(index).and_then(|node| node.fault) {
             Some(fault) if rejects_connections(fault) || fault.stops_all_writes() => {
                 advice_on_refusal(fault)
             }
-            fault => fault.and_then(advice_on_connection).unwrap_or(
-                "if a failover is under way, wait for it. Otherwise start the servers that the \
-                 error names, or correct the address or the user's permissions",
-            ),
+            fault => fault.and_then(advice_on_connection).unwrap_or(&default_advice),
         };
         Some(Finding::new(format!("has no usable primary: {why}"), Fix::advise(advice)).on(index))
     });

@@ -367,8 +367,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         group::seed_failed,
-        "locks work, but clients find the primary through these servers. If more of them fail, \
-         clients can miss a failover"
+        "clients find the primary through the servers in the address. The more of those fail, the \
+         likelier clients are to miss a failover"
     ),
     check!(
         "replica-unchecked",

@@ -250,10 +250,9 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
         let what = format!(
             "lets user \"{user}\" read the default user's password, with CONFIG GET requirepass"
         );
-        let advice = "in the server's configuration, replace requirepass by an ACL rule that gives \
-                      the default user the same password, and restart it. Or take CONFIG GET from \
-                      this user (ACL -config); this node then grants no locks for one TTL after \
-                      each restart";
+        let advice = "in the server's configuration, replace requirepass by \"user default on \
+                      >PASSWORD ~* &* +@all\", and restart it. Or take CONFIG GET from this user, \
+                      at the price that this node grants no locks for one TTL after each restart";
         Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
     })
 }

@@ -137,7 +137,7 @@ fn no_majority_of(survey: &Survey, role: ListRole, list: &[(usize, &NodeView)]) 
     let mut indexes: Vec<_> = delayed.iter().map(|(_, index)| *index).collect();
     indexes.sort_unstable();
     let hides_age = indexes.iter().any(|index| survey.servers[*index].hides_age());
-    let names = node_names(indexes);
+    let names = node_names(indexes.iter().copied());
     Some(match *delay {
         Delay::EndsIn(left) if hides_age => Finding::new(
             format!("new clients get no lock for their first {} (waiting for {names})", time(left)),
@@ -147,12 +147,11 @@ fn no_majority_of(survey: &Survey, role: ListRole, list: &[(usize, &NodeView)]) 
             "some nodes report no uptime or no time, so each new client waits as if they had just \
              restarted. Clients that are already running can get locks",
         ),
-        Delay::EndsIn(left) => Finding::new(
-            format!("new clients get no lock for another {} (waiting for {names})", time(left)),
-            restart_delay::wait(left),
-        )
-        .because(restart_delay::WHY)
-        .temporary(),
+        Delay::EndsIn(left) => {
+            let what =
+                format!("new clients get no lock for another {} (waiting for {names})", time(left));
+            restart_delay::waiting(survey, &indexes, what, left)
+        }
         Delay::NotBegun => Finding::new(
             format!(
                 "no lock can be granted until {names} can store the key {}",

@@ -16,17 +16,38 @@ pub const WHY: &str = "this is normal on first use and after a server's start. A
                        cannot tell those from a loss of data, so it waits until any lost lock \
                        would have expired";
 
-/// The advice for a delay that ends after `left`.
-pub fn wait(left: Duration) -> Fix {
-    Fix::advise(format!(
-        "wait, and run doctor again in {} s. If the servers were already running and in use, look \
-         for a FLUSHALL or a failover",
-        left.as_secs() + 1
-    ))
+/// Uptimes are whole seconds, and are read later than the age of the data.
+const UPTIME_MARGIN: Duration = Duration::from_secs(5);
+
+/// The finding `what`, about a delay of these `nodes` that ends after `left`.
+pub fn waiting(survey: &Survey, nodes: &[usize], what: String, left: Duration) -> Finding {
+    let wait = Fix::advise(format!("wait, and run doctor again in {} s", left.as_secs() + 1));
+    if nodes.iter().any(|index| has_lost_data_while_running(survey, *index)) {
+        let why = "that is not due to a restart, so it usually follows a FLUSHALL or a failover. \
+                   Clients wait until any lock that was lost in it would have expired";
+        return Finding::new(what, wait.and("find out what happened")).because(why).temporary();
+    }
+
+    let fix = wait.and(
+        "if the servers were already running, and used for these locks, look for a FLUSHALL or a \
+         failover",
+    );
+    Finding::new(what, fix).because(WHY).temporary()
+}
+
+/// Whether a node's data is much younger than its server. On a group and on Kvrocks, that is also
+/// so on first use.
+fn has_lost_data_while_running(survey: &Survey, index: usize) -> bool {
+    let server = &survey.servers[index];
+    if survey.group(index).is_some() || matches!(server.product(), Some(("Kvrocks", _))) {
+        return false;
+    }
+    let uptime = server.field_number("uptime_in_seconds").map(Duration::from_secs);
+    uptime.zip(survey.ages.of_node(index)).is_some_and(|(uptime, age)| uptime > age + UPTIME_MARGIN)
 }
 
 pub fn too_young(survey: &Survey) -> Vec<Finding> {
-    delays(survey, |left| waiting("another", left))
+    delays(survey, |left| ("another", left))
 }
 
 /// Like [`too_young`], but with the longest delay for all nodes, so that their findings are equal.
@@ -36,15 +57,11 @@ pub fn too_young_alike(survey: &Survey) -> Vec<Finding> {
         Delay::NotBegun => None,
     });
     let longest = known.max().unwrap_or_default();
-    delays(survey, |_| waiting("up to", longest))
+    delays(survey, |_| ("up to", longest))
 }
 
-fn waiting(bound: &str, left: Duration) -> Finding {
-    Finding::new(format!("grants no locks for {bound} {}", time(left)), wait(left)).temporary()
-}
-
-/// `describe` makes the finding for a delay whose end is known.
-fn delays(survey: &Survey, describe: impl Fn(Duration) -> Finding) -> Vec<Finding> {
+/// `shown` gives the words and the time to show for a node's remaining delay.
+fn delays(survey: &Survey, shown: impl Fn(Duration) -> (&'static str, Duration)) -> Vec<Finding> {
     const HIDDEN_AGE: &str = "a new client cannot tell whether this server has just restarted, so \
                               it can wait one TTL before it takes a lock here";
 
@@ -63,7 +80,11 @@ fn delays(survey: &Survey, describe: impl Fn(Duration) -> Finding) -> Vec<Findin
         }
 
         Some(match delay {
-            Delay::EndsIn(left) => describe(left),
+            Delay::EndsIn(left) => {
+                let (bound, left) = shown(left);
+                let what = format!("grants no locks for {bound} {}", time(left));
+                waiting(survey, &[index], what, left)
+            }
             Delay::NotBegun => {
                 let what =
                     format!("grants no locks until it has stored the key {}", survey.marker_key());
