@@ -69,11 +69,11 @@ pub enum InvalidRequest {
     },
     /// The TTL is longer than the client allows.
     #[error(
-        "the TTL {ttl:?} is above the maximum {maximum:?}: the default TTL serves work of any \
-         length, because `run` and `keep_alive` renew the lock. For a longer one, raise the \
-         builder's `ttl` or `max_ttl`, which also lengthens the restart delay; all clients of the \
-         lock need that delay first. In tests only, `without_restart_delay` lifts the default \
-         maximum: a lock can then have two holders"
+        "the TTL {ttl:?} is above the maximum {maximum:?}: long work needs no long TTL, because \
+         `run` and `keep_alive` renew the lock. If you do need one, raise the builder's `ttl` or \
+         `max_ttl`, which also lengthens the restart delay; all clients of the lock need that \
+         delay first. In tests only, `without_restart_delay` lifts the default maximum: a lock can \
+         then have two holders"
     )]
     TtlTooLong {
         /// The TTL given.
@@ -155,7 +155,7 @@ pub enum InvalidRequest {
         most: Duration,
     },
     /// The [`LockParts`](crate::LockParts) are corrupt.
-    #[error("these are not the parts of a lock")]
+    #[error("these `LockParts` are corrupt, or did not come from `into_parts`")]
     MalformedParts,
     /// The fencing token in the parts is implausibly far ahead of the nodes' clocks, and would
     /// exhaust the key's tokens.

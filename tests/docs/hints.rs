@@ -20,14 +20,15 @@ const RISKS: [(&str, &str); 8] = [
 ];
 
 /// Parts of messages that need no caution of their own.
-const EXEMPT: [&str; 5] = [
+const EXEMPT: [&str; 6] = [
     // These do not advise the option.
     "renamed to",
     "remove --no-restart-delay",
     "The restart delay was not checked",
     "the only fragment that a TLS address can have",
     // These clauses complete a warning that names the second holder.
-    "to the query of its address",
+    "add ?confirm=0 to its address",
+    "to its address to prevent that",
 ];
 
 /// A string literal. Comments, characters and raw strings are matched too, so that a quote in them

@@ -118,7 +118,7 @@ async fn a_wait_that_times_out_makes_no_node_look_slow() {
     let text = format!("{error:#}");
     assert!(error.report().unwrap().nodes().iter().all(|node| node.elapsed < TTL / 100), "{text}");
     assert!(text.contains("at the last poll of its queue"), "{text}");
-    assert!(text.contains("The replies with a time are 30.0s old"), "{text}");
+    assert!(text.contains("were received 30.0s ago"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

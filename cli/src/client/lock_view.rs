@@ -243,7 +243,10 @@ impl LockView {
                 unconfirmed.join(", ")
             ),
             _ if young > 0 => {
-                format!("{young} of {answered} replying nodes are in their restart delay")
+                format!(
+                    "{young} of {answered} nodes may have forgotten a held lock, as is normal on \
+                     first use and after a server's start"
+                )
             }
             _ => {
                 format!("{answered} of {nodes} nodes answered, and no majority agrees on a holder")

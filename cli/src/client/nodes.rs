@@ -351,9 +351,9 @@ pub fn vote(node: &NodeStatus) -> (String, Tone) {
         }
         NodeVote::Counts => ("counts".to_owned(), Tone::Good),
         NodeVote::TooYoung { remaining: Some(left) } => {
-            (format!("too young, {}", time(*left)), Tone::Warning)
+            (format!("waits {} more", time(*left)), Tone::Warning)
         }
-        NodeVote::TooYoung { remaining: None } => ("too young".to_owned(), Tone::Warning),
+        NodeVote::TooYoung { remaining: None } => ("waits".to_owned(), Tone::Warning),
         NodeVote::Replica => ("none: a replica".to_owned(), Tone::Bad),
         NodeVote::SameServer { earlier } => {
             (format!("none: same server or data as n{earlier}"), Tone::Bad)

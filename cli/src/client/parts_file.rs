@@ -111,10 +111,9 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
             lost_error(key, "a majority of the nodes no longer has its key")
         }
         ResumeError::Expired { .. } => lost_error(key, "its TTL is over"),
-        ResumeError::NotPortable { .. } => Failure::usage(what).next(
-            "extend and release it on the machine that acquired it; a node did not answer in time \
-             there",
-        ),
+        ResumeError::NotPortable { .. } => {
+            Failure::usage(what).next("extend and release it on the machine that acquired it")
+        }
         ResumeError::Invalid(_) => {
             Failure::usage(what).next("use the nodes and the prefix with which it was acquired")
         }
@@ -131,7 +130,11 @@ pub fn read_parts(path: &Path) -> Result<PartsFile, Failure> {
     serde_json::from_str(&text).map_err(|error| {
         unusable(
             path,
-            format!("it holds no lock (line {}, column {})", error.line(), error.column()),
+            format!(
+                "it is damaged, or `acquire` did not write it (line {}, column {})",
+                error.line(),
+                error.column()
+            ),
         )
         .next(
             "use a whole copy of the file; without one, the lock ends by itself at the end of its \

@@ -27,5 +27,5 @@ pub fn note_prefixed_name(config: &Config, name: &str, output: &Output) {
         "note: \"{name}\" already begins with the prefix \"{prefix}\", so its key is \
          \"{prefix}{name}\". If you copied it from an error or a log, write \"{rest}\""
     );
-    output.remark(&Event::Warning, Some(name), &text);
+    output.remark(&Event::WARNING, Some(name), &text);
 }

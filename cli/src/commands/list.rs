@@ -99,7 +99,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
 
     if let Some(nodes) = listing.unscanned {
         output.remark(
-            &Event::Warning,
+            &Event::WARNING,
             None,
             &strip_errno(&format!("some nodes were not scanned: {nodes}")),
         );
@@ -109,25 +109,25 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             true => format!("held locks may be missing, because these nodes do not vote: {nodes}"),
             false => format!("some nodes do not vote, so a held lock may show no holder: {nodes}"),
         };
-        output.remark(&Event::Warning, None, &text);
+        output.remark(&Event::WARNING, None, &text);
     }
     for (number, node) in (1..).zip(&nodes) {
         if let Some(cause) = lasting_cause_of_delay(node) {
-            output.remark(&Event::Warning, None, &format!("n{number} {cause}"));
+            output.remark(&Event::WARNING, None, &format!("n{number} {cause}"));
         }
     }
     if listing.marked_keys_as_used
         && config.prefix.is_empty()
         && args.pattern.starts_with(['*', '?'])
     {
-        let text = "this scan marked the nodes' strings as used, so a full cache may evict the \
-                    wrong keys: give --prefix or the start of the names, or allow CLIENT NO-TOUCH \
-                    (Redis 7.2, Valkey)";
-        output.remark(&Event::Warning, None, text);
+        let text = "this scan read every string key, which counts as a use for LRU and LFU \
+                    eviction, so a full cache may evict the wrong keys. Next time, give --prefix \
+                    or the start of the names, or allow CLIENT NO-TOUCH (Redis 7.2, Valkey)";
+        output.remark(&Event::WARNING, None, text);
     }
     if truncated {
         output.remark(
-            &Event::Warning,
+            &Event::WARNING,
             None,
             "more locks match: narrow the pattern, or raise --limit",
         );

@@ -159,8 +159,13 @@ fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
         let needed = list.len() / 2 + 1;
         if voting < needed {
             let what = format!("{voting} of {} {role} can vote, need {needed}", list.len());
-            return Err(Failure::new(Kind::NoQuorum, what)
-                .next("`redquorum doctor` shows what is wrong and how to fix it"));
+            let next = if list.iter().all(|node| node.outage().is_none()) {
+                "wait: this is normal on first use and after a server's start. If it lasts, run \
+                 `redquorum doctor`"
+            } else {
+                "`redquorum doctor` shows what is wrong and how to fix it"
+            };
+            return Err(Failure::new(Kind::NoQuorum, what).next(next));
         }
     }
     Ok(())

@@ -22,8 +22,8 @@ use crate::output::Output;
 /// `revoke`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
-Exit codes: 0 released   69 no quorum confirmed it: try again   76 the lock was lost before: the \
-                        work was not under it to its end")]
+Exit codes: 0 released   69 no quorum confirmed it: try again   76 the lock was already lost, \
+    so it did not cover all of the work")]
 pub struct Args {
     /// The file that `acquire` wrote
     #[arg(short, long, value_name = "FILE")]

@@ -38,8 +38,8 @@ pub struct Args {
     pub free: bool,
 
     /// For monitoring a scheduled job: prints one line, and exits with 0 if its latest period
-    /// succeeded at most this long ago, else with 80. A period whose first attempt is running now
-    /// is passed over
+    /// succeeded at most this long ago, else with 80. While a period's first attempt is running,
+    /// the period before it counts
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "free")]
     pub succeeded_within: Option<Duration>,
 
@@ -163,7 +163,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         false => found.show(output, &config, &args.key)?,
     }
     if found.lock.state() == State::Held && !found.permits.is_empty() {
-        output.remark(&Event::Warning, Some(&args.key), &namesake_warning(&args.key));
+        output.remark(&Event::WARNING, Some(&args.key), &namesake_warning(&args.key));
     }
 
     if let Some(limit) = args.succeeded_within {
@@ -176,7 +176,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         }
         // The printed summary already gives the reason, so add only the advice.
         State::Unknown => {
-            output.remark(&Event::Warning, None, "`redquorum doctor` checks each node");
+            output.remark(&Event::WARNING, None, "`redquorum doctor` checks each node");
             Ok(exit::NO_QUORUM)
         }
         State::Held if args.free => Ok(exit::HELD),

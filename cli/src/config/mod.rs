@@ -153,7 +153,7 @@ impl Config {
                 let warning = stray.warning();
                 let hazard = Hazard::StrayPrefix.name();
                 let text = format!("{origin}: the prefix {prefix:?} {warning} (hazard={hazard})");
-                log::warn(json, &Event::Warning, &text);
+                log::warn(json, &Event::Warning { hazard: Some(hazard) }, &text);
                 return Ok(());
             }
         };

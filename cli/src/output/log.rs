@@ -135,7 +135,8 @@ impl<S: Subscriber> Layer<S> for Warnings {
         if !details.is_empty() {
             let _ = write!(text, " ({})", details.join(" "));
         }
-        warn(self.json, &Event::Warning, &text);
+        let hazard = hazard_of(event).map(Hazard::name);
+        warn(self.json, &Event::Warning { hazard }, &text);
     }
 }
 

@@ -68,7 +68,7 @@ fn an_inaccessible_home_is_named_as_the_cause() {
 #[test]
 fn a_run_on_new_nodes_says_when_the_restart_delay_ends() {
     let cluster = ServerSet::just_started(3);
-    let pattern = regex::Regex::new("delay ends within [0-9.]+ s").expect("a pattern");
+    let pattern = regex::Regex::new("grant locks within [0-9.]+ s").expect("a pattern");
     for kind in ["--fenced", "--permits=2"] {
         let mut running = spawn(cli(&cluster, &["run", "--ttl", "50s", kind, "job", "--", "true"]));
         running.wait_for_stderr("waiting for");

@@ -426,7 +426,7 @@ fn what_if_reports_how_many_requests_it_excludes() {
     cluster[1].command(&["CONFIG", "SET", "maxmemory", "0"]);
     assert_says(
         bench,
-        "the wait of [0-9]+ that stalled.* [0-9]+ rounds, which had no quorum without n[23]",
+        "the time that [0-9]+ lost before.* [0-9]+ rounds, which had no quorum without n[23]",
     );
 
     assert_says(measuring("0"), "of 200 requests. It leaves out [0-9]+ not granted.*No TTL");

@@ -163,7 +163,7 @@ fn ctrl_c_in_each_part_gives_a_partial_report_and_leaves_no_key() {
             "{shown}"
         );
         assert_eq!(shown.contains("fairness"), part >= Part::Contended, "{shown}");
-        assert!(!shown.contains("No node was slowed"), "{shown}");
+        assert!(!shown.contains("slow-node test was skipped"), "{shown}");
         bench.assert_files_end_in(part, "interrupted");
         bench.assert_no_key_is_left();
     }

@@ -379,7 +379,10 @@ fn the_documented_remote_job_is_not_started_again_after_max_hold() {
 
     let [first, second] = [(); 2].map(|()| home.shell(&script));
 
-    assert!(code(&first) == exit::TIMED_OUT && out(&first).contains("remote work"), "{first:?}");
+    assert!(
+        code(&first) == exit::TIMED_OUT && out(&first).contains("started elsewhere"),
+        "{first:?}"
+    );
     assert_eq!(
         (code(&second), home.scratch.read("sent").as_str()),
         (exit::EXHAUSTED, "statement\n")

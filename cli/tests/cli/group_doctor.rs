@@ -175,7 +175,7 @@ fn a_primary_reported_by_a_minority_of_seeds_causes_a_warning() {
     let group = Group::stable(2, 1);
     let dead = [(); 2].map(|()| harness::Port::reserve().expect("a port"));
     let run = |url: &str| text(url, &["--no-restart-delay", "run", "job", "--", "true"]);
-    let warning = "no majority of the seeds";
+    let warning = "only a minority of the Sentinels";
 
     let url = format!(
         "{}&addr=127.0.0.1:{}&addr=127.0.0.1:{}",

@@ -80,8 +80,8 @@ fn the_every_flag_warns_of_a_clock_offset_or_a_skip_long_after_the_last_run() {
     let Some(hosts) = Hosts::start() else { return };
     let run = |now| err(&hosts.run("UTC", now, &["-q", "--every", "month"]));
     assert!(run("2099-03-01T00:00Z").contains("ahead of the nodes'"));
-    assert!(!run("2099-03-01T00:01Z").contains("whole period"));
-    assert!(run("2099-03-31T23:00Z").contains("31 d ago, nearly a whole period"));
+    assert!(!run("2099-03-01T00:01Z").contains("one period or more"));
+    assert!(run("2099-03-31T23:00Z").contains("31 d ago. That is about one period or more"));
     assert!(run("2020-03-01T00:00Z").contains("behind the nodes'"));
 }
 

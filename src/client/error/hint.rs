@@ -14,8 +14,9 @@ use crate::runtime::epoch::{DATA_HINT, Epoch};
 use crate::runtime::lease::cause;
 
 /// Follows advice to use a longer TTL.
-pub(super) const RAISE_TTL: &str = "before you raise a TTL, give every client of the lock that \
-                                    much `restart_delay`, or it can get two holders";
+pub(super) const RAISE_TTL: &str = "before you raise a TTL, set `restart_delay` to the new TTL on \
+                                    every client of the lock. Otherwise a server's restart can \
+                                    give the lock two holders";
 
 /// A clause for the error's message, without addresses.
 pub(super) fn of(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<String> {
@@ -44,8 +45,8 @@ pub(super) fn misrouted(epoch: &Epoch) -> Option<String> {
     let reasons: Vec<_> =
         nodes().map(|(node, why)| format!("{node} has no vote, since {why}")).collect();
     Some(format!(
-        "{}. Each address must always lead to one server of its own; after a wrong route, its \
-         vote returns in a minute or more",
+        "{}. Each address must always lead to one server of its own; once that is so again, the \
+         node counts after a minute or more",
         reasons.join("; ")
     ))
 }
@@ -128,8 +129,8 @@ fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<String> {
                 | Evidence::WentBack,
                 Some(policy),
             ) if policy.starts_with("allkeys") => Some(format!(
-                "a node may have evicted its marker, and locks with it: change maxmemory-policy \
-                 from {policy} to noeviction"
+                "a node with maxmemory-policy {policy} may have evicted keys, held locks among \
+                 them: keep locks on a server with noeviction, apart from any cache"
             )),
             _ => None,
         }

@@ -91,9 +91,9 @@ impl fmt::Display for ResumeError {
             Self::NotPortable { key } => {
                 write!(
                     f,
-                    "lock \"{key}\" cannot be resumed here: a node had not replied when its parts \
-                     were made, so they are valid only on the same Linux machine, with /proc, \
-                     until it restarts"
+                    "lock \"{key}\" cannot be resumed here: a node had not replied when the lock \
+                     was exported, so it can be resumed only on the Linux machine that acquired \
+                     it, with /proc mounted, and before that machine restarts"
                 )
             }
             Self::Closed => f.write_str("the client is closed"),

@@ -113,7 +113,8 @@ pub(crate) fn released<T>(
         ReleaseError::Closed { .. } | ReleaseError::Unconfirmed { .. } => {
             tracing::warn!(
                 error = format!("{error:#}"),
-                "the work under a lock is done, but the lock was not released as it should"
+                "the work under a lock is done, but no quorum has confirmed its release: it may \
+                 stay held until it expires"
             );
             return Ok(output);
         }

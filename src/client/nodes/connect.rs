@@ -142,8 +142,8 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
     if let Some(last) = lists.missed_migration(clock.now()) {
         Hazard::MissedNodeChange.report(
             Details { nodes: Some(&lists.given()), others: Some(&last), ..Details::default() },
-            "the last client of these nodes was about to change to others: check that this client \
-             has the present nodes",
+            "the last client on these nodes was moving to other nodes: check that this client's \
+             list is not out of date, or both lists can grant the same lock",
         );
     }
     Ok(())

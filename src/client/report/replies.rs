@@ -614,9 +614,11 @@ impl Outcome {
             | Reply::QueueFull
             | Reply::Found(_)
             | Reply::Data(_) => Self::Pending,
-            Reply::CounterExhausted => {
-                Self::Refused("the fencing counter is at its end, or is none".into())
-            }
+            Reply::CounterExhausted => Self::Refused(
+                "the fencing counter has reached its maximum, or its key holds other \
+                               data"
+                    .into(),
+            ),
             Reply::Refused(message) | Reply::Forbidden(message) => {
                 Self::Refused(message.to_string())
             }
@@ -655,7 +657,7 @@ impl fmt::Display for Report {
         if let Some(age) = self.nodes.iter().find_map(|node| node.round_age)
             && self.count(|outcome| *outcome != Outcome::Pending) > 1
         {
-            write!(f, ". The replies with a time are {age:.1?} old")?;
+            write!(f, ". The replies that show a duration were received {age:.1?} ago")?;
         }
 
         // Advice for developers. A service may show the error's own text to its callers, and error
@@ -695,10 +697,10 @@ impl fmt::Display for Outcome {
                 remaining.map_or(Ok(()), |left| write!(f, " ({left:.1?} left)"))
             }
             Self::TooYoung { remaining: Some(left) } => {
-                write!(f, "may have forgotten a lock (too young for {left:.1?} more)")
+                write!(f, "may have forgotten a lock (grants none for another {left:.1?})")
             }
             Self::TooYoung { remaining: None } => {
-                f.write_str("may have forgotten a lock (too young)")
+                f.write_str("may have forgotten a lock (grants none yet)")
             }
             Self::NonVoting(why) => write!(f, "does not vote ({why})"),
             Self::NotOurs => f.write_str("not ours"),

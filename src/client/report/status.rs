@@ -376,18 +376,29 @@ impl fmt::Display for NodeVote {
         match self {
             Self::Counts => f.write_str("votes"),
             Self::TooYoung { remaining: Some(left) } => {
-                write!(f, "too young for another {}", rounded(*left))
+                write!(f, "grants no locks for another {}", rounded(*left))
             }
-            Self::TooYoung { remaining: None } => {
-                f.write_str("too young until it has been probed and has a marker")
-            }
-            Self::Replica => f.write_str("does not vote as a replica"),
+            Self::TooYoung { remaining: None } => f.write_str(
+                "grants no locks until the client has checked it and stored an ID on \
+                             it",
+            ),
+            Self::Replica => f.write_str("does not vote, since it is a replica"),
             Self::SameServer { earlier } => {
-                write!(f, "does not vote as the same server as n{earlier}, or a copy of its data")
+                write!(
+                    f,
+                    "does not vote, since it is the same server as n{earlier}, or has a copy \
+                           of its data"
+                )
             }
-            Self::Unconfirmed => f.write_str("does not vote as its primary is not confirmed"),
-            Self::Refusing => f.write_str("does not vote as it refuses writes"),
-            Self::SeveralServers => f.write_str("does not vote as several servers answer in turn"),
+            Self::Unconfirmed => f.write_str(
+                "does not vote, since too few replicas confirm its \
+                                              primary",
+            ),
+            Self::Refusing => f.write_str("does not vote, since it refuses writes"),
+            Self::SeveralServers => f.write_str(
+                "does not vote, since several servers answer in \
+                                                 turn",
+            ),
         }
     }
 }

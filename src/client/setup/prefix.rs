@@ -43,9 +43,9 @@ impl StrayText {
             Self::Variable => "an unexpanded variable in it",
         };
         format!(
-            "has {found}, so a client that reads the setting differently can hold the same lock: \
-             compare the clients' prefixes. If all have this one, stop them all before you change \
-             it"
+            "has {found}, so other clients may end up with another prefix, and can then hold the \
+             same lock: compare the clients' prefixes. If all have this one, stop them all before \
+             you change it"
         )
     }
 }

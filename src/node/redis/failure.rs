@@ -53,12 +53,12 @@ impl Failed {
                  the server demand a client certificate?)"
             }
             NodeFault::UnknownTlsName => {
-                " (use the server's host name, or set tls_name=NAME in the address's query)"
+                " (use the server's host name, or add ?tls_name=NAME to the address)"
             }
             NodeFault::NeedsTls => " (begin the address with rediss://)",
             NodeFault::NotTls => " (the reply is not in TLS)",
             NodeFault::CertificateName => {
-                " (if this is the right server, set tls_name=NAME in the address's query)"
+                " (if this is the right server, add ?tls_name=NAME to the address)"
             }
             _ => "",
         };

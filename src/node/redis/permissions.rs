@@ -252,8 +252,8 @@ pub(super) fn script_use(capabilities: Capabilities) -> Scripts {
 }
 
 /// Uses of a command that an ACL may forbid by their key, although it allows the command.
-pub(super) const GET_MARKER: &str = "GET of the marker";
-pub(super) const SET_MARKER: &str = "SET of the marker";
+pub(super) const GET_MARKER: &str = "GET of redquorum:node";
+pub(super) const SET_MARKER: &str = "SET of redquorum:node";
 pub(super) const READ_COUNTER: &str = "HGET of the probe counter";
 pub(super) const INCREMENT_COUNTER: &str = "HINCRBY of the probe counter";
 
@@ -278,30 +278,30 @@ const LOST_FEATURES: [(&str, &str); 37] = [
     ("CONFIG", "a durable node is not recognised, and waits out the restart delay after a restart"),
     (GET_MARKER, "the age of the node's data: a flush is not noticed"),
     (SET_MARKER, "the age of the node's data: a flush is not noticed"),
-    (READ_COUNTER, "an older state of the node is not recognised"),
-    (INCREMENT_COUNTER, "an older state of the node is not recognised"),
+    (READ_COUNTER, "detection of a restored backup"),
+    (INCREMENT_COUNTER, "detection of a restored backup"),
     ("SCRIPT LOAD", "noticing that a node was flushed while no client was connected"),
     ("EVALSHA", "scripts are sent as text each time"),
     ("EVAL", "scripts that the server forgot are there again with the next connection only"),
     ("SET", "everything: no lock can be set"),
     ("GET", "extending and releasing by scripts, the holder's name in refusals"),
-    ("GETRANGE", "nothing but time: a long value under a lock's key is read whole"),
+    ("GETRANGE", "some speed, if a lock's key holds a long value"),
     ("MGET", "batching: each release is a separate command"),
     ("DEL", "releasing by scripts"),
     ("PEXPIRE", "extending by scripts"),
     ("PTTL", "how much longer a lock is held; before Redis 7.0, extending"),
-    ("EXISTS", "the wait queue: it hands nothing over"),
+    ("EXISTS", "the wait queue: a release does not pass the lock to the next waiter"),
     ("EXPIRE", "the wait queue: waiters retry"),
-    ("HDEL", "the wait queue: it hands nothing over"),
+    ("HDEL", "the wait queue: a release does not pass the lock to the next waiter"),
     ("HGET", "the wait queue: waiters retry"),
     ("HKEYS", "pruning of old probe counters"),
     ("HSET", "the wait queue: waiters retry"),
     ("ZADD", "fenced locks; the wait queue: waiters retry"),
     ("ZCARD", "the wait queue: waiters retry"),
-    ("ZPOPMIN", "the wait queue: it hands nothing over"),
-    ("ZRANGE", "the wait queue: it hands nothing over"),
+    ("ZPOPMIN", "the wait queue: a release does not pass the lock to the next waiter"),
+    ("ZRANGE", "the wait queue: a release does not pass the lock to the next waiter"),
     ("ZRANK", "the wait queue: waiters retry"),
-    ("ZREM", "the wait queue: it hands nothing over"),
+    ("ZREM", "the wait queue: a release does not pass the lock to the next waiter"),
     ("ZREVRANGE", "the wait queue: waiters retry"),
     ("ZSCORE", "fenced locks; the wait queue: waiters retry"),
     (

@@ -128,14 +128,14 @@ impl NodeTable {
                 Double::SameAs(_) => {
                     tracing::warn!(
                         %node, %other,
-                        "two addresses lead to one server, or to copies of the same data: the \
-                         later one does not vote"
+                        "two addresses lead to one server, or to copies of the same data: they \
+                         count as one node"
                     );
                 }
                 Double::CopyOf(_) => tracing::warn!(
                     %node, %other,
-                    "this node was a replica and has the other's marker: it does not vote until \
-                     it has its own"
+                    "this node was a replica, and still has the ID that clients stored on the \
+                     other node: it grants no locks until it has its own"
                 ),
             }
         }

@@ -267,7 +267,8 @@ impl Epoch {
         };
         tracing::info!(
             remaining,
-            "locks wait until enough nodes may vote: after a restart that takes one restart delay"
+            "new locks wait until any lock that the servers may have lost has expired; this is \
+             normal on first use and after a server's start"
         );
     }
 }

@@ -263,8 +263,8 @@ impl RequestHost {
         {
             tracing::info!(
                 %key,
-                "waiting for 10 s for a lock that this client holds itself: if the same task has \
-                 it, the task waits for itself"
+                "this client has waited 10 s for a lock that it holds itself: if the waiting task \
+                 is the holder, that is a deadlock"
             );
         }
     }

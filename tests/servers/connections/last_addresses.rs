@@ -196,7 +196,10 @@ async fn a_seed_at_its_last_address_cannot_name_another_primary_while_the_shard_
     seed.command(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
     until_cluster_state(std::slice::from_ref(seed), "ok").await;
 
-    let is_ignored = || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("only confirm the last primary"));
+    let is_ignored = || match &redlock.nodes()[0].health {
+        Health::Down(why) => why.contains("not trusted to name a new primary"),
+        _ => false,
+    };
     eventually(3 * SOON, "the client asks the seed", || is_ignored() || seed.dbsize() > 0).await;
     after_more_lookups(&dns).await;
     assert_eq!(seed.dbsize(), 0, "the client uses the other cluster");

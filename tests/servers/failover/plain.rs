@@ -208,7 +208,7 @@ async fn a_node_with_replicas_but_no_confirm_option_causes_one_warning() {
             .expect("connected");
         tokio::time::sleep(ms(600)).await;
         redlock.try_acquire("k").await.expect("free").release().await.expect("released");
-        assert_eq!(log.text().matches("add confirm=1").count(), warnings, "{url}: {}", log.text());
+        assert_eq!(log.text().matches("add ?confirm=1").count(), warnings, "{url}: {}", log.text());
     }
 }
 

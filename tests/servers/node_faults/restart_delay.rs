@@ -131,12 +131,7 @@ async fn acquire_sleeps_until_the_restart_delay_ends() {
             let outcome =
                 |outcome: &Outcome| matches!(outcome, Outcome::TooYoung { .. } | Outcome::Pending);
             assert!(report.nodes().iter().all(|node| outcome(&node.outcome)), "{report}");
-            assert!(
-                error
-                    .to_string()
-                    .contains("the restart delay keeps too many nodes from voting, for another"),
-                "{error}"
-            );
+            assert!(error.to_string().contains("too few nodes grant locks for another"), "{error}");
         }
     }
     held.release().await.expect("released");

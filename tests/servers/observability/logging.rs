@@ -190,7 +190,7 @@ async fn each_missing_permission_is_logged_once() {
         let connections = || logs.text().matches(" message=connected ").count();
         let permission_warnings = || {
             let is_relevant = |line: &&str| {
-                line.contains("works without them") || line.contains("cannot wake waiters")
+                line.contains("forbids commands") || line.contains("cannot wake waiters")
             };
             logs.text().lines().filter(is_relevant).map(str::to_owned).collect::<Vec<_>>()
         };

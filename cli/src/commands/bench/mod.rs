@@ -124,7 +124,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     try_all_nodes(&redlock).await;
     if let Some(remaining) = remaining_restart_delay(&redlock).filter(|_| !output.json) {
         let notice =
-            format!("redquorum: waiting {} for nodes in their restart delay\n", time(remaining));
+            format!("redquorum: waiting {} until all nodes grant locks\n", time(remaining));
         stderr::enqueue(notice.as_bytes());
     }
     // Warm up with one lock, which loads the scripts and surfaces configuration errors.

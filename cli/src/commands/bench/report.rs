@@ -44,7 +44,9 @@ pub fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
 
     shortfalls(measured).iter().try_for_each(|text| show_wrapped(output, Tone::Bad, text))?;
     if measured.slowed.is_none() && measured.partial.is_none() {
-        output.line("No node was slowed down: that takes two nodes, one of them at redis://")?;
+        output.line(
+            "The slow-node test was skipped: it needs two nodes, one at a redis:// address",
+        )?;
     }
     if measured.nodes.len() == 1 {
         return show_wrapped(output, Tone::Plain, ONE_NODE);

@@ -25,9 +25,9 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 /// A request that took this much longer than its successful round counts as stalled.
 const STALL: Duration = Duration::from_millis(100);
 
-pub const TTL_RULE: &str = "5 times the slowest acquire, measured or predicted without any one \
-                            node, and at least 100 ms, which leaves a renewal time for three such \
-                            rounds. Add your process's longest pause";
+pub const TTL_RULE: &str = "5 times the slowest acquire, and at least 100 ms. That acquire was \
+                            measured, or predicted for one node being down. A renewal then has \
+                            time for three tries. Add your process's longest pause";
 
 /// Shown instead of the table and the suggested TTL if there is only one node.
 pub const ONE_NODE: &str = "No TTL is suggested for one node or group: a lock must outlast its \
@@ -169,14 +169,19 @@ impl WhatIf {
         let untimed = requests.saturating_sub(rounds + not_granted);
         let left_out = [
             (not_granted > 0).then(|| format!("{not_granted} not granted")),
-            (untimed > 0).then(|| format!("{untimed} whose slower nodes were not awaited")),
-            (stalled > 0).then(|| format!("the wait of {stalled} that stalled before that round")),
+            (untimed > 0).then(|| {
+                format!(
+                    "{untimed} that ended before the slower nodes had \
+                                           replied"
+                )
+            }),
+            (stalled > 0).then(|| format!("the time that {stalled} lost before their last try")),
         ];
         let left_out: Vec<_> = left_out.into_iter().flatten().collect();
         let basis = format!(
-            "These times end when the deciding vote arrives, so even \"all nodes\" is quicker \
-             than a whole acquire, which includes the client's own work. The table replays the \
-             successful round of {rounds} of {requests} requests."
+            "These times end when the deciding vote arrives, so even \"all nodes\" is quicker than \
+             a whole acquire, which includes the client's own work. The table is computed from \
+             each node's reply times in {rounds} of {requests} requests."
         );
         if left_out.is_empty() {
             basis

@@ -35,8 +35,8 @@ use crate::exit::Failure;
 /// -- sh -c 'rsync -a src/ dst/; code=$?; [ $code = 24 ] || exit $code'.
 ///
 /// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder
-/// can begin. On Linux this includes processes that left the group. Remote work, as of psql or ssh,
-/// can go on.
+/// can begin. On Linux this includes processes that left the group. Work that it started elsewhere,
+/// such as a query through psql or a program through ssh, can go on.
 ///
 /// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and
 /// with --fenced the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so
@@ -72,17 +72,17 @@ pub struct Args {
     )]
     pub signal: String,
 
-    /// Sends signals, including --signal, only to the command's own process: for a server that
-    /// stops its workers itself
+    /// Sends signals, including --signal, to the command but not to its child processes. Use it
+    /// for a server that stops its workers itself
     ///
-    /// Once that process has ended, any others get TERM, and the lock is held until they have ended
-    /// too. After a loss, all are still killed. A shell passes no signals on, so let it start the
-    /// server with `exec`.
+    /// Once the command has ended, any remaining children get TERM, and the lock is held until they
+    /// have ended too. If the lock is lost, all of them are still killed in time. A shell passes no
+    /// signals on, so let it start the server with `exec`.
     #[arg(long)]
     pub signal_main_only: bool,
 
-    /// How long before the end of validity the command is asked to stop; at most half the TTL
-    /// [default: a quarter of the TTL]
+    /// The time between --signal and SIGKILL. If the lock cannot be renewed, the command gets
+    /// --signal this long before the lock expires. At most half the TTL [default: a quarter of it]
     #[arg(short, long, value_name = "TIME", value_parser = parse_duration)]
     pub grace: Option<Duration>,
 
@@ -133,7 +133,8 @@ pub struct Args {
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub reason: Option<String>,
 
-    /// If the command ends sooner than this, the lock is left to expire
+    /// If the command ends sooner than this, the lock is not released, and stays held until its TTL
+    /// has run out
     ///
     /// The TTL must be longer than this time. With --nonblock, such a quick command runs at most
     /// once in each TTL.
@@ -170,9 +171,9 @@ pub struct Args {
     #[arg(long, group = "kind", help_heading = KINDS)]
     pub writer: bool,
 
-    /// Skips the command, with exit code 0, if it has succeeded for the latest time of this crontab
-    /// schedule, such as '30 20 * * *' or @daily. It starts nothing: give the schedule of the cron
-    /// job or timer that calls it. Each job needs its own KEY
+    /// Lets the command succeed only once for each time in this crontab schedule, such as
+    /// '30 20 * * *' or @daily; further calls exit with 0. It starts nothing itself: give the
+    /// schedule of the cron job or timer that calls it. Each job needs its own KEY
     #[arg(
         long,
         value_name = "CRON",

@@ -44,7 +44,7 @@ impl Lock {
         let lock = Self::request(redlock, job, wait, began).await?;
         let text = "warning: this run had to wait, so another host may just have run the command; \
                     with --hold-at-least, add --nonblock to skip it instead";
-        job.event(Event::Warning, text);
+        job.event(Event::WARNING, text);
         Ok(lock)
     }
 

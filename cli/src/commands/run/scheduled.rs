@@ -126,8 +126,8 @@ impl Job<'_> {
         let mut text =
             format!("job \"{}\" got {signal}, so \"{id}\" is not recorded as done", self.args.key);
         if code == exit::OK {
-            text += "; if the command finishes its work on that signal, add --trust-exit-code, \
-                     with which unfinished work that exits with 0 counts as done too";
+            text += "; if the command finishes its work on that signal, add --trust-exit-code. Any \
+                     exit code 0 then counts as done, even after unfinished work";
         }
         self.alert(Event::Interrupted { period: id.clone(), signal: signal.as_str() }, &text);
         let code =

@@ -88,7 +88,10 @@ pub enum Event {
     LinesLost { lines: usize },
     /// A second holder is possible, a job may have the wrong period, or a part of the configuration
     /// has no effect.
-    Warning,
+    Warning {
+        /// The name of the hazard, such as `eviction`. Null if the warning is about none.
+        hazard: Option<&'static str>,
+    },
     /// A log line of the library, with --verbose or RUST_LOG.
     Log,
     /// Why the command failed.
@@ -128,6 +131,9 @@ pub(super) struct Envelope<'a> {
 }
 
 impl Event {
+    /// A warning that is about no hazard.
+    pub const WARNING: Self = Self::Warning { hazard: None };
+
     /// Serialises the event as one line of JSON, with the current time.
     pub fn line(&self, key: Option<&str>, message: &str) -> String {
         format!("{}\n", json!(Envelope { time: timestamp(), key, message, event: self }))

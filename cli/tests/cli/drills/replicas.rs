@@ -8,7 +8,7 @@ use harness::{Group, Network, Sharded};
 use super::Drill;
 use crate::support::{code, err, exit};
 
-const SURPLUS_WARNING: &str = "more replicas than confirm provides for";
+const SURPLUS_WARNING: &str = "more replicas than confirm is safe for";
 
 /// Longer than the default TTL, so that a job survives only if it is renewed.
 const OVER_A_TTL: Duration = Duration::from_secs(11);

@@ -69,9 +69,9 @@ impl fmt::Display for AcquireError {
                 );
                 write!(
                     f,
-                    "lock \"{key}\" not acquired: the restart delay keeps too many nodes from \
-                     voting, {time}. They are new, restarted or lost data, and may have forgotten \
-                     a held lock"
+                    "lock \"{key}\" not acquired: too few nodes grant locks {time} (the restart \
+                     delay). That is normal on first use and after a server's start, because the \
+                     nodes may have forgotten a held lock"
                 )?;
             }
             Self::TooSlow { key, remaining, needed, report } => {
@@ -93,7 +93,7 @@ impl fmt::Display for AcquireError {
             }
             Self::TimedOut { waited, last } => write!(f, "gave up after {waited:.1?}: {last}")?,
             Self::PeriodUnknown { key, nodes } => {
-                write!(f, "too few nodes told whether job \"{key}\" is already done")?;
+                write!(f, "too few nodes replied to tell whether job \"{key}\" is already done")?;
                 if f.alternate() {
                     write!(f, ": {nodes}")?;
                 }

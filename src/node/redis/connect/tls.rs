@@ -55,7 +55,12 @@ impl Tls {
         insecure: bool,
     ) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(self.fixed_name.as_deref().unwrap_or(host).to_owned())
-            .map_err(|_| invalid("the host is no name that a certificate can have"))?;
+            .map_err(|_| {
+                invalid(
+                    "the host is neither a valid DNS name nor an IP address, so TLS \
+                                  cannot verify it",
+                )
+            })?;
         let crypto = TlsOptions::crypto().map_err(invalid)?;
         let algorithms = crypto.signature_verification_algorithms;
         let config = ClientConfig::builder_with_provider(crypto)

@@ -240,8 +240,8 @@ impl Locator {
             (Some(Err(failed)), _) => format!("{}: {}", seed.server, failed.reason),
             (None, _) => format!("{}: no reply", seed.server),
             (_, None) => format!(
-                "{}: the name was not resolved, and at its last address a seed can only confirm \
-                 the last primary",
+                "{}: its name was not resolved; its last IP address replied, but is not trusted to \
+                 name a new primary",
                 seed.server
             ),
             (_, Some(vote)) if vote.is_foreign => {

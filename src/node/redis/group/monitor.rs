@@ -188,8 +188,9 @@ impl<'a> Monitor<'a> {
 
         self.surplus.raise(
             Details { replicas: Some(replicas), confirm: Some(confirm), ..self.settings.details() },
-            "this group has more replicas than confirm provides for: while that lasts, a \
-             partition can give a lock two holders",
+            "this group has more replicas than confirm is safe for, so a network partition can \
+             give a lock two holders: unless a server is just being replaced, raise confirm to \
+             half the replicas, rounded up",
         );
     }
 

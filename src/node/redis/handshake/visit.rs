@@ -228,8 +228,9 @@ impl<'a> Visit<'a> {
         if !choice.has_majority && self.is_first {
             Hazard::SeedFailed.report(
                 Details { primary: Some(&primary), ..self.settings.details() },
-                "no majority of the seeds has named this primary: if the others are down, and one \
-                 that replied has been given to another group, a lock can have two holders",
+                "only a minority of the Sentinels or cluster nodes in the address has named this \
+                 primary: bring the others back. If those that replied now belong to another \
+                 group, a lock can have two holders",
             );
         }
         locator.handle_connected(choice, std::mem::take(&mut self.members));
@@ -315,9 +316,9 @@ fn announcement_advice(address: &Address) -> String {
     let scheme = if address.is_tls() { "rediss" } else { "redis" };
     let confirm = address.topology().confirm.unwrap_or(1);
     format!(
-        " (if it has failed, locks resume after its failover. If it runs, but clients need \
-         another address for it, as with published container ports: set {settings}, or give the \
-         primary as {scheme}://HOST:PORT?confirm={confirm})"
+        ". If that server has failed, locks resume after a failover, or once it is back. If it \
+         runs, but clients need another address for it, as with published container ports, set \
+         {settings}. Or give the primary as {scheme}://HOST:PORT?confirm={confirm}"
     )
 }
 

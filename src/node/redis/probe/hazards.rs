@@ -52,12 +52,12 @@ impl ServerHazards {
         }
 
         let advice = if self.lacks_confirm || info.replication.is_none() {
-            "this server does not support confirm; use fencing, and add confirm=0 to the query of \
-             its address"
+            "this server does not support confirm; use fencing tokens, and add ?confirm=0 to its \
+             address"
                 .into()
         } else {
             format!(
-                "add confirm={} to the query of its address, or confirm=0",
+                "add ?confirm={} to its address to prevent that, or ?confirm=0",
                 replicas.div_ceil(2)
             )
         };
@@ -71,10 +71,9 @@ impl ServerHazards {
     /// Reports a server that hides its replication, and whose address has no `confirm`.
     pub(super) fn unknown_replicas(&mut self, is_info_forbidden: bool) {
         let advice = if is_info_forbidden {
-            "allow INFO, or add confirm=0 to the query of its address if it has none"
+            "allow INFO, or add ?confirm=0 to its address if it has none"
         } else {
-            "its INFO hides replication; add confirm=0 to the query of its address to accept the \
-             risk"
+            "its INFO hides replication; add ?confirm=0 to its address to accept the risk"
         };
         let message = format!(
             "cannot check this node for replicas, with which a failover can give a lock two \
@@ -93,16 +92,20 @@ impl ServerHazards {
 
     /// Reports if the node has ended up without a marker, whatever the cause.
     pub(super) fn marker(&self, probe: &Probe) {
-        let effect = match probe.marker {
+        let message = match probe.marker {
             MarkerValue::Found(_) => return self.no_marker.clear(),
             MarkerValue::Absent if !probe.follows_write => return,
-            MarkerValue::Absent => "it refuses to store one, and does not vote until it does",
+            MarkerValue::Absent => {
+                "this node refuses to store redquorum:node, the key by which \
+                                    clients notice a flush, and grants no locks until it does"
+            }
             MarkerValue::Unread => {
-                "a flush goes unnoticed and can give a lock two holders; it must allow TIME, and \
-                 GET and SET of redquorum:node"
+                "the client cannot use redquorum:node, the key by which it notices a flush, so a \
+                 flush can give a lock two holders: check the client's prefix, and that the ACL \
+                 allows TIME, and GET and SET under that prefix"
             }
         };
-        self.no_marker.raise(self.details(), &format!("this node has no marker: {effect}"));
+        self.no_marker.raise(self.details(), message);
     }
 
     /// Reports each new policy by which the server may evict keys.
@@ -111,7 +114,9 @@ impl ServerHazards {
         if policy.is_some() && policy != self.eviction_policy {
             Hazard::Eviction.report(
                 Details { policy: policy.as_deref(), ..self.details() },
-                "this node may evict held locks and job records: set maxmemory-policy noeviction",
+                "this node may evict held locks and job records: keep locks on a server with \
+                 maxmemory-policy noeviction. On a shared cache, that setting makes writes fail \
+                 when it is full",
             );
         }
         self.eviction_policy = policy;

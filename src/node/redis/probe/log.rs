@@ -10,7 +10,7 @@ use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Eligibility, Episode, Evidence};
 
-const REFUSES_WRITES: &str = "this node refuses writes: it does not vote on new locks";
+const REFUSES_WRITES: &str = "this node refuses writes: it grants no new locks";
 
 /// A server at its memory limit refuses and accepts writes in turn. It causes another warning only
 /// after it has accepted them for this long.
@@ -75,7 +75,7 @@ impl Log {
     pub(crate) fn note_missing(&mut self, permissions: &[&'static str]) {
         for &what in permissions {
             // If a whole command is forbidden, do not also list its specific uses, such as "SET of
-            // the marker".
+            // redquorum:node".
             let command =
                 USES.iter().find(|(usage, _)| *usage == what).map_or(what, |(_, command)| command);
             if !self.last.missing.contains(&what) && !self.last.missing.contains(&command) {
@@ -94,7 +94,7 @@ impl Log {
             let forbidden = news.join(", ");
             tracing::warn!(
                 %node, %address, forbidden,
-                "this node forbids commands; the client works without them"
+                "this node forbids commands; each is listed with what the client loses without it"
             );
         }
     }
@@ -146,12 +146,13 @@ impl Log {
         match eligibility {
             _ if Some(eligibility) == last.eligibility => {}
             Eligibility::Replica => {
-                tracing::warn!(%node, %address, "this node is a replica: it does not vote")
+                tracing::warn!(%node, %address, "this node is a replica, which grants no locks: \
+                                                 use the primary's address")
             }
             Eligibility::Several => {
                 tracing::warn!(
                     %node, %address,
-                    "several servers answer in turn at this address: it does not vote"
+                    "several servers answer in turn at this address, so this node grants no locks"
                 );
             }
             _ => {}
@@ -184,10 +185,11 @@ impl Log {
             metrics::too_young(address);
             tracing::warn!(
                 %node, %address, %cause, remaining,
-                "this node may have forgotten a lock: it does not vote for one restart delay"
+                "this node may have forgotten a lock, as after any start or flush: it grants none \
+                 until that lock would have expired"
             );
         } else {
-            tracing::info!(%node, %address, %cause, remaining, "this node still does not vote");
+            tracing::info!(%node, %address, %cause, remaining, "this node grants no locks yet");
         }
     }
 }

@@ -83,7 +83,9 @@ impl fmt::Display for Unconfirmed {
                      of the group: the others are slow or missing"
                 )
             }
-            Self::Unsettled => f.write_str("the term record keeps changing"),
+            Self::Unsettled => f.write_str(
+                "replicas keep reconnecting, or other clients keep reporting a failover",
+            ),
         }
     }
 }

@@ -210,16 +210,19 @@ pub enum Evidence {
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Young => "it has not been running for long",
-            Self::MarkedLately => "its marker is young",
+            Self::Young => "it started recently",
+            Self::MarkedLately => {
+                "the ID that clients store on it is new, as on first use or \
+                                   after FLUSHALL"
+            }
             Self::Restarted => "it was restarted",
             Self::WentBack => "it went back to an older state",
             Self::Replaced => "another server is in its place",
             Self::Undated => "it reports no uptime in INFO",
             Self::RoleChanged => "its role or replication history changed",
-            Self::MarkerLost => "its marker is gone",
-            Self::MarkerChanged => "it has another marker",
-            Self::ClockSet => "its clock was set",
+            Self::MarkerLost => "the ID that clients store on it is gone, as after FLUSHALL",
+            Self::MarkerChanged => "the ID that clients store on it has changed, as after FLUSHALL",
+            Self::ClockSet => "its clock has jumped",
         })
     }
 }

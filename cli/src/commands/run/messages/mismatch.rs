@@ -44,7 +44,7 @@ impl Job<'_> {
                 "warning: the period \"{id}\" has not begun; if this run succeeds, the scheduled \
                  run of that period is skipped"
             );
-            self.event(Event::Warning, &text);
+            self.event(Event::WARNING, &text);
         }
 
         let Some(Period { id, retention, calendar }) = &self.period else { return };
@@ -161,9 +161,9 @@ impl Job<'_> {
             ""
         };
         self.warn(&format!(
-            "the run that completed \"{}\" started {} ago, nearly a whole period or more, so this \
-             may be the next run, skipped by mistake: give --schedule and --zone the scheduler's \
-             values{cause}",
+            "the run that completed \"{}\" started {} ago. That is about one period or more, so \
+             this may be the next scheduled run, and skipped by mistake: give --schedule and \
+             --zone the scheduler's values{cause}",
             period.id,
             time(age)
         ));
@@ -201,7 +201,7 @@ impl Job<'_> {
     /// Prints a warning even with `--quiet`, since nothing else reveals a job that is skipped or
     /// repeated by mistake.
     fn warn(&self, text: &str) {
-        self.alert(Event::Warning, &format!("warning: {text}"));
+        self.alert(Event::WARNING, &format!("warning: {text}"));
     }
 }
 

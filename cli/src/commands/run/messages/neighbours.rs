@@ -60,7 +60,7 @@ impl Job<'_> {
             return;
         }
         if LockView::fetch(redlock, key).await.is_ok_and(|lock| lock.state() == State::Held) {
-            self.event(Event::Warning, &namesake_warning(key));
+            self.event(Event::WARNING, &namesake_warning(key));
         }
     }
 }
@@ -76,7 +76,7 @@ fn obstacle(redlock: &Redlock) -> String {
         return String::new();
     }
     if let Some(left) = remaining_restart_delay(redlock) {
-        return format!("; the restart delay ends within {}", time(left));
+        return format!("; the nodes grant locks within {}", time(left));
     }
     for (index, node) in redlock.nodes().iter().enumerate() {
         if let Some(refusal) = &node.refusal {

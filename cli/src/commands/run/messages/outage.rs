@@ -36,7 +36,7 @@ impl Job<'_> {
                     "warning: still waiting for \"{key}\", without a quorum for {}: {cause}",
                     time(limit)
                 );
-                self.event(Event::Warning, &text);
+                self.event(Event::WARNING, &text);
             }
         }
     }

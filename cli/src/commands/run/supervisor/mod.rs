@@ -47,23 +47,27 @@ const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Durati
 /// Advice shown after a lost lock, one for each cause.
 fn outage_advice() -> String {
     format!(
-        "check the nodes with `redquorum doctor`. A longer --ttl survives longer outages; \
-         {RAISE_TTL}"
+        "check the nodes with `redquorum doctor`. If they were only down or unreachable, a longer \
+         --ttl outlasts more of that; {RAISE_TTL}"
     )
 }
 
-pub const FAILOVER_ADVICE: &str = "check what the command did; a failover loses the locks that \
-                                   the old primary grants last, unless its writes are paused first";
-const TAKEOVER_ADVICE: &str = "find out who revoked, deleted or overwrote the key; all clients \
-                               need the same nodes and prefix";
-const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes lost their memory; \
-                                  `redquorum doctor` checks each of them";
+pub const FAILOVER_ADVICE: &str = "check what the command did. A new primary can lack the latest \
+                                   locks, unless the old one's writes are paused before the \
+                                   failover";
+const TAKEOVER_ADVICE: &str = "find out who revoked, deleted or overwrote the key. Unless it was \
+                               revoked, another client may have held the lock while the command \
+                               ran. All clients need the same nodes and prefix";
+const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes lost data; `redquorum \
+                                  doctor` checks each of them. Another client may have got the \
+                                  lock while the command ran";
 
-const MAX_HOLD_ADVICE: &str = "check for remote work, as of psql or ssh: it can outlive the \
-                               command, and the lock no longer covers it";
+const MAX_HOLD_ADVICE: &str = "check for work that the command started elsewhere, such as a query \
+                               through psql or a program through ssh: it can go on, without the \
+                               lock";
 
-const NO_TERMINAL: &str =
-    "the command needs the terminal, but its job has lost its shell, so no `fg` can reach it";
+const NO_TERMINAL: &str = "the command needs the terminal, but runs in the background, and no \
+                           shell is left that could bring it back with `fg`";
 const NO_TERMINAL_ADVICE: &str = "run it in the foreground, or give it its input without a prompt";
 
 /// The outcome of supervision.
@@ -491,8 +495,8 @@ impl<'a> Supervisor<'a> {
 
         let key = self.lost_key();
         let when = match late.is_zero() {
-            true => format!("{} before the end of validity", time(left)),
-            false => format!("{} after the end of validity", time(late)),
+            true => format!("{} before the lock would have expired", time(left)),
+            false => format!("{} after the lock had expired", time(late)),
         };
         let result = cause.job_result();
         let failure = match cause {
@@ -509,7 +513,10 @@ impl<'a> Supervisor<'a> {
                 Failure::new(Kind::NoTerminal, what).next(NO_TERMINAL_ADVICE)
             }
             StopReason::Lock { reason, next } => {
-                let what = format!("lock \"{key}\" was lost: {reason}. The command ended {when}");
+                let what = format!(
+                    "lock \"{key}\" was lost: {reason}. The command was stopped \
+                                    {when}"
+                );
                 Failure::new(Kind::Lost, what).next(next)
             }
             StopReason::Paused => {

@@ -134,7 +134,8 @@ impl Findings {
                 self.clock.put_forward(by);
                 tracing::warn!(
                     ?by,
-                    "the clock of this client stood still: its locks end that much earlier"
+                    "this machine's clock has missed some time, as in a suspend: the client \
+                     deducts it from the locks that it holds"
                 );
             });
         }

@@ -120,7 +120,7 @@ fn a_node_without_a_marker_is_reported() {
         (MarkerValue::Absent, true, 2),
     ] {
         findings.handle_probe(&Probe { marker, follows_write, ..probe("a", "master", "") });
-        assert_eq!(warnings.count("this node has no marker"), count);
+        assert_eq!(warnings.count("redquorum:node, the key"), count);
     }
 }
 
@@ -195,7 +195,7 @@ fn a_periodic_probe_notices_another_server_process() {
 fn a_replica_without_a_marker_is_not_reported() {
     let (warnings, _listening) = Warnings::listen();
     delayed().handle_probe(&Probe { marker: MarkerValue::Unread, ..probe("a", "slave", "") });
-    assert_eq!(warnings.count("this node has no marker"), 0);
+    assert_eq!(warnings.count("redquorum:node, the key"), 0);
 }
 
 #[test]
@@ -463,10 +463,11 @@ fn a_missing_permission_is_logged_once_and_not_for_each_use() {
     let (warnings, _listening) = Warnings::listen();
     let mut log = delayed().log;
     for _ in 0..2 {
-        log.note_missing(&["SET", "SET of the marker", "HGET of the probe counter"]);
+        log.note_missing(&["SET", "SET of redquorum:node", "HGET of the probe counter"]);
         log.connected(None, Some(&"no channel".into()));
     }
-    let counts = ["forbids commands", "HGET of the", "SET of the", "cannot wake waiters"];
+    let counts =
+        ["forbids commands", "HGET of the", "SET of redquorum:node", "cannot wake waiters"];
     assert_eq!(counts.map(|text| warnings.count(text)), [1, 1, 0, 1]);
 }
 
@@ -506,6 +507,6 @@ fn confirm_is_advised_only_where_it_can_work() {
         findings.hazards.lacks_confirm = lacks_confirm;
         let info = format!("slave0:ip=b,port=1,state=online,offset=7\n{id}");
         findings.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
-        assert_eq!(warnings.count("add confirm=1"), expected);
+        assert_eq!(warnings.count("add ?confirm=1"), expected);
     }
 }
