@@ -122,7 +122,7 @@ pub fn check(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists
         inversions(key, &holds, &mut findings.inversions);
         // Clients with different lists wait in different queues.
         if *key == "line" && lists.len() == 1 {
-            order(&holds, faults, &mut findings);
+            order(&holds, VacantPlaces::of(requests), faults, &mut findings);
         }
     }
     availability(requests, faults, lives, lists, &mut findings);
@@ -213,13 +213,52 @@ fn places<'a>(holds: &[&'a Request]) -> Vec<Option<&'a (Nanos, String)>> {
     places
 }
 
+/// The places of waiters that gave up. Each can pass to one other waiter, of any client.
+struct VacantPlaces(Vec<VacantPlace>);
+
+struct VacantPlace {
+    asked: Nanos,
+    left: Nanos,
+    /// When the waiter that has taken it got the lock.
+    heir: Option<Nanos>,
+}
+
+impl VacantPlaces {
+    fn of(requests: &[&Request]) -> Self {
+        let vacant = |request: &&Request| match request.end {
+            End::Failed { at, .. } => {
+                Some(VacantPlace { asked: request.asked, left: at, heir: None })
+            }
+            End::Held(_) | End::Open => None,
+        };
+        Self(requests.iter().filter_map(vacant).collect())
+    }
+
+    /// Whether `waiter` can have taken a place ahead of the one that was confirmed at `since`.
+    fn puts_ahead(&mut self, waiter: &Request, since: Nanos) -> bool {
+        let heir = Some(granted(waiter));
+        // The node learns of the departure within a reply timeout.
+        let can_take = |place: &VacantPlace| {
+            place.asked < since
+                && waiter.asked < place.left + STALL
+                && place.left < granted(waiter) + STALL
+        };
+        if let Some(taken) = self.0.iter().find(|place| place.heir == heir) {
+            return can_take(taken);
+        }
+
+        let free = self.0.iter_mut().find(|place| place.heir.is_none() && can_take(place));
+        free.map(|place| place.heir = heir).is_some()
+    }
+}
+
 /// Waiters in the queue of one node are served in the order of their arrival, unless the node or a
 /// waiter hangs.
 ///
 /// The start of a request says little about its arrival: a slow node delays it, or sends it to
 /// another queue. So one waiter precedes another only if its place was confirmed before the other
 /// began.
-fn order(holds: &[&Request], faults: &[Fault], findings: &mut Findings) {
+fn order(holds: &[&Request], mut vacant: VacantPlaces, faults: &[Fault], findings: &mut Findings) {
     let gaps = holds.windows(2).map(|pair| (granted(pair[0]), granted(pair[1])));
     let stalls = gaps.filter(|(from, to)| to - from >= STALL);
     let disturbed: Vec<_> =
@@ -240,7 +279,7 @@ fn order(holds: &[&Request], faults: &[Fault], findings: &mut Findings) {
                 continue;
             }
             findings.in_order += 1;
-            if since < first.asked {
+            if since < first.asked && !vacant.puts_ahead(first, since) {
                 findings.overtakings.push(format!(
                 "process {} task {} asked at {} and was granted at {}, before process {} task {}, queued since {}",
                 first.process,
@@ -519,6 +558,24 @@ mod tests {
         assert_eq!(overtakings(&[12], &[13], 20), 1, "nothing was ceded");
         assert_eq!(overtakings(&[], &[12, 60], 20), 0, "the later place is confirmed afterwards");
         assert_eq!(overtakings(&[], &[12, 60], 70), 1, "the rival is behind that place too");
+    }
+
+    #[test]
+    fn a_place_that_was_given_up_puts_one_waiter_ahead() {
+        let gave_up = |asked| Request {
+            end: End::Failed { at: 45, why: "waited-for-holder".to_owned() },
+            ..held(asked, 0, 0, 0)
+        };
+        let of = |process, request| Request { process, ..request };
+        let (patient, late) = (held(20, 90, 91, 0), of(2, held(40, 50, 51, 0)));
+        let overtakings = |others: &[Request]| {
+            found(&[&[patient.clone(), late.clone()], others].concat()).overtakings.len()
+        };
+
+        assert_eq!(overtakings(&[]), 1);
+        assert_eq!(overtakings(&[gave_up(10)]), 0);
+        assert_eq!(overtakings(&[gave_up(30)]), 1, "that place was behind the overtaken one");
+        assert_eq!(overtakings(&[gave_up(10), of(3, held(41, 60, 61, 0))]), 1, "it has one heir");
     }
 
     #[test]

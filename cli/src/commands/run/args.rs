@@ -123,8 +123,9 @@ pub struct Args {
     )]
     pub held_code: u8,
 
-    /// Prints only errors, the processes that `run` stops, and a scheduled job's own warnings.
-    /// Hides the warnings about unsafe servers, and prints nothing if another client holds the lock
+    /// Prints only errors, the processes that `run` stops or that outlive a crash, and a scheduled
+    /// job's own warnings. Hides the warnings about unsafe servers, and prints nothing if another
+    /// client holds the lock
     #[arg(short, long)]
     pub quiet: bool,
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::protocol::lock::{Instant, MAX_NODES, NodeId, NodeSet, Quorum};
 
-/// A node is slow, congested or saturated if its delay exceeds [`tolerated`] by these margins.
+/// A node is slow, congested or saturated if its delay exceeds `tolerated` by these margins.
 pub const SLOW_MARGIN: Duration = Duration::from_millis(15);
 const CONGESTED_MARGIN: Duration = Duration::from_millis(100);
 const SATURATED_MARGIN: Duration = Duration::from_millis(400);
