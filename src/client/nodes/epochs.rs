@@ -353,8 +353,7 @@ impl Epochs {
 
     /// Makes `next` the epoch for new locks. The replaced one ends with its last lock.
     fn replace(self: &Arc<Self>, next: RunningEpoch) -> Result<(), ChangeError> {
-        tracing::info!(nodes = %next.lists, "the client now takes new locks on the changed list of \
-                                             nodes");
+        tracing::info!(nodes = %next.lists, "the client now takes new locks on the changed nodes");
         let before = {
             let mut in_use = self.in_use.write();
             still_serves(&in_use.present)?;

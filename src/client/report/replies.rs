@@ -615,9 +615,7 @@ impl Outcome {
             | Reply::Found(_)
             | Reply::Data(_) => Self::Pending,
             Reply::CounterExhausted => Self::Refused(
-                "the fencing counter has reached its maximum, or its key holds other \
-                               data"
-                    .into(),
+                "the fencing counter has reached its maximum, or its key holds other data".into(),
             ),
             Reply::Refused(message) | Reply::Forbidden(message) => {
                 Self::Refused(message.to_string())

@@ -379,26 +379,23 @@ impl fmt::Display for NodeVote {
                 write!(f, "grants no locks for another {}", rounded(*left))
             }
             Self::TooYoung { remaining: None } => f.write_str(
-                "grants no locks until the client has checked it and stored an ID on \
-                             it",
+                "grants no locks until the client has checked it and stored an ID on it",
             ),
             Self::Replica => f.write_str("does not vote, since it is a replica"),
             Self::SameServer { earlier } => {
                 write!(
                     f,
-                    "does not vote, since it is the same server as n{earlier}, or has a copy \
-                           of its data"
+                    "does not vote, since it is the same server as n{earlier}, or has a copy of \
+                     its data"
                 )
             }
-            Self::Unconfirmed => f.write_str(
-                "does not vote, since too few replicas confirm its \
-                                              primary",
-            ),
+            Self::Unconfirmed => {
+                f.write_str("does not vote, since too few replicas confirm its primary")
+            }
             Self::Refusing => f.write_str("does not vote, since it refuses writes"),
-            Self::SeveralServers => f.write_str(
-                "does not vote, since several servers answer in \
-                                                 turn",
-            ),
+            Self::SeveralServers => {
+                f.write_str("does not vote, since several servers answer in turn")
+            }
         }
     }
 }

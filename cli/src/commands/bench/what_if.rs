@@ -169,12 +169,8 @@ impl WhatIf {
         let untimed = requests.saturating_sub(rounds + not_granted);
         let left_out = [
             (not_granted > 0).then(|| format!("{not_granted} not granted")),
-            (untimed > 0).then(|| {
-                format!(
-                    "{untimed} that ended before the slower nodes had \
-                                           replied"
-                )
-            }),
+            (untimed > 0)
+                .then(|| format!("{untimed} that ended before the slower nodes had replied")),
             (stalled > 0).then(|| format!("the time that {stalled} lost before their last try")),
         ];
         let left_out: Vec<_> = left_out.into_iter().flatten().collect();

@@ -22,10 +22,9 @@ impl Note {
     pub fn text(self) -> String {
         match self {
             Self::Persist => {
-                "The commands above change only the running server. So that a restart \
-                              does not undo them, make the same change in its configuration file \
-                              or flags afterwards. Avoid CONFIG REWRITE: a server with modules may \
-                              not start after it"
+                "The commands above change only the running server. So that a restart does not \
+                 undo them, make the same change in its configuration file or flags afterwards. \
+                 Avoid CONFIG REWRITE: a server with modules may not start after it"
                     .to_owned()
             }
             Self::Reconnect => {
@@ -73,8 +72,8 @@ impl Fix {
             let fix = self.run(endpoint, server, &changes).note(Note::Persist);
             if enables_aof {
                 return fix.and(
-                    "do that by command: with only its configuration edited, a server \
-                                can restart empty",
+                    "do that by command: with only its configuration edited, a server can restart \
+                     empty",
                 );
             }
             return fix;

@@ -57,8 +57,8 @@ impl Tls {
         let name = ServerName::try_from(self.fixed_name.as_deref().unwrap_or(host).to_owned())
             .map_err(|_| {
                 invalid(
-                    "the host is neither a valid DNS name nor an IP address, so TLS \
-                                  cannot verify it",
+                    "the host is neither a valid DNS name nor an IP address, so TLS cannot verify \
+                     it",
                 )
             })?;
         let crypto = TlsOptions::crypto().map_err(invalid)?;

@@ -96,8 +96,8 @@ impl ServerHazards {
             MarkerValue::Found(_) => return self.no_marker.clear(),
             MarkerValue::Absent if !probe.follows_write => return,
             MarkerValue::Absent => {
-                "this node refuses to store redquorum:node, the key by which \
-                                    clients notice a flush, and grants no locks until it does"
+                "this node refuses to store redquorum:node, the key by which clients notice a \
+                 flush, and grants no locks until it does"
             }
             MarkerValue::Unread => {
                 "the client cannot use redquorum:node, the key by which it notices a flush, so a \

@@ -146,8 +146,10 @@ impl Log {
         match eligibility {
             _ if Some(eligibility) == last.eligibility => {}
             Eligibility::Replica => {
-                tracing::warn!(%node, %address, "this node is a replica, which grants no locks: \
-                                                 use the primary's address")
+                tracing::warn!(
+                    %node, %address,
+                    "this node is a replica, which grants no locks: use the primary's address"
+                )
             }
             Eligibility::Several => {
                 tracing::warn!(

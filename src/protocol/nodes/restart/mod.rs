@@ -212,8 +212,7 @@ impl fmt::Display for Evidence {
         f.write_str(match self {
             Self::Young => "it started recently",
             Self::MarkedLately => {
-                "the ID that clients store on it is new, as on first use or \
-                                   after FLUSHALL"
+                "the ID that clients store on it is new, as on first use or after FLUSHALL"
             }
             Self::Restarted => "it was restarted",
             Self::WentBack => "it went back to an older state",

@@ -513,10 +513,8 @@ impl<'a> Supervisor<'a> {
                 Failure::new(Kind::NoTerminal, what).next(NO_TERMINAL_ADVICE)
             }
             StopReason::Lock { reason, next } => {
-                let what = format!(
-                    "lock \"{key}\" was lost: {reason}. The command was stopped \
-                                    {when}"
-                );
+                let what =
+                    format!("lock \"{key}\" was lost: {reason}. The command was stopped {when}");
                 Failure::new(Kind::Lost, what).next(next)
             }
             StopReason::Paused => {
