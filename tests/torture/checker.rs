@@ -122,7 +122,10 @@ pub fn check(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists
         inversions(key, &holds, &mut findings.inversions);
         // Clients with different lists wait in different queues.
         if *key == "line" && lists.len() == 1 {
-            order(&holds, VacantPlaces::of(requests), faults, &mut findings);
+            let mut unserved: Vec<&Request> =
+                requests.iter().copied().filter(|request| request.hold().is_none()).collect();
+            unserved.sort_by_key(|request| request.asked);
+            order(&holds, &unserved, faults, &mut findings);
         }
     }
     availability(requests, faults, lives, lists, &mut findings);
@@ -180,11 +183,18 @@ fn inversions(key: &str, holds: &[&Request], found: &mut Vec<String>) {
 
 /// Whether some request used another node's queue while this one waited. Around a failover two
 /// queues compete, and a waiter whose claim fails in the fallback queue gives up its turn.
-fn saw_failover(holds: &[&Request], waiter: &Request, node: &str) -> bool {
+fn saw_failover(holds: &[&Request], unserved: &[&Request], waiter: &Request, node: &str) -> bool {
     let longest_wait = super::TTL.as_nanos() as Nanos;
-    holds[holds.partition_point(|other| granted(other) < waiter.asked)..]
+    let served = holds[holds.partition_point(|other| granted(other) < waiter.asked)..]
         .iter()
-        .take_while(|other| granted(other) <= granted(waiter) + longest_wait)
+        .take_while(|other| granted(other) <= granted(waiter) + longest_wait);
+    let unserved = unserved
+        [unserved.partition_point(|other| other.asked + longest_wait < waiter.asked)..]
+        .iter()
+        .take_while(|other| other.asked < granted(waiter));
+
+    served
+        .chain(unserved)
         .any(|other| other.asked < granted(waiter) && other.queued.iter().any(|(_, at)| at != node))
 }
 
@@ -258,16 +268,17 @@ impl VacantPlaces {
 /// The start of a request says little about its arrival: a slow node delays it, or sends it to
 /// another queue. So one waiter precedes another only if its place was confirmed before the other
 /// began.
-fn order(holds: &[&Request], mut vacant: VacantPlaces, faults: &[Fault], findings: &mut Findings) {
+fn order(holds: &[&Request], unserved: &[&Request], faults: &[Fault], findings: &mut Findings) {
     let gaps = holds.windows(2).map(|pair| (granted(pair[0]), granted(pair[1])));
     let stalls = gaps.filter(|(from, to)| to - from >= STALL);
     let disturbed: Vec<_> =
         faults.iter().map(|fault| (fault.from, fault.to + CALM)).chain(stalls).collect();
     let places = places(holds);
+    let mut vacant = VacantPlaces::of(unserved);
 
     for (index, second) in holds.iter().enumerate() {
         let Some(&(since, ref node)) = places[index] else { continue };
-        if saw_failover(holds, second, node) {
+        if saw_failover(holds, unserved, second, node) {
             continue;
         }
         let served_meanwhile =
@@ -536,6 +547,10 @@ mod tests {
         assert_eq!(overtakings(&[], &[(11, "n1")]), 0, "a newcomer");
         assert_eq!(overtakings(&[(21, "n2")], &[(11, "n1")]), 0, "two queues");
         assert_eq!(overtakings(&[(21, "n1")], &[(11, "n1"), (45, "n2")]), 0, "a failover");
+
+        let unserved = queued(Request { end: End::Open, ..held(25, 0, 0, 0) }, &[(26, "n2")]);
+        let requests = [held(20, 30, 40, 0), held(10, 50, 60, 0), unserved];
+        assert_eq!(found(&requests).overtakings.len(), 0, "a failover that no holder shows");
     }
 
     /// The first task's entry is delayed, so the second gets the client's older place.
