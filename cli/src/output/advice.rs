@@ -2,8 +2,8 @@
 
 /// Follows advice to use a longer TTL.
 pub const RAISE_TTL: &str = "before you raise a TTL, set --restart-delay to the new TTL on every \
-                             client of the lock. Otherwise a server's restart can give the lock \
-                             two holders";
+                             client of the lock, or a server's restart can give the lock two \
+                             holders";
 
 /// Follows advice to add, remove or rename a node.
 pub const CHANGE_NODES: &str = "to change the nodes while clients run, first give every client \
@@ -11,7 +11,8 @@ pub const CHANGE_NODES: &str = "to change the nodes while clients run, first giv
                                 the old list: clients with different lists can hold the same lock";
 
 /// Follows advice to restart a server.
-pub const RESTART: &str = "restart only one server at a time, or held locks can be lost. After \
-                           each, repeat `redquorum nodes --prefix PREFIX --restart-delay TTL`, \
-                           with your service's values, until that node's vote says \"counts\". \
-                           Then wait 3 s more";
+pub const RESTART: &str = "a restart loses all data that the server has not saved to disk. Restart \
+                           only one server at a time, or held locks can be lost. After each, \
+                           repeat `redquorum nodes --prefix PREFIX --restart-delay TTL`, with your \
+                           service's values, until that node's vote says \"counts\". Then wait 3 s \
+                           more";

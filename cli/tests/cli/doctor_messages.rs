@@ -108,7 +108,7 @@ fn a_flush_is_not_called_normal() {
 
     let Report { text, .. } = doctor(&servers.urls(), &["--ttl", "10m"]);
 
-    assert!(text.contains("follows a FLUSHALL") && !text.contains("normal"), "{text}");
+    assert!(text.contains("cause is a FLUSHALL") && !text.contains("normal"), "{text}");
 }
 
 #[test]

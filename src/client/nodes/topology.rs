@@ -40,17 +40,25 @@ fn same_history(epoch: &Epoch, node: NodeId) -> NodeSet {
 }
 
 fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
-    let members = same_history(epoch, replicas.next()?);
+    let replica = replicas.next()?;
+    let members = same_history(epoch, replica);
     let primary =
         { members }.find(|node| epoch.node_table.server_info(*node).role == Some(Role::Primary));
     let known = primary.map_or(0, |primary| epoch.node_table.group(primary).replicas.len());
     let confirm = known.max(members.len() - 1).div_ceil(2);
-    let url = primary
-        .map_or_else(|| "redis://PRIMARY".to_owned(), |primary| url(&name(epoch, primary), ""));
+
+    let known_name = name(epoch, primary.unwrap_or(replica));
+    let (server, database) = split_database(&known_name);
+    let url = match primary {
+        Some(_) => url(&known_name, ""),
+        None if server.starts_with("tls://") => format!("rediss://PRIMARY{database}"),
+        None => format!("redis://PRIMARY{database}"),
+    };
+    let same_database = if database.is_empty() { "" } else { ". Keep the database number" };
     Some(format!(
         "{} replicate the same data, and replicas do not vote. Give the whole group as one node: \
          {url}?confirm={confirm}, or a redis+sentinel:// or redis+cluster:// address, which \
-         follows a failover",
+         follows a failover{same_database}",
         list(members)
     ))
 }

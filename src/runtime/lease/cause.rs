@@ -58,6 +58,7 @@ fn shared_data_loss(obstacle: Obstacle, round: &Round, epoch: &Epoch) -> Option<
     let share =
         format!("{} of {} nodes ({})", nodes.len(), epoch.quorum.node_count(), names.join(", "));
     if known.iter().all(|evidence| is_flush(*evidence)) {
+        // The CLI chooses its advice by these words.
         return Some(format!("{share} have lost data, as after FLUSHALL"));
     }
     let cause = |node| match evidence(node) {

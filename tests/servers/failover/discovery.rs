@@ -168,6 +168,19 @@ async fn an_unreachable_announced_address_is_explained() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_address_proposed_for_an_unreachable_primary_keeps_the_database() {
+    let server = Server::start();
+    let sentinel = sentinel_naming(&server);
+    server.kill9();
+    let url = format!("redis+sentinel://{}/{}/3", endpoint(&sentinel), Group::NAME);
+
+    let builder = builder(url).startup_timeout(clients::FAIL_FAST);
+    let text = format!("{:#}", builder.build().await.expect_err("unreachable"));
+
+    assert!(text.contains("redis://HOST:PORT/3?confirm=1"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_announced_ip_address_may_present_the_seeds_certificate() {
     if !Server::supports_tls() {
         return harness::skip("this server program was built without TLS");

@@ -79,6 +79,9 @@ async fn a_hung_primary_does_not_hold_up_the_suggestion() {
     let error = topology_error(group.iter().map(Server::url)).await;
 
     assert!(error.contains("redis://PRIMARY?confirm=1"), "{error}");
+
+    let error = topology_error(group.iter().map(|it| it.url_with(None, None, 3))).await;
+    assert!(error.contains("redis://PRIMARY/3?confirm=1"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -56,8 +56,8 @@ impl Setting {
                 "during a rewrite, every application on this server can stall on the disk"
             }
             Self::RefuseTruncatedFile => {
-                "if a crash ever cuts the append-only file short, the server stays down until you \
-                 run redis-check-aof --fix"
+                "with aof-load-truncated no, if a crash ever truncates the append-only file, the \
+                 server stays down until you run redis-check-aof --fix"
             }
             Self::NoMinReplicas => {
                 "the server then accepts every application's writes even if no replica has a copy \

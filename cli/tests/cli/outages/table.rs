@@ -322,7 +322,7 @@ fn sentinel_without_a_primary() {
         run(&group.sentinels()[0], &format!("SENTINEL SET {} quorum 2", Group::NAME));
         group[0].kill9();
     };
-    let outage = outage(Probe, "no reachable primary", "no-primary", "no usable primary");
+    let outage = outage(Probe, "no reachable primary", "no-primary", "is not usable");
     row(group.url(), begin, || group[0].restart(), outage);
 }
 

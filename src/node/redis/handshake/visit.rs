@@ -314,11 +314,16 @@ fn announcement_advice(address: &Address) -> String {
         "replica-announce-ip and replica-announce-port, and the address in `sentinel monitor`"
     };
     let scheme = if address.is_tls() { "rediss" } else { "redis" };
+    let database = match address.database() {
+        0 => String::new(),
+        database => format!("/{database}"),
+    };
     let confirm = address.topology().confirm.unwrap_or(1);
     format!(
         ". If that server has failed, locks resume after a failover, or once it is back. If it \
          runs, but clients need another address for it, as with published container ports, set \
-         {settings}. Or give the primary as {scheme}://HOST:PORT?confirm={confirm}"
+         {settings}. Only in that case, you can instead give the primary as \
+         {scheme}://HOST:PORT{database}?confirm={confirm}, which follows no failover"
     )
 }
 

@@ -100,9 +100,9 @@ impl ServerHazards {
                  flush, and grants no locks until it does"
             }
             MarkerValue::Unread => {
-                "the client cannot use redquorum:node, the key by which it notices a flush, so a \
-                 flush can give a lock two holders: check the client's prefix, and that the ACL \
-                 allows TIME, and GET and SET under that prefix"
+                "the server does not let this client use redquorum:node, the key by which it \
+                 notices a flush: check the client's prefix, and that the ACL allows TIME, and GET \
+                 and SET under that prefix. Without this key, a flush can give a lock two holders"
             }
         };
         self.no_marker.raise(self.details(), message);

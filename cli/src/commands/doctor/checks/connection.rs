@@ -92,7 +92,7 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
             "use a nearer node. Or set --reply-timeout {wanted:?}, with a TTL of {:?} or more",
             wanted * 10
         );
-        Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)))
+        Some(Finding::new(what, Fix::advise(advice).note(Note::ChangeNodes).note(Note::RaiseTtl)))
     })
 }
 

@@ -42,16 +42,19 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |index, group| {
         let mut outage = ELECTION;
         let mut causes = Vec::new();
+        let mut settings = Vec::new();
         let detection = detection(survey, index);
-        if let Some((time, cause)) = &detection {
+        if let Some(Detection { time, setting, value }) = &detection {
             outage = outage.saturating_add(*time);
-            causes.push(cause.clone());
+            causes.push(format!("{setting} {value}"));
+            settings.push(*setting);
         }
         if group.confirm > Some(0) {
             let delay = sync_delay(survey, index);
             outage =
                 outage.saturating_add(PREDECESSOR_WAIT).saturating_add(Duration::from_secs(delay));
             causes.extend((delay > 0).then(|| format!("repl-diskless-sync-delay {delay}")));
+            settings.extend((delay > 0).then_some("repl-diskless-sync-delay"));
             let copy = copy_time(survey, index);
             outage = outage.saturating_add(Duration::from_secs(copy));
             causes.extend(
@@ -67,12 +70,11 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             if causes.is_empty() { String::new() } else { format!(" ({})", causes.join(", ")) };
         if detection.is_none() {
             let example = (outage.saturating_add(EXAMPLE_DETECTION).as_secs_f64() * factor).ceil();
-            let what = "does not show how soon its failure would be detected, so doctor cannot \
-                        tell which TTL outlasts a failover";
+            let what = "has a failover timeout that doctor cannot see";
             let advice = format!(
-                "look up that time: down-after-milliseconds, cluster-node-timeout, or your \
-                 provider's figure. If it is {} s, held locks need a TTL of {example}s. In \
-                 general, they need {factor} times that time, plus {ttl}s{causes}",
+                "look it up: down-after-milliseconds, 1.5 × cluster-node-timeout, or your \
+                 provider's figure. Held locks need a TTL of {factor} × that timeout + {ttl} s: \
+                 {example} s for a timeout of {} s",
                 EXAMPLE_DETECTION.as_secs()
             );
             return Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)));
@@ -86,21 +88,32 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
 
         let what = format!("{duration}{causes}, which a TTL of {:?} may not outlast", survey.ttl);
         let advice = format!(
-            "if held locks must survive a failover, lower these settings on all servers, or use a \
-             TTL of {ttl}s. New locks then wait that long after a failover, or a holder's crash. \
-             If your service has another TTL, pass it as --ttl"
+            "if held locks must survive a failover, lower {} throughout the group, or use a TTL of \
+             {ttl}s. That is {factor} × the failover, since part of a TTL has passed when one \
+             begins, and `run` stops its command early. New locks wait one TTL after a failover, \
+             or a holder's crash. If your service has another TTL, pass it as --ttl",
+            settings.join(" and ")
         );
         Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)))
     })
 }
 
-/// Returns how long it takes to detect a crash of the primary, and the name and value of the
-/// setting responsible.
-fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
+/// How long it takes to detect a crash of the primary, and the setting responsible.
+struct Detection {
+    time: Duration,
+    setting: &'static str,
+    value: u128,
+}
+
+fn detection(survey: &Survey, index: usize) -> Option<Detection> {
     if let Some(time) =
         survey.members.get(index)?.seeds.iter().filter_map(|seed| seed.down_after).max()
     {
-        return Some((time, format!("down-after-milliseconds {}", time.as_millis())));
+        return Some(Detection {
+            time,
+            setting: "down-after-milliseconds",
+            value: time.as_millis(),
+        });
     }
     let in_cluster = survey
         .servers_of(index)
@@ -108,10 +121,8 @@ fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
     let millis =
         in_cluster.filter_map(|(_, server)| server.setting_number("cluster-node-timeout")).max()?;
     // Add half the timeout, which the cluster's nodes may need to exchange their failure reports.
-    Some((
-        Duration::from_millis(millis.saturating_add(millis / 2)),
-        format!("cluster-node-timeout {millis}"),
-    ))
+    let time = Duration::from_millis(millis.saturating_add(millis / 2));
+    Some(Detection { time, setting: "cluster-node-timeout", value: millis.into() })
 }
 
 /// The longest delay, in seconds, before a new primary starts the full synchronisation of its first

@@ -44,9 +44,32 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
             }
             fault => fault.and_then(advice_on_connection).unwrap_or(&default_advice),
         };
-        Some(Finding::new(format!("has no usable primary: {why}"), Fix::advise(advice)).on(index))
+
+        let fix = Fix::advise(advice);
+        let Some(Announced { primary, seed, error }) = Announced::parse(why) else {
+            return Some(Finding::new(format!("has no usable primary: {why}"), fix).on(index));
+        };
+        let role = seed_role(survey, index);
+        let what =
+            format!("is not usable: {} (address announced by {role} {seed})", strip_errno(error));
+        Some(Finding::new(what, fix).on(index).of_member("primary", primary))
     });
     found.collect()
+}
+
+/// The parts of the library's message about a primary that a seed has named.
+struct Announced<'a> {
+    primary: &'a str,
+    seed: &'a str,
+    error: &'a str,
+}
+
+impl<'a> Announced<'a> {
+    fn parse(message: &'a str) -> Option<Self> {
+        let (primary, rest) = message.strip_prefix("primary ")?.split_once(", announced by ")?;
+        let (seed, error) = rest.split_once(": ")?;
+        Some(Self { primary, seed, error })
+    }
 }
 
 pub fn unconfirmed(survey: &Survey) -> Vec<Finding> {

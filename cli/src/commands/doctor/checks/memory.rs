@@ -5,7 +5,7 @@
 
 use super::each::each_server;
 use crate::commands::doctor::change::Setting;
-use crate::commands::doctor::fix::Fix;
+use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::ServerInfo;
 use crate::commands::doctor::survey::Survey;
@@ -41,6 +41,7 @@ fn full_cache_fix() -> Fix {
         "move the locks to a server of their own, with maxmemory-policy noeviction. Do not set \
          that here while this server is so full: the writes of every application on it would fail",
     )
+    .note(Note::ChangeNodes)
 }
 
 pub fn eviction(survey: &Survey) -> Vec<Finding> {
@@ -55,7 +56,8 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
             "if this server is also a cache, move the locks to a server of their own. Only if \
              nothing on it relies on eviction, turn that off",
         )
-        .configure(endpoint, server, &[Setting::NoEviction]);
+        .configure(endpoint, server, &[Setting::NoEviction])
+        .note(Note::ChangeNodes);
         Some(Finding::new(format!("has maxmemory-policy {policy}"), fix))
     })
 }
@@ -67,7 +69,8 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
             "if this server is to become a cache, move the locks to a server of their own. \
              Otherwise turn eviction off",
         )
-        .configure(endpoint, server, &[Setting::NoEviction]);
+        .configure(endpoint, server, &[Setting::NoEviction])
+        .note(Note::ChangeNodes);
         Some(Finding::new(format!("has maxmemory-policy {policy}, but no maxmemory"), fix))
     })
 }
@@ -95,6 +98,7 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
             )
         } else {
             Fix::advise("delete data that you do not need, or use a machine with more memory")
+                .note(Note::ChangeNodes)
         };
         Some(Finding::new(usage, with_counters(fix, server)))
     })

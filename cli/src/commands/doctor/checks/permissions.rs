@@ -250,9 +250,11 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
         let what = format!(
             "lets user \"{user}\" read the default user's password, with CONFIG GET requirepass"
         );
-        let advice = "in the server's configuration, replace requirepass by \"user default on \
-                      >PASSWORD ~* &* +@all\", and restart it. Or take CONFIG GET from this user, \
-                      at the price that this node grants no locks for one TTL after each restart";
+        let advice = "remove requirepass from the server's configuration. Unless the server has a \
+                      \"user default\" line, add \"user default on >PASSWORD ~* &* +@all\" in its \
+                      aclfile, if it has one, or else in its configuration. Then restart it. Or \
+                      take CONFIG GET from this user. Clients then cannot see whether the server \
+                      keeps its data, so it grants no locks for one TTL after each restart";
         Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
     })
 }

@@ -6,6 +6,7 @@ use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::ServerInfo;
 use crate::commands::doctor::survey::Survey;
+use crate::config::endpoint::Endpoint;
 use redquorum::NodeFault;
 
 fn has_append_only_file(server: &ServerInfo) -> bool {
@@ -20,9 +21,44 @@ fn syncs_every_write(server: &ServerInfo) -> bool {
         && server.setting("no-appendfsync-on-rewrite") != Some("yes")
 }
 
-/// Offers to accept a setting under which locks stay safe, or else to `change` it.
-fn accept_or(check: &str, change: &str) -> Fix {
-    Fix::advise(format!("if you can accept that, pass --ignore {check}. Otherwise {change}"))
+/// The number of I/O threads, if they make the server reply before a write is in the AOF. Redis 8
+/// (8.2.3 to 8.8.0) does that. Older versions and Valkey do not.
+fn unsafe_io_threads(server: &ServerInfo) -> Option<u64> {
+    let threads = server.setting_number("io-threads").filter(|threads| *threads > 1)?;
+    let (_, version) = server.product().filter(|(name, _)| *name == "Redis")?;
+    let major = version.split('.').next()?.parse::<u32>().ok()?;
+    (major >= 8).then_some(threads)
+}
+
+/// Offers to accept a setting under which locks stay safe, or else to make the `change` that the
+/// `wanted` settings bring about.
+fn accept_or(
+    check: &str,
+    change: &str,
+    endpoint: &Endpoint,
+    server: &ServerInfo,
+    wanted: &[Setting],
+) -> Fix {
+    let accept = Fix::advise(format!("if you can accept that, pass --ignore {check}"));
+
+    // With the wanted settings, clients would trust this server to keep every write.
+    if let Some(threads) = unsafe_io_threads(server) {
+        let advice = format!(
+            "otherwise first put \"io-threads 1\" into the server's configuration, which lowers \
+             its peak throughput. Restart it, and run doctor again. With io-threads {threads}, do \
+             not {change}: clients would trust the disk, but Redis 8 can reply before a write is \
+             there"
+        );
+        return accept.and(&advice).note(Note::Restart);
+    }
+
+    let advice =
+        format!("otherwise {change}, and make the server refuse a truncated append-only file");
+    accept.and(&advice).configure(
+        endpoint,
+        server,
+        &[wanted, &[Setting::RefuseTruncatedFile]].concat(),
+    )
 }
 
 pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
@@ -50,9 +86,9 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
         if server.field("aof_enabled") != Some("0") {
             return None;
         }
-        let wanted = [Setting::AppendOnly, Setting::FsyncAlways, Setting::RefuseTruncatedFile];
-        let fix = accept_or("no-append-only-file", "turn on the append-only file")
-            .configure(endpoint, server, &wanted);
+        let wanted = [Setting::AppendOnly, Setting::FsyncAlways];
+        let change = "sync every write to disk";
+        let fix = accept_or("no-append-only-file", change, endpoint, server, &wanted);
         Some(Finding::new("has appendonly no", fix))
     })
 }
@@ -63,8 +99,7 @@ pub fn fsync(survey: &Survey) -> Vec<Finding> {
         if !has_append_only_file(server) || policy == "always" {
             return None;
         }
-        let wanted = [Setting::FsyncAlways, Setting::RefuseTruncatedFile];
-        let fix = accept_or("fsync", "sync every write").configure(endpoint, server, &wanted);
+        let fix = accept_or("fsync", "sync every write", endpoint, server, &[Setting::FsyncAlways]);
         Some(Finding::new(format!("has appendfsync {policy}"), fix))
     })
 }
@@ -75,9 +110,8 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
         if !has_append_only_file(server) || setting != "yes" {
             return None;
         }
-        let wanted = [Setting::FsyncOnRewrite, Setting::RefuseTruncatedFile];
-        let fix = accept_or("fsync-on-rewrite", "sync during rewrites too")
-            .configure(endpoint, server, &wanted);
+        let wanted = [Setting::FsyncOnRewrite];
+        let fix = accept_or("fsync-on-rewrite", "sync during rewrites", endpoint, server, &wanted);
         Some(Finding::new("has no-appendfsync-on-rewrite yes", fix))
     })
 }
@@ -106,20 +140,17 @@ pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
         }
         let what = format!("has failed to replay some writes (unexpected_error_replies:{errors})");
         let advice = "see the errors in its log. If they are NOPERM and its default user is off, \
-                      configure \"user default off ~* &* +@all\", and restart the server: it \
+                      change that user's line to \"user default off ~* &* +@all\" in its aclfile, \
+                      if it has one, or else in its configuration. Then restart the server: it \
                       replays its file with that user's permissions";
         Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
     })
 }
 
-/// With I/O threads, Redis 8 (8.2.3 to 8.8.0) replies before the write is in the AOF. Older
-/// versions and Valkey do not.
 pub fn io_threads(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
-        let threads = server.setting_number("io-threads").filter(|threads| *threads > 1)?;
-        let (_, version) = server.product().filter(|(name, _)| *name == "Redis")?;
-        let major = version.split('.').next()?.parse::<u32>().ok()?;
-        if !syncs_every_write(server) || major < 8 {
+        let threads = unsafe_io_threads(server)?;
+        if !syncs_every_write(server) {
             return None;
         }
 

@@ -67,7 +67,7 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
         "use nearer nodes, or a TTL of {:?} or more",
         quorum_latency.max(Duration::from_millis(1)) * 10
     );
-    vec![Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl))]
+    vec![Finding::new(what, Fix::advise(advice).note(Note::ChangeNodes).note(Note::RaiseTtl))]
 }
 
 /// Reports nodes that refuse locks, except those in `named`, for which another check gives the
@@ -84,14 +84,16 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
             return Some(Finding::new(what, Fix::advise(advice)).on(index));
         }
 
-        let advice = match node.fault {
-            Some(NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::HandshakeTimeout) => {
-                "set a longer --connect-timeout, or use a nearer node"
+        let fix = match node.fault.unwrap_or(NodeFault::Other) {
+            NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::HandshakeTimeout => {
+                Fix::advise("set a longer --connect-timeout, or use a nearer node")
+                    .note(Note::ChangeNodes)
             }
-            Some(fault) => advice_on_connection(fault).unwrap_or_else(|| advice_on_refusal(fault)),
-            None => advice_on_refusal(NodeFault::Other),
+            fault => {
+                Fix::advise(advice_on_connection(fault).unwrap_or_else(|| advice_on_refusal(fault)))
+            }
         };
-        Some(Finding::new(format!("grants no locks: {why}"), Fix::advise(advice)).on(index))
+        Some(Finding::new(format!("grants no locks: {why}"), fix).on(index))
     });
     findings.collect()
 }

@@ -34,8 +34,8 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
         if !server.is_replica() {
             return None;
         }
-        let primary = primary_of(server).unwrap_or_else(|| "another server".to_owned());
-        let what = format!("is a replica of {primary}");
+        let primary = primary_of(server);
+        let what = format!("is a replica of {}", primary.as_deref().unwrap_or("another server"));
 
         let listed_primary = survey
             .distinct()
@@ -52,8 +52,15 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
             return Some(Finding::new(what, fix.note(Note::Persist).note(Note::ChangeNodes)));
         }
 
+        let primary = primary.as_deref().unwrap_or("HOST:PORT");
+        let database = match endpoint.info.redis_settings().db() {
+            0 => String::new(),
+            database => format!("/{database}"),
+        };
+        let confirm = survey.confirm(index).unwrap_or(1).max(1);
         let mut fix = Fix::advise(format!(
-            "use the primary's address instead: {primary}?confirm=1, with the same scheme and login"
+            "use the primary's address instead: {primary}{database}?confirm={confirm}, with the \
+             same scheme and login"
         ));
         if survey.confirm(index).is_some() {
             fix = fix.and("if this address follows failovers by itself, wait until it has");
@@ -113,7 +120,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             let advice = format!("ask your provider if it can fail over. If so, {WITHOUT_CONFIRM}");
             return Some(Finding::new(
                 "hides in INFO whether it has replicas",
-                Fix::advise(advice),
+                Fix::advise(advice).note(Note::ChangeNodes),
             ));
         };
 
@@ -125,21 +132,22 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
         }
 
         let confirm = all.div_ceil(2);
-        let advice = if server.supports_confirm() {
-            format!(
+        let fix = if server.supports_confirm() {
+            Fix::advise(format!(
                 "add ?confirm={confirm} to this address in every client. Locks are then granted \
                  only while at least {} can be reached. If no replica can ever be promoted, \
                  ?confirm=0 silences this warning, without preventing two holders",
                 count(confirm, "replica")
-            )
+            ))
         } else {
-            format!(
+            Fix::advise(format!(
                 "the address option confirm would prevent that, but this server lacks WAIT or \
                  INFO's replication fields. So {WITHOUT_CONFIRM}"
-            )
+            ))
+            .note(Note::ChangeNodes)
         };
         let what = format!("has {}, and its address has no ?confirm=", count(unlisted, "replica"));
-        Some(Finding::new(what, Fix::advise(advice)))
+        Some(Finding::new(what, fix))
     })
 }
 
@@ -148,8 +156,9 @@ pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
         if !server.is_shard {
             return None;
         }
-        let advice = "give the whole cluster as one node, redis+cluster://HOST:PORT?confirm=1, \
-                      and use a prefix in braces, such as --prefix '{locks}:'";
+        let advice = "give the whole cluster as one node, redis+cluster://HOST:PORT?confirm=1, and \
+                      use a prefix in braces, such as --prefix '{locks}:'. Stop all clients first: \
+                      those with different prefixes or servers can hold the same lock";
         Some(Finding::new("is one shard of a Redis Cluster", Fix::advise(advice)))
     })
 }

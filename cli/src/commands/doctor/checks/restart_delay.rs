@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::each::each_node;
+use crate::client::data_ages::UPTIME_MARGIN;
 use crate::commands::doctor::fix::Fix;
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::survey::{Delay, Survey};
@@ -16,15 +17,12 @@ pub const WHY: &str = "this is normal on first use and after a server's start. A
                        cannot tell those from a loss of data, so it waits until any lost lock \
                        would have expired";
 
-/// Uptimes are whole seconds, and are read later than the age of the data.
-const UPTIME_MARGIN: Duration = Duration::from_secs(5);
-
 /// The finding `what`, about a delay of these `nodes` that ends after `left`.
 pub fn waiting(survey: &Survey, nodes: &[usize], what: String, left: Duration) -> Finding {
     let wait = Fix::advise(format!("wait, and run doctor again in {} s", left.as_secs() + 1));
     if nodes.iter().any(|index| has_lost_data_while_running(survey, *index)) {
-        let why = "that is not due to a restart, so it usually follows a FLUSHALL or a failover. \
-                   Clients wait until any lock that was lost in it would have expired";
+        let why = "a server has been up for longer than it has had its data, so the usual cause is \
+                   a FLUSHALL or a failover. Clients wait until any lost lock would have expired";
         return Finding::new(what, wait.and("find out what happened")).because(why).temporary();
     }
 

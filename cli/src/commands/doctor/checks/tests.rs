@@ -182,3 +182,82 @@ fn clock_differences_within_measurement_error_are_ignored() {
     );
     assert_eq!(names(&survey(vec![behind(100.0), behind(100.0), behind(100.0)])), ["client-clock"]);
 }
+
+/// A lock in another database is another lock.
+#[test]
+fn the_address_proposed_for_a_replica_keeps_the_database() {
+    let replica = with_info(&[("role", "slave"), ("master_host", "main"), ("master_port", "7000")]);
+    let endpoints = vec![Endpoint::of("redis://replica/3").expect("an address")];
+
+    let findings = replication::replica(&Survey { endpoints, ..survey(vec![replica]) });
+
+    assert!(findings[0].fix.advice().contains("main:7000/3?confirm=1"), "{findings:?}");
+}
+
+/// A server does not start if it has both an `aclfile` and a `user` line in its configuration.
+#[test]
+fn advice_to_define_a_user_names_the_acl_file_and_the_price_of_a_restart() {
+    let server = with_info(&[("aof_enabled", "1"), ("unexpected_error_replies", "1")]);
+    let endpoints = vec![Endpoint::of("redis://app:secret@node").expect("an address")];
+    let survey =
+        Survey { endpoints, ..survey(vec![ServerInfo { reveals_password: true, ..server }]) };
+
+    for check in [permissions::reveals_password, persistence::failed_replay] {
+        let text = check(&survey)[0].fix.full_text();
+        assert!(text.contains("in its aclfile, if it has one"), "{text}");
+        assert!(text.contains("restart loses"), "{text}");
+    }
+}
+
+#[test]
+fn advice_to_use_other_servers_says_how_to_change_the_nodes() {
+    let cache = |limit| {
+        with_info(&[
+            ("maxmemory_policy", "allkeys-lru"),
+            ("used_memory", "99"),
+            ("maxmemory", limit),
+        ])
+    };
+    let small_machine =
+        with_info(&[("used_memory", "99"), ("maxmemory", "100"), ("total_system_memory", "200")]);
+    let far = ServerInfo { round_trip: Some(TTL), ..with_info(&[]) };
+
+    for (name, server) in [
+        ("eviction", cache("100")),
+        ("eviction", cache("1000")),
+        ("eviction-armed", cache("0")),
+        ("memory-full", cache("100")),
+        ("memory-full", small_machine),
+        ("has-replicas", with_info(&[("role", "master")])),
+        ("has-replicas", with_info(&[("role", "master"), ("connected_slaves", "1")])),
+        ("reply-timeout", far.clone()),
+        ("slow", far),
+    ] {
+        let check = CHECKS.iter().find(|check| check.name == name).expect("a check");
+        let text = (check.find)(&survey(vec![server]))[0].fix.full_text();
+        assert!(text.contains("--next-nodes"), "{name}: {text}");
+    }
+}
+
+/// Clients trust a server that syncs every write, which Redis 8 with I/O threads does too late.
+#[test]
+fn no_command_makes_clients_trust_a_server_with_io_threads() {
+    for (name, has_file) in
+        [("no-append-only-file", "0"), ("fsync", "1"), ("fsync-on-rewrite", "1")]
+    {
+        let fix = |threads| {
+            let server = with_info(&[
+                ("redis_version", "8.2.3"),
+                ("aof_enabled", has_file),
+                ("appendfsync", "everysec"),
+                ("no_appendfsync_on_rewrite", "yes"),
+                ("io_threads", threads),
+            ]);
+            let check = CHECKS.iter().find(|check| check.name == name).expect("a check");
+            (check.find)(&survey(vec![server])).remove(0).fix
+        };
+
+        assert_eq!((fix("1").commands().len(), fix("2").commands().len()), (1, 0), "{name}");
+        assert!(fix("2").advice().contains("io-threads 1"), "{name}");
+    }
+}

@@ -44,11 +44,14 @@ const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// command.
 const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Duration::from_secs(2));
 
-/// Advice shown after a lost lock, one for each cause.
-fn outage_advice() -> String {
+/// Advice for a lock that could not be extended. `reason` has the library's account of the cause.
+fn outage_advice(reason: &str) -> String {
+    if reason.contains("have lost data, as after FLUSHALL") {
+        return "find out what flushed those nodes".to_owned();
+    }
     format!(
-        "check the nodes with `redquorum doctor`. If they were only down or unreachable, a longer \
-         --ttl outlasts more of that; {RAISE_TTL}"
+        "check the nodes with `redquorum doctor`. A longer --ttl survives a longer outage, but \
+         {RAISE_TTL}"
     )
 }
 
@@ -290,10 +293,9 @@ impl<'a> Supervisor<'a> {
             return (stopping.kill_at <= now).then(|| self.kill());
         }
         if self.job.deadlines.stop_at(self.valid_until) <= now {
-            self.request_stop(StopReason::Lock {
-                reason: self.lock.with_cause("it cannot be extended"),
-                next: outage_advice(),
-            });
+            let reason = self.lock.with_cause("it cannot be extended");
+            let next = outage_advice(&reason);
+            self.request_stop(StopReason::Lock { reason, next });
         } else if self.max_hold_at <= now {
             self.request_stop(StopReason::MaxHold);
         }
@@ -335,7 +337,7 @@ impl<'a> Supervisor<'a> {
                         _ if self.lock.is_lost_in_failover() => FAILOVER_ADVICE.to_owned(),
                         Lost::TakenOver => TAKEOVER_ADVICE.to_owned(),
                         Lost::Forgotten => KEY_MISSING_ADVICE.to_owned(),
-                        _ => outage_advice(),
+                        _ => outage_advice(&cause),
                     };
 
                     let is_urgent = reason == Lost::Forgotten && self.job.args.grace.is_none();
