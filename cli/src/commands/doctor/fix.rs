@@ -72,8 +72,8 @@ impl Fix {
             let fix = self.run(endpoint, server, &changes).note(Note::Persist);
             if enables_aof {
                 return fix.and(
-                    "do that by command: with only its configuration edited, a server can restart \
-                     empty",
+                    "run the commands before you edit its configuration: with appendonly set only \
+                     there, a server can restart empty",
                 );
             }
             return fix;

@@ -320,10 +320,10 @@ fn announcement_advice(address: &Address) -> String {
     };
     let confirm = address.topology().confirm.unwrap_or(1);
     format!(
-        ". If that server has failed, locks resume after a failover, or once it is back. If it \
-         runs, but clients need another address for it, as with published container ports, set \
-         {settings}. Only in that case, you can instead give the primary as \
-         {scheme}://HOST:PORT{database}?confirm={confirm}, which follows no failover"
+        ". Check whether that server runs. If it is down, start it, or wait for the failover. If \
+         it runs, clients may need another address for it, as with published container ports: set \
+         {settings}. In that case only, {scheme}://HOST:PORT{database}?confirm={confirm} works \
+         too, but follows no failover"
     )
 }
 

@@ -70,11 +70,11 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             if causes.is_empty() { String::new() } else { format!(" ({})", causes.join(", ")) };
         if detection.is_none() {
             let example = (outage.saturating_add(EXAMPLE_DETECTION).as_secs_f64() * factor).ceil();
-            let what = "has a failover timeout that doctor cannot see";
+            let what = "does not show whether it fails over automatically, or how soon";
             let advice = format!(
-                "look it up: down-after-milliseconds, 1.5 × cluster-node-timeout, or your \
-                 provider's figure. Held locks need a TTL of {factor} × that timeout + {ttl} s: \
-                 {example} s for a timeout of {} s",
+                "if it does, look up its timeout: down-after-milliseconds, 1.5 × \
+                 cluster-node-timeout, or your provider's figure. With {} s, held locks need a TTL \
+                 of {example} s ({factor} × the timeout + {ttl} s)",
                 EXAMPLE_DETECTION.as_secs()
             );
             return Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)));
@@ -86,12 +86,12 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             return Some(Finding::new(what, Fix::advise("there is nothing to do")));
         }
 
-        let what = format!("{duration}{causes}, which a TTL of {:?} may not outlast", survey.ttl);
+        let verdict = if survey.ttl <= outage { "would be lost" } else { "could be lost" };
+        let what = format!("{duration}{causes}, so locks with a TTL of {:?} {verdict}", survey.ttl);
         let advice = format!(
-            "if held locks must survive a failover, lower {} throughout the group, or use a TTL of \
-             {ttl}s. That is {factor} × the failover, since part of a TTL has passed when one \
-             begins, and `run` stops its command early. New locks wait one TTL after a failover, \
-             or a holder's crash. If your service has another TTL, pass it as --ttl",
+            "to keep them, lower {} throughout the group, or use a TTL of {ttl}s, which includes a \
+             margin. New locks wait one TTL after a failover, or a holder's crash. If your service \
+             has another TTL, pass it as --ttl",
             settings.join(" and ")
         );
         Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)))

@@ -250,11 +250,11 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
         let what = format!(
             "lets user \"{user}\" read the default user's password, with CONFIG GET requirepass"
         );
-        let advice = "remove requirepass from the server's configuration. Unless the server has a \
-                      \"user default\" line, add \"user default on >PASSWORD ~* &* +@all\" in its \
-                      aclfile, if it has one, or else in its configuration. Then restart it. Or \
-                      take CONFIG GET from this user. Clients then cannot see whether the server \
-                      keeps its data, so it grants no locks for one TTL after each restart";
+        let advice = "choose one of two ways. (a) Take CONFIG GET from this user. The node then \
+                      grants no locks for one TTL after each restart. (b) Replace requirepass by \
+                      the line \"user default on >PASSWORD ~* &* +@all\", and restart the server. \
+                      Put that line in its aclfile, if it has one. If it already has a line for \
+                      that user, keep that one, and check that it has a password";
         Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
     })
 }

@@ -154,12 +154,10 @@ fn no_majority_of(survey: &Survey, role: ListRole, list: &[(usize, &NodeView)]) 
                 format!("new clients get no lock for another {} (waiting for {names})", time(left));
             restart_delay::waiting(survey, &indexes, what, left)
         }
-        Delay::NotBegun => Finding::new(
-            format!(
-                "no lock can be granted until {names} can store the key {}",
-                survey.marker_key()
-            ),
-            Fix::advise("check that the servers accept writes to this key from this user"),
+        Delay::NotBegun => restart_delay::without_marker(
+            survey,
+            &indexes,
+            &format!("new clients get no lock from {names}"),
         ),
     })
 }

@@ -33,6 +33,21 @@ pub fn waiting(survey: &Survey, nodes: &[usize], what: String, left: Duration) -
     Finding::new(what, fix).because(WHY).temporary()
 }
 
+/// The finding about `nodes` that have yet to store the marker. `subject` says who gets no lock.
+pub fn without_marker(survey: &Survey, nodes: &[usize], subject: &str) -> Finding {
+    let has_just_started = |index: &usize| {
+        let uptime = survey.servers[*index].field_number("uptime_in_seconds");
+        uptime.is_some_and(|seconds| Duration::from_secs(seconds) < survey.ttl)
+    };
+    if nodes.iter().all(has_just_started) {
+        return waiting(survey, nodes, format!("{subject} yet"), survey.ttl);
+    }
+
+    let what = format!("{subject} until the key {} is stored", survey.marker_key());
+    let advice = "run doctor again. If this remains, check that this user may write that key";
+    Finding::new(what, Fix::advise(advice)).because("clients need it to notice a loss of data")
+}
+
 /// Whether a node's data is much younger than its server. On a group and on Kvrocks, that is also
 /// so on first use.
 fn has_lost_data_while_running(survey: &Survey, index: usize) -> bool {
@@ -83,12 +98,7 @@ fn delays(survey: &Survey, shown: impl Fn(Duration) -> (&'static str, Duration))
                 let what = format!("grants no locks for {bound} {}", time(left));
                 waiting(survey, &[index], what, left)
             }
-            Delay::NotBegun => {
-                let what =
-                    format!("grants no locks until it has stored the key {}", survey.marker_key());
-                let fix = Fix::advise("check that it accepts writes to this key from this user");
-                Finding::new(what, fix).because("clients need this key to notice a loss of data")
-            }
+            Delay::NotBegun => without_marker(survey, &[index], "grants no locks"),
         })
     })
 }

@@ -85,3 +85,17 @@ fn each_finding_is_shown_if_it_is_selected_or_the_others_are_ignored() {
         }
     }
 }
+
+/// On a busy machine, `doctor` can look before the first marker has been written.
+#[test]
+fn new_servers_without_a_marker_are_not_said_to_refuse_it() {
+    let (_, mut survey) =
+        surveys().into_iter().find(|(name, _)| name == "just-started").expect("a survey");
+    for node in &mut survey.probes {
+        node.delay = Some(super::survey::Delay::NotBegun);
+    }
+
+    let text = text(&survey, &[], &[]);
+
+    assert!(text.starts_with("wait ") && text.matches("fix:").count() == 1, "{text}");
+}

@@ -50,8 +50,8 @@ fn outage_advice(reason: &str) -> String {
         return "find out what flushed those nodes".to_owned();
     }
     format!(
-        "check the nodes with `redquorum doctor`. A longer --ttl survives a longer outage, but \
-         {RAISE_TTL}"
+        "check the nodes with `redquorum doctor`, and whether the command's work is half done. A \
+         longer --ttl survives a longer outage; {RAISE_TTL}"
     )
 }
 
