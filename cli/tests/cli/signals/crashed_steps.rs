@@ -66,7 +66,7 @@ const TABLE: [(&str, Kind, &str); 17] = [
     (
         "bash",
         Kind::Service,
-        "$server --port 0 --unixsocket socket --daemonize yes --pidfile $PWD/subject; ./step sleep 600",
+        "$server --port 0 --unixsocket socket --save '' --daemonize yes --pidfile $PWD/subject; ./step sleep 600",
     ),
 ];
 
