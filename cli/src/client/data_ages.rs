@@ -55,7 +55,8 @@ impl DataAges {
         if !self.emptied.is_empty() {
             let names = node_names(self.emptied.iter().copied());
             let text = format!(
-                "Look for a FLUSHALL or a failover on {names}: no restart explains such young data"
+                "Data seems to have been lost on {names} without a restart: look for a FLUSHALL or \
+                 a failover"
             );
             lines.extend(wrap(&text, width().into()));
         }

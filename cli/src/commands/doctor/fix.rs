@@ -72,8 +72,8 @@ impl Fix {
             let fix = self.run(endpoint, server, &changes).note(Note::Persist);
             if enables_aof {
                 return fix.and(
-                    "run the commands before you edit its configuration: with appendonly set only \
-                     there, a server can restart empty",
+                    "run the commands first, and edit the configuration file afterwards. If you \
+                     only edit the file and restart, the server can start empty",
                 );
             }
             return fix;

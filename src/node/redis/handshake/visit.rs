@@ -320,10 +320,10 @@ fn announcement_advice(address: &Address) -> String {
     };
     let confirm = address.topology().confirm.unwrap_or(1);
     format!(
-        ". Check whether that server runs. If it is down, start it, or wait for the failover. If \
-         it runs, clients may need another address for it, as with published container ports: set \
-         {settings}. In that case only, {scheme}://HOST:PORT{database}?confirm={confirm} works \
-         too, but follows no failover"
+        ". If that server is down, wait for the failover, or start it. If it runs, but clients \
+         cannot reach it at that address, as with published container ports, you have two options. \
+         Set {settings}. Or connect directly with \
+         {scheme}://HOST:PORT{database}?confirm={confirm}, which does not follow a failover"
     )
 }
 

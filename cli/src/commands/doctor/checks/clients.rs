@@ -138,7 +138,8 @@ pub fn other_prefix(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn other_lists(survey: &Survey) -> Vec<Finding> {
-    let advice = "if they take the same locks, give all clients the same addresses, spelled alike";
+    let advice = "check that you gave doctor your service's whole list of nodes. All clients of a \
+                  lock need the same addresses, spelled alike";
     let description = Clients::with_this_prefix(survey).describe(Lists::Unrelated);
     description.into_iter().map(|what| Finding::new(what, Fix::advise(advice))).collect()
 }

@@ -72,9 +72,10 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             let example = (outage.saturating_add(EXAMPLE_DETECTION).as_secs_f64() * factor).ceil();
             let what = "does not show whether it fails over automatically, or how soon";
             let advice = format!(
-                "if it does, look up its timeout: down-after-milliseconds, 1.5 × \
-                 cluster-node-timeout, or your provider's figure. With {} s, held locks need a TTL \
-                 of {example} s ({factor} × the timeout + {ttl} s)",
+                "if it does, find out the time T in which a failure is detected. With Sentinel, \
+                 that is down-after-milliseconds, and in a cluster 1.5 × cluster-node-timeout. For \
+                 a hosted server, ask your provider. Held locks need a TTL of {factor} × T + {ttl} \
+                 s: for example, {example} s if T is {} s",
                 EXAMPLE_DETECTION.as_secs()
             );
             return Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)));

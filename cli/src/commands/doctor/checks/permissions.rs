@@ -251,10 +251,10 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
             "lets user \"{user}\" read the default user's password, with CONFIG GET requirepass"
         );
         let advice = "choose one of two ways. (a) Take CONFIG GET from this user. The node then \
-                      grants no locks for one TTL after each restart. (b) Replace requirepass by \
-                      the line \"user default on >PASSWORD ~* &* +@all\", and restart the server. \
-                      Put that line in its aclfile, if it has one. If it already has a line for \
-                      that user, keep that one, and check that it has a password";
+                      grants no locks for one TTL after each restart. (b) First make sure that a \
+                      line such as \"user default on >PASSWORD ~* &* +@all\" gives the default user \
+                      a password. It belongs in the server's configuration, or in its aclfile, if \
+                      it has one. Only then remove requirepass, and restart the server";
         Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
     })
 }

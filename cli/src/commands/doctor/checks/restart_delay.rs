@@ -21,8 +21,8 @@ pub const WHY: &str = "this is normal on first use and after a server's start. A
 pub fn waiting(survey: &Survey, nodes: &[usize], what: String, left: Duration) -> Finding {
     let wait = Fix::advise(format!("wait, and run doctor again in {} s", left.as_secs() + 1));
     if nodes.iter().any(|index| has_lost_data_while_running(survey, *index)) {
-        let why = "a server has been up for longer than it has had its data, so the usual cause is \
-                   a FLUSHALL or a failover. Clients wait until any lost lock would have expired";
+        let why = "data seems to have been lost without a restart. The usual cause is a FLUSHALL or \
+                   a failover. Clients wait until any lost lock would have expired";
         return Finding::new(what, wait.and("find out what happened")).because(why).temporary();
     }
 

@@ -47,7 +47,7 @@ const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Durati
 /// Advice for a lock that could not be extended. `reason` has the library's account of the cause.
 fn outage_advice(reason: &str) -> String {
     if reason.contains("have lost data, as after FLUSHALL") {
-        return "find out what flushed those nodes".to_owned();
+        return "find out why those nodes have lost their data".to_owned();
     }
     format!(
         "check the nodes with `redquorum doctor`, and whether the command's work is half done. A \
@@ -120,7 +120,7 @@ enum StopReason {
     /// `--max-hold` was reached. The lock is still held.
     MaxHold,
     /// The lock is lost or about to expire.
-    Lock { reason: String, next: String },
+    Lock { reason: String, next: String, is_already_lost: bool },
     /// The command waits for a terminal that it can never get. The lock is still held.
     NoTerminal,
     /// This process was paused past the watchdog's deadline.
@@ -295,7 +295,7 @@ impl<'a> Supervisor<'a> {
         if self.job.deadlines.stop_at(self.valid_until) <= now {
             let reason = self.lock.with_cause("it cannot be extended");
             let next = outage_advice(&reason);
-            self.request_stop(StopReason::Lock { reason, next });
+            self.request_stop(StopReason::Lock { reason, next, is_already_lost: false });
         } else if self.max_hold_at <= now {
             self.request_stop(StopReason::MaxHold);
         }
@@ -341,7 +341,7 @@ impl<'a> Supervisor<'a> {
                     };
 
                     let is_urgent = reason == Lost::Forgotten && self.job.args.grace.is_none();
-                    let why = StopReason::Lock { reason: cause, next };
+                    let why = StopReason::Lock { reason: cause, next, is_already_lost: true };
                     self.request_stop_within(
                         why,
                         if is_urgent { GRACE_AFTER_DATA_LOSS } else { Duration::MAX },
@@ -514,7 +514,9 @@ impl<'a> Supervisor<'a> {
                     "the command was stopped, since it would have waited for the terminal for ever";
                 Failure::new(Kind::NoTerminal, what).next(NO_TERMINAL_ADVICE)
             }
-            StopReason::Lock { reason, next } => {
+            StopReason::Lock { reason, next, is_already_lost } => {
+                // The time that was left is no margin if the nodes no longer had the key.
+                let when = if is_already_lost { "only after that" } else { &when };
                 let what =
                     format!("lock \"{key}\" was lost: {reason}. The command was stopped {when}");
                 Failure::new(Kind::Lost, what).next(next)
