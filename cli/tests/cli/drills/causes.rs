@@ -66,6 +66,17 @@ fn a_lock_that_is_lost_to_a_flush_names_all_flushed_nodes() {
 }
 
 #[test]
+fn the_validity_of_a_lock_that_was_taken_over_is_not_shown_as_a_margin() {
+    let nodes = harness::ServerSet::start(1);
+    let job = crate::support::holding(&nodes, "job");
+
+    nodes.command(&["SET", "job", "thief"]);
+
+    let told = err(&job.end());
+    assert!(told.contains("stopped only after that") && !told.contains("expired"), "{told}");
+}
+
+#[test]
 fn a_missing_replica_is_named_as_the_cause() {
     let group = Group::with_defaults(2, 0);
     let drill = Drill::start(vec![format!("{}?confirm=1", group[0].url())]);

@@ -121,7 +121,7 @@ pub fn layout(survey: &Survey) -> Vec<Finding> {
             format!("{}{}", replica.address, if replica.in_sync { "" } else { " not in sync" })
         });
         let replicas: Vec<_> = replicas.collect();
-        let mut what = format!("is a primary with {}", count(replicas.len(), "replica"));
+        let mut what = format!("is a primary with {}", count(replicas.len(), "connected replica"));
         if !replicas.is_empty() {
             what += &format!(" ({})", replicas.join(", "));
         }
