@@ -2,6 +2,7 @@
 
 use super::each::{each_group, each_replica};
 use super::fault_advice::{advice_on_connection, advice_on_refusal};
+use super::replication::safe_confirm;
 use crate::commands::doctor::fix::Fix;
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::{ProbeError, rejects_connections};
@@ -130,9 +131,11 @@ pub fn layout(survey: &Survey) -> Vec<Finding> {
             Some(confirm @ 1..) => {
                 format!("every client of these locks must use confirm={confirm}, as doctor did")
             }
-            Some(0) | None => "without ?confirm=1 or more in every client's address, a failover \
-                               can give a lock two holders"
-                .to_owned(),
+            Some(0) | None => format!(
+                "without ?confirm={} or more in every client's address, a failover can give a lock \
+                 two holders",
+                safe_confirm(replicas.len())
+            ),
         };
         Some(Finding::new(what, Fix::advise(advice)))
     })
@@ -236,7 +239,7 @@ pub fn too_many_replicas(survey: &Survey) -> Vec<Finding> {
         let advice = format!(
             "if the group is to stay this large, set confirm={} in every client. If a server is \
              only being replaced, keep confirm={confirm}, and finish by shutting the old one down",
-            replicas.div_ceil(2)
+            safe_confirm(replicas)
         );
         Some(Finding::new(what, Fix::advise(advice)))
     })

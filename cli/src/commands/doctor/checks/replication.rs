@@ -10,6 +10,15 @@ use crate::commands::doctor::survey::Survey;
 use crate::config::endpoint::{Endpoint, host_and_port};
 use crate::output::format::count;
 
+/// Follows advice to use `confirm=1` on a primary whose replicas `doctor` has not counted.
+const MORE_REPLICAS: &str =
+    "if the primary has more than two replicas, set confirm to half their number, rounded up";
+
+/// The lowest `confirm` that is safe for a primary with so many replicas.
+pub fn safe_confirm(replicas: usize) -> usize {
+    replicas.div_ceil(2).max(1)
+}
+
 /// The `host:port` of a replica's primary.
 fn primary_of(replica: &ServerInfo) -> Option<String> {
     Some(host_and_port(replica.field("master_host")?, replica.field("master_port")?.parse().ok()?))
@@ -64,6 +73,8 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
         ));
         if survey.confirm(index).is_some() {
             fix = fix.and("if this address follows failovers by itself, wait until it has");
+        } else {
+            fix = fix.and(MORE_REPLICAS);
         }
         if survey.endpoints.len() > 1 {
             fix = fix.note(Note::ChangeNodes);
@@ -79,8 +90,11 @@ pub fn promoted(survey: &Survey) -> Vec<Finding> {
         if server.field("role") != Some("master") || former_id.bytes().all(|byte| byte == b'0') {
             return None;
         }
-        let advice = "if that was a failover, and can happen again, end the address with \
-                      ?confirm=1 in every client. Otherwise there is nothing to do";
+        let advice = format!(
+            "if that was a failover, and can happen again, end the address with ?confirm={} in \
+             every client. Otherwise there is nothing to do",
+            safe_confirm(server.replicas().len())
+        );
         Some(Finding::new("is a primary that was once a replica", Fix::advise(advice)))
     })
 }
@@ -88,15 +102,18 @@ pub fn promoted(survey: &Survey) -> Vec<Finding> {
 pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |endpoint, server| {
         let wanted = server.setting_number("min-replicas-to-write").filter(|wanted| *wanted > 0)?;
+        let connected = server.replicas().len();
         let mut what = format!("has min-replicas-to-write {wanted}");
         if server.field("connected_slaves").is_some() {
-            what += &format!(", and {}", count(server.replicas().len(), "replica"));
+            what += &format!(", and {}", count(connected, "replica"));
         }
 
-        let fix = Fix::advise(
+        let confirm = safe_confirm(connected.max(usize::try_from(wanted).ok()?));
+        let fix = Fix::advise(format!(
             "if this server is meant to have replicas, keep them running, and end its address \
-             with ?confirm=1 in every client. Only if it is meant to have none, remove the setting",
-        )
+             with ?confirm={confirm} in every client. Only if it is meant to have none, remove the \
+             setting"
+        ))
         .configure(endpoint, server, &[Setting::NoMinReplicas]);
         Some(Finding::new(what, fix))
     })
@@ -131,7 +148,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             return None;
         }
 
-        let confirm = all.div_ceil(2);
+        let confirm = safe_confirm(all);
         let fix = if server.supports_confirm() {
             Fix::advise(format!(
                 "add ?confirm={confirm} to this address in every client. Locks are then granted \
@@ -159,7 +176,8 @@ pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
         let advice = "give the whole cluster as one node, redis+cluster://HOST:PORT?confirm=1, and \
                       use a prefix in braces, such as --prefix '{locks}:'. Stop all clients first: \
                       those with different prefixes or servers can hold the same lock";
-        Some(Finding::new("is one shard of a Redis Cluster", Fix::advise(advice)))
+        let fix = Fix::advise(advice).and(MORE_REPLICAS);
+        Some(Finding::new("is one shard of a Redis Cluster", fix))
     })
 }
 

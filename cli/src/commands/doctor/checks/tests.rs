@@ -86,6 +86,30 @@ fn reports_old_and_mixed_versions() {
     assert_eq!(names(&survey(vec![new(), new(), new()])), [""; 0]);
 }
 
+/// A `confirm` below half the replicas lets a partition give a lock two holders.
+#[test]
+fn every_advised_confirm_is_safe_for_the_primarys_replicas() {
+    let primary = |connected: usize, required: &str| {
+        let mut server = with_info(&[("role", "master"), ("master_replid2", "5c")]);
+        for number in 0..connected {
+            server.info.insert(format!("slave{number}"), "ip=10.0.0.7,port=6379".to_owned());
+        }
+        server.settings.insert("min-replicas-to-write".to_owned(), required.to_owned());
+        survey(vec![server])
+    };
+
+    for (findings, confirm) in [
+        (replication::promoted(&primary(0, "0")), 1),
+        (replication::promoted(&primary(2, "0")), 1),
+        (replication::promoted(&primary(3, "0")), 2),
+        (replication::needs_replicas(&primary(2, "1")), 1),
+        (replication::needs_replicas(&primary(3, "1")), 2),
+        (replication::needs_replicas(&primary(1, "3")), 2),
+    ] {
+        assert!(findings[0].fix.advice().contains(&format!("?confirm={confirm} ")), "{findings:?}");
+    }
+}
+
 /// Invariant: no suggested command exposes the default user's password, allows more memory than
 /// the machine has, or makes a server restart without its data.
 #[test]
