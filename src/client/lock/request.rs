@@ -257,8 +257,8 @@ impl<G> LockRequest<G> {
 /// # Holding
 impl<G> LockRequest<G> {
     /// Renews the lock in the background, about every third of its TTL, until the guard is released
-    /// or dropped, the lock is lost, or the client is closed. By default, that is every 2.2 to 3.3
-    /// s.
+    /// or dropped, the lock is lost, or the client is closed. With the default TTL, the interval is
+    /// 2.2 to 3.3 s.
     ///
     /// A failed renewal is tried again after a 30th of the TTL, while the lock is valid. If renewal
     /// keeps failing, `lost()` resolves 4 ms before the end of validity.

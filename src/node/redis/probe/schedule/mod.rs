@@ -287,8 +287,7 @@ impl<'a> Prober<'a> {
                 self.findings.share_lists(&mut probe, &self.settings.lists_in_use);
                 if self.findings.must_leave_replica(self.settings.address.topology()) {
                     return Some(ProbeEvent::Reconnect(Elsewhere(
-                        "the node is a replica, and its \
-                         address may lead to the primary by now",
+                        "the node is a replica, and its address may lead to the primary by now",
                     )));
                 }
 
