@@ -494,7 +494,12 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     // was taken from its holder. The holder is another client, because a hand-over within a client
     // needs fewer commands.
     let holder = builder.build().await.expect("nodes");
+    clients::all_connected(&holder).await;
     let held = holder.lock("line").keep_alive().await.expect("a free lock");
+    // If a waiter came first on a node, the holder would leave a lasting entry in the queue there.
+    let key = format!("{prefix}line");
+    eventually(SOON, "the key is on all nodes", || cluster.iter().all(|node| node.exists(&key)))
+        .await;
     let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(12 * SOON).into_future());
     let waiters = [wait(), wait()];
     let name = |end: &str| format!("{prefix}{{{prefix}line}}:redquorum:{end}");
@@ -531,7 +536,7 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     let taken = redlock.lock("line").wait(SOON).ttl(ms(2_500)).await;
     let last = wait();
     tokio::time::sleep(ms(300)).await;
-    cluster.command(&["DEL", &format!("{prefix}line")]);
+    cluster.command(&["DEL", &key]);
     all &= match last.await.expect("no panic") {
         Ok(guard) => {
             let _ = guard.release().await;
