@@ -55,27 +55,27 @@ impl Bench {
         let urls: Vec<_> = self.proxies.iter().map(Proxy::url).collect();
         let mut command = cli_with(&urls, &["bench", "--csv", "csv", "--html", "html"]);
         command.args(flags.split_whitespace()).current_dir(self.scratch.dir());
-        let running = spawn(command);
-        self.wait_for_numbered_lock();
+        let mut running = spawn(command);
+        self.wait_for_numbered_lock(&mut running);
         running
     }
 
     /// Returns once that part has had some locks.
     fn run_until(&self, part: Part, flags: &str) -> Running {
-        let running = self.start(&format!("--count {COUNT} --contenders {CONTENDERS} {flags}"));
+        let mut running = self.start(&format!("--count {COUNT} --contenders {CONTENDERS} {flags}"));
         if part >= Part::Contended {
-            self.wait_for_turns();
+            self.wait_for_turns(&mut running);
         }
         if part == Part::Slowed {
-            self.wait_for_numbered_lock();
+            self.wait_for_numbered_lock(&mut running);
         }
         running
     }
 
     /// Waits until the contended key has had several holders, each on both nodes.
-    fn wait_for_turns(&self) {
+    fn wait_for_turns(&self, running: &mut Running) {
         let mut holders = BTreeSet::new();
-        eventually("contenders take turns", || {
+        running.wait_until("contenders take turns", || {
             for key in bench_keys(&self.cluster[0]).iter().filter(|key| key.split(':').count() == 2)
             {
                 let holder = self.cluster[0].get(key);
@@ -88,9 +88,9 @@ impl Bench {
     }
 
     /// Only a client without contenders numbers its keys.
-    fn wait_for_numbered_lock(&self) {
+    fn wait_for_numbered_lock(&self, running: &mut Running) {
         let number = |key: &String| key.rsplit(':').next()?.parse::<u16>().ok();
-        eventually("it has had locks", || {
+        running.wait_until("it has had locks", || {
             bench_keys(&self.cluster[0]).iter().any(|key| number(key) > Some(3))
         });
     }

@@ -168,6 +168,18 @@ impl Running {
         Poller::new(time).block_until(|| !matches!(self.child.try_wait(), Ok(None)))
     }
 
+    /// Waits until a condition holds. If the process ends first, fails with its messages.
+    #[track_caller]
+    pub fn wait_until(&mut self, what: &str, mut so: impl FnMut() -> bool) {
+        eventually(what, || {
+            if self.ends_within(Duration::ZERO) {
+                self.stderr.read_to_end(Instant::now() + PROCESS_TIMEOUT);
+                panic!("it ended before \"{what}\": {}", self.stderr.text());
+            }
+            so()
+        });
+    }
+
     /// Reads standard error until it has this text.
     #[track_caller]
     pub fn wait_for_stderr(&mut self, text: &str) {
