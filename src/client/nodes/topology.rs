@@ -44,8 +44,11 @@ fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
     let members = same_history(epoch, replica);
     let primary =
         { members }.find(|node| epoch.node_table.server_info(*node).role == Some(Role::Primary));
-    let known = primary.map_or(0, |primary| epoch.node_table.group(primary).replicas.len());
-    let confirm = known.max(members.len() - 1).div_ceil(2);
+    let replica_count = match primary {
+        Some(primary) => epoch.node_table.group(primary).replicas.len().max(members.len() - 1),
+        None => members.len(),
+    };
+    let confirm = replica_count.div_ceil(2);
 
     let known_name = name(epoch, primary.unwrap_or(replica));
     let (server, database) = split_database(&known_name);
@@ -54,13 +57,21 @@ fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
         None if server.starts_with("tls://") => format!("rediss://PRIMARY{database}"),
         None => format!("redis://PRIMARY{database}"),
     };
-    let same_database = if database.is_empty() { "" } else { ". Keep the database number" };
-    Some(format!(
+
+    let mut text = format!(
         "{} replicate the same data, and replicas do not vote. Give the whole group as one node: \
          {url}?confirm={confirm}, or a redis+sentinel:// or redis+cluster:// address, which \
-         follows a failover{same_database}",
+         follows a failover",
         list(members)
-    ))
+    );
+    if !database.is_empty() {
+        text += ". Keep the database number";
+    }
+    if primary.is_none() {
+        text +=
+            ". If the primary has further replicas, set confirm to half their total, rounded up";
+    }
+    Some(text)
 }
 
 fn sentinels(epoch: &Epoch) -> Option<String> {
@@ -86,7 +97,8 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
     let are = if nodes.len() == 1 { "is a Sentinel" } else { "are Sentinels" };
     Some(format!(
         "{} {are} and cannot store locks. Use the one address \
-         {first}/{group}{database}{query}{choices}",
+         {first}/{group}{database}{query}{choices} (with more than two replicas, add the option \
+         confirm: half their number, rounded up)",
         list(nodes)
     ))
 }

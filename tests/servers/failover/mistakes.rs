@@ -84,6 +84,24 @@ async fn a_hung_primary_does_not_hold_up_the_suggestion() {
     assert!(error.contains("redis://PRIMARY/3?confirm=1"), "{error}");
 }
 
+/// A lower `confirm` would let two halves of the group grant the same lock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_suggested_confirm_counts_every_listed_replica() {
+    let group = Group::stable(4, 0);
+    let is_synced = |replica: &Server| {
+        replica.info("replication", "master_link_status").as_deref() == Some("up")
+    };
+    eventually(SOON, "the replicas have loaded the data", || group[1..].iter().all(is_synced))
+        .await;
+
+    let error = topology_error(group[1..].iter().map(Server::url)).await;
+    assert!(error.contains("redis://PRIMARY?confirm=2"), "{error}");
+
+    // Only the primary knows of the third replica.
+    let error = topology_error(group[1..3].iter().map(Server::url)).await;
+    assert!(error.contains("If the primary has further replicas, set confirm"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_suggested_sentinel_address_keeps_the_database() {
     let group = Group::start(2, 2);
