@@ -140,7 +140,7 @@ impl Change {
 }
 
 /// Escapes the characters by which an ACL pattern would match more than `text`.
-fn escape_glob(text: &str) -> String {
+pub fn escape_glob(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
         if "*?[]\\".contains(character) {

@@ -3,7 +3,7 @@
 use redquorum::{Denial, NodeFault, ServerMessage};
 
 use super::each::{each_node, each_server};
-use crate::commands::doctor::change::Change;
+use crate::commands::doctor::change::{Change, escape_glob};
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::{ServerInfo, is_denial, is_unknown, stops_writes};
@@ -76,7 +76,7 @@ fn describe(
     let to_rule = |name: &&str| format!("+{}", name.to_lowercase().replace(' ', "|"));
     let mut rules: Vec<_> = commands.iter().map(to_rule).collect();
     if !channel_commands.is_empty() {
-        rules.push(format!("&{prefix}redquorum:wake:*"));
+        rules.push(format!("&{}redquorum:wake:*", escape_glob(prefix)));
     }
     if denies_keys {
         return Some(denied_keys(prefix, endpoint, server, rules));

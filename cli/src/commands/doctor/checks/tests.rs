@@ -152,15 +152,20 @@ fn every_valkey_is_new_enough() {
 }
 
 #[test]
-fn an_acl_rule_opens_only_the_keys_under_the_prefix() {
-    let denied = redquorum::NodeFault::Denied(redquorum::Denial::Key);
-    let refused = vec![("SET", redquorum::ServerMessage::new(denied, "NOPERM"))];
+fn an_acl_rule_opens_only_the_keys_and_channels_under_the_prefix() {
+    let denied = |what| redquorum::ServerMessage::new(redquorum::NodeFault::Denied(what), "NOPERM");
+    let refused = vec![
+        ("SET", denied(redquorum::Denial::Key)),
+        ("PUBLISH", denied(redquorum::Denial::Channel)),
+    ];
     let server = ServerInfo { refused, ..with_info(&[]) };
     let survey = Survey { prefix: "a*[1]:".to_owned(), ..survey(vec![server]) };
 
     let findings = permissions::lock_command_refused(&survey);
 
-    assert!(findings[0].fix.commands()[0].ends_with(r"'~a\*\[1\]:*'"), "{findings:?}");
+    let command = &findings[0].fix.commands()[0];
+    assert!(command.contains(r"'~a\*\[1\]:*' && "), "{command}");
+    assert!(command.ends_with(r"'&a\*\[1\]:redquorum:wake:*'"), "{command}");
 }
 
 #[test]
