@@ -143,8 +143,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
 
         let all = usize::try_from(all.saturating_sub(server.backups())).unwrap_or(usize::MAX);
         let listed = survey.distinct().filter(|(.., other)| follows(other, endpoint, server));
-        let unlisted = all.saturating_sub(listed.count());
-        if unlisted == 0 {
+        if all <= listed.count() {
             return None;
         }
 
@@ -163,7 +162,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             ))
             .note(Note::ChangeNodes)
         };
-        let what = format!("has {}, and its address has no ?confirm=", count(unlisted, "replica"));
+        let what = format!("has {}, and its address has no ?confirm=", count(all, "replica"));
         Some(Finding::new(what, fix))
     })
 }
