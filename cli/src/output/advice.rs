@@ -11,8 +11,8 @@ pub const CHANGE_NODES: &str = "to change the nodes while clients run, first giv
                                 the old list: clients with different lists can hold the same lock";
 
 /// Follows advice to restart a server.
-pub const RESTART: &str = "a restart loses all data that the server has not saved to disk. Restart \
-                           only one server at a time, or held locks can be lost. After each, \
-                           repeat `redquorum nodes --prefix PREFIX --restart-delay TTL`, with your \
-                           service's values, until that node's vote says \"counts\". Then wait 3 s \
-                           more";
+pub const RESTART: &str = "a restart loses all data that the server has not saved to disk. If it \
+                           is your only node, that can end held locks. Restart only one server at \
+                           a time, or held locks can be lost. After each, repeat `redquorum nodes \
+                           --prefix PREFIX --restart-delay TTL`, with your service's values, until \
+                           that node's vote says \"counts\". Then wait 3 s more";

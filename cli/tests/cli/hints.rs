@@ -106,10 +106,8 @@ fn advice_to_raise_the_ttl_or_to_restart_names_the_restart_delay() {
     let findings = report["findings"].as_array().expect("findings").iter().map(ToString::to_string);
     let restarts: Vec<_> =
         findings.filter(|finding| finding.contains("one server at a time")).collect();
-    assert!(
-        !restarts.is_empty() && restarts.iter().all(|it| it.contains("--restart-delay")),
-        "{report:#}"
-    );
+    let is_cautious = |it: &String| it.contains("--restart-delay") && it.contains("your only node");
+    assert!(!restarts.is_empty() && restarts.iter().all(is_cautious), "{report:#}");
 }
 
 #[test]
