@@ -613,10 +613,11 @@ async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() 
     let redis::Value::BulkString(copy) = copy else { panic!("no counts: {copy:?}") };
 
     server.command(&["SET", "redquorum:beat", "no hash"]);
-    let looks = || server.commandstats("hincrby");
-    let before = looks();
-    eventually(PROBE_INTERVAL + SOON, "a look that cannot be counted", || looks() > before).await;
-    a_moment(ms(200)).await;
+    let increments = || server.commandstats("hincrby");
+    let before = increments();
+    // Only the second shows that the client has read the refusal of the first.
+    eventually(2 * PROBE_INTERVAL + SOON, "two refused increments", || increments() >= before + 2)
+        .await;
     let restore: [&[u8]; 5] = [b"RESTORE", b"redquorum:beat", b"0", &copy, b"REPLACE"];
     server.command(&restore);
     server.kill9();
