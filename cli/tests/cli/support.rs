@@ -172,11 +172,13 @@ impl Running {
     #[track_caller]
     pub fn wait_until(&mut self, what: &str, mut so: impl FnMut() -> bool) {
         eventually(what, || {
-            if self.ends_within(Duration::ZERO) {
+            let has_ended = self.ends_within(Duration::ZERO);
+            let is_so = so();
+            if has_ended && !is_so {
                 self.stderr.read_to_end(Instant::now() + PROCESS_TIMEOUT);
                 panic!("it ended before \"{what}\": {}", self.stderr.text());
             }
-            so()
+            is_so
         });
     }
 

@@ -1,5 +1,6 @@
 //! A primary with replicas, optionally watched by Sentinels.
 
+use std::collections::HashMap;
 use std::ops::Deref;
 use std::time::Duration;
 
@@ -83,6 +84,17 @@ impl Group {
                 .sentinels
                 .iter()
                 .all(|it| it.info("sentinel", "master0").is_some_and(|line| line.ends_with(&known)))
+        });
+
+        // A Sentinel refuses a failover until it has also read its replicas' `INFO`.
+        let has_read_replicas = |sentinel: &Server| {
+            let reply = sentinel.command(&["SENTINEL", "REPLICAS", Self::NAME]);
+            let replicas: Vec<HashMap<String, String>> =
+                redis::from_redis_value(reply).expect("a list of replicas");
+            replicas.iter().all(|replica| !replica["runid"].is_empty())
+        };
+        eventually_blocking(SETTLE_TIMEOUT, "the Sentinels have reached the replicas", || {
+            group.sentinels.iter().all(has_read_replicas)
         });
         group
     }

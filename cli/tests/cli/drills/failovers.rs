@@ -114,8 +114,9 @@ fn a_second_call_of_the_stop_hook_leaves_the_new_primary_alone() {
 #[test]
 fn a_second_call_of_the_stop_hook_waits_for_the_running_failover() {
     let group = Group::stable(3, 1);
-    let first = spawn(stop_hook(&group, 0));
-    eventually("the failover begins", || group.sentinels()[0].log().contains("+try-failover"));
+    let mut first = spawn(stop_hook(&group, 0));
+    first
+        .wait_until("the failover begins", || group.sentinels()[0].log().contains("+try-failover"));
 
     let second = run_to_end(stop_hook(&group, 0));
 
