@@ -19,6 +19,14 @@ async fn topology_error(urls: impl IntoIterator<Item = String>) -> String {
     }
 }
 
+async fn until_replicas_have_loaded(group: &Group) {
+    let is_synced = |replica: &Server| {
+        replica.info("replication", "master_link_status").as_deref() == Some("up")
+    };
+    eventually(SOON, "the replicas have loaded the data", || group[1..].iter().all(is_synced))
+        .await;
+}
+
 /// The address that an error suggests.
 fn suggested(error: &str) -> &str {
     let word =
@@ -69,11 +77,7 @@ async fn the_suggestion_includes_a_member_that_connects_late() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_primary_does_not_hold_up_the_suggestion() {
     let group = Group::stable(3, 0);
-    let is_synced = |replica: &Server| {
-        replica.info("replication", "master_link_status").as_deref() == Some("up")
-    };
-    eventually(SOON, "the replicas have loaded the data", || group[1..].iter().all(is_synced))
-        .await;
+    until_replicas_have_loaded(&group).await;
     group[0].freeze();
 
     let error = topology_error(group.iter().map(Server::url)).await;
@@ -88,11 +92,7 @@ async fn a_hung_primary_does_not_hold_up_the_suggestion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_suggested_confirm_counts_every_listed_replica() {
     let group = Group::stable(4, 0);
-    let is_synced = |replica: &Server| {
-        replica.info("replication", "master_link_status").as_deref() == Some("up")
-    };
-    eventually(SOON, "the replicas have loaded the data", || group[1..].iter().all(is_synced))
-        .await;
+    until_replicas_have_loaded(&group).await;
 
     let error = topology_error(group[1..].iter().map(Server::url)).await;
     assert!(error.contains("redis://PRIMARY?confirm=2"), "{error}");
