@@ -208,6 +208,22 @@ fn the_port_of_a_server_that_is_down_stays_reserved() {
     ping(&mut connect(&server.url())).expect("ping");
 }
 
+/// A client may outlive its node and keep reconnecting. It must not reach another test's server.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_port_stays_reserved_after_its_owner_is_dropped() {
+    let server = Server::start();
+    let ports = [server.port(), Proxy::start(&server).port(), harness::StandIn::start(&[]).port()];
+    drop(server);
+
+    for port in ports {
+        harness::eventually_blocking(SOON, "the port is closed", || is_refused(port));
+        // Without SO_REUSEADDR, this fails on exactly the ports that the kernel would not hand out.
+        let bound = tokio::net::TcpSocket::new_v4().unwrap().bind(([127, 0, 0, 1], port).into());
+        assert!(bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse), "{port} is free");
+    }
+}
+
 /// A command that reached a frozen server is executed after the thaw, although its client has long
 /// given up and closed the connection.
 #[tokio::test]

@@ -4,17 +4,29 @@
 //! kernel could give the port to another test before the server starts, or while it is down on
 //! purpose. So the socket stays bound for as long as the port is used. It does not listen, so
 //! connections are refused.
+//!
+//! A port also stays reserved after its use, because a client may outlive its node and keep
+//! reconnecting. If that client reached another test's server, it would take that for a replaced
+//! node and renew its marker. The server would then not vote for a restart delay.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::{Mutex, PoisonError};
 
 use rustix::net::{Shutdown, shutdown};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+/// The reservations of dropped ports, oldest first.
+static RETIRED: Mutex<VecDeque<TcpSocket>> = Mutex::new(VecDeque::new());
+
+/// `cargo test` runs many tests in one process, which may have only 1,024 file descriptors.
+const MAX_RETIRED: usize = 256;
+
 /// A reserved port on 127.0.0.1.
 pub struct Port {
     number: u16,
-    _reservation: Option<TcpSocket>,
+    reservation: Option<TcpSocket>,
 }
 
 impl Port {
@@ -25,9 +37,9 @@ impl Port {
 
         // Linux lets a listener bind a port that is already bound with SO_REUSEADDR, unless another
         // socket listens on it. Other systems do not, so the port is not reserved there.
-        let _reservation = cfg!(target_os = "linux").then_some(socket);
+        let reservation = cfg!(target_os = "linux").then_some(socket);
 
-        Ok(Self { number, _reservation })
+        Ok(Self { number, reservation })
     }
 
     /// The port number.
@@ -38,6 +50,16 @@ impl Port {
     /// Listens on the port. Needs a tokio runtime.
     pub(crate) fn listen(&self) -> io::Result<Listener> {
         Ok(Listener(bind(self.number)?.listen(1024)?))
+    }
+}
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        let mut retired = RETIRED.lock().unwrap_or_else(PoisonError::into_inner);
+        retired.extend(self.reservation.take());
+        if retired.len() > MAX_RETIRED {
+            retired.pop_front();
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use crate::{Server, command_proxy};
+use crate::{Port, Server, command_proxy};
 
 /// One way in which a server differs from Redis. A list of them is a profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub enum Quirk {
 pub struct StandIn {
     /// The server behind the proxy.
     pub server: Server,
-    port: u16,
+    port: Port,
     profile: Arc<Mutex<&'static [Quirk]>>,
     stopped: Arc<AtomicBool>,
 }
@@ -59,8 +59,8 @@ impl StandIn {
     pub fn start(profile: &'static [Quirk]) -> Self {
         let (server, stopped) =
             (Server::builder().just_started().start(), Arc::<AtomicBool>::default());
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("listen");
-        let port = listener.local_addr().expect("an address").port();
+        let port = Port::reserve().expect("reserve a port");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.number())).expect("listen");
         let (upstream, stop) = (server.port(), stopped.clone());
         let profile = Arc::new(Mutex::new(profile));
         let shared = profile.clone();
@@ -79,9 +79,14 @@ impl StandIn {
         *self.profile.lock().expect("no panic") = profile;
     }
 
+    /// The port of the proxy.
+    pub fn port(&self) -> u16 {
+        self.port.number()
+    }
+
     /// The address for clients.
     pub fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
+        format!("redis://127.0.0.1:{}", self.port())
     }
 }
 
@@ -89,7 +94,7 @@ impl Drop for StandIn {
     fn drop(&mut self) {
         self.stopped.store(true, Ordering::SeqCst);
         // Wakes the accepting thread.
-        let _ = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
+        let _ = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port()));
     }
 }
 

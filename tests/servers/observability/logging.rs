@@ -146,7 +146,8 @@ async fn a_previously_working_server_gets_no_tls_hint() {
 
 #[tokio::test]
 async fn a_server_that_shuts_down_during_the_first_handshake_gets_no_tls_hint() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = Port::reserve().expect("a port");
+    let listener = TcpListener::bind(("127.0.0.1", port.number())).expect("listen");
     let address = listener.local_addr().expect("an address");
     std::thread::spawn(move || {
         let _client = listener.accept();
