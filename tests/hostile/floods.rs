@@ -29,6 +29,14 @@ fn channels(server: &Server) -> Vec<String> {
     }
 }
 
+/// The bytes that wait in the server's output buffers.
+fn unsent_bytes(server: &Server) -> usize {
+    let clients: String =
+        redis::from_redis_value(server.command(&["CLIENT", "LIST"])).expect("a text");
+    let sizes = clients.split_whitespace().filter_map(|field| field.strip_prefix("omem="));
+    sizes.map(|size| size.parse::<usize>().expect("a number")).sum()
+}
+
 fn digits(random: &mut StdRng) -> String {
     (0..32).map(|_| char::from(b"0123456789ABCDEF"[random.random_range(0..16)])).collect()
 }
@@ -113,6 +121,8 @@ async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
     let (until, mut peak, mut sent) = (Instant::now() + generation_time().max(ms(8_000)), 0, 0_u64);
     while Instant::now() < until {
         for server in cluster.iter() {
+            // A server closes a subscriber that falls 32 MB behind, as one can on a busy machine.
+            eventually(SOON, "the client reads", || unsent_bytes(server) < large.len()).await;
             let channel = channels(server).remove(0);
             for _ in 0..100 {
                 server.command(&["PUBLISH", &channel, &format!("{owner}app:held0")]);
