@@ -39,8 +39,8 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
     let page = scratch.path("bench.html");
     let args =
         ["--json", "bench", "--count", "40", "--contenders", "2", "--slow", "30ms", "--html"];
-    let output =
-        run_to_end(cli(&cluster, &[&args[..], &[page.to_str().expect("a path")]].concat()));
+    let args = [&PROXY_TIMEOUT[..], &args, &[page.to_str().expect("a path")]].concat();
+    let output = run_to_end(cli(&cluster, &args));
     assert_eq!(code(&output), 0, "{output:?}");
     let value: Value = serde_json::from_str(&out(&output)).expect("JSON");
 
@@ -114,8 +114,10 @@ fn bench_shows_that_waiters_without_a_queue_are_overtaken() {
 #[test]
 fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
     let cluster = ServerSet::start(2);
+    let mut command = cli(&cluster, &PROXY_TIMEOUT);
+    command.args(words("bench --count 30 --contenders 2 --slow 500ms"));
 
-    let output = run_to_end(cli(&cluster, &words("bench --count 30 --contenders 2 --slow 500ms")));
+    let output = run_to_end(command);
 
     assert_eq!(code(&output), 0, "{output:?}");
 
@@ -158,7 +160,7 @@ fn bench_reports_slow_and_unreachable_nodes() {
     let cluster = ServerSet::start(3);
     let bench = |cluster: &ServerSet, slow: &str| {
         let args = ["bench", "--count", "10", "--contenders", "2", "--slow", slow];
-        let output = run_to_end(cli(cluster, &args));
+        let output = run_to_end(cli(cluster, &[&PROXY_TIMEOUT[..], &args].concat()));
         assert_eq!(code(&output), 0, "{output:?}");
         out(&output)
     };

@@ -54,7 +54,7 @@ impl Bench {
     fn start(&self, flags: &str) -> Running {
         let urls: Vec<_> = self.proxies.iter().map(Proxy::url).collect();
         let mut command = cli_with(&urls, &["bench", "--csv", "csv", "--html", "html"]);
-        command.args(flags.split_whitespace()).current_dir(self.scratch.dir());
+        command.args(PROXY_TIMEOUT).args(flags.split_whitespace()).current_dir(self.scratch.dir());
         let mut running = spawn(command);
         self.wait_for_numbered_lock(&mut running);
         running

@@ -24,6 +24,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// but the test must show its output before nextest kills the test.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(150);
 
+/// For a `bench` whose slowed node must connect. Its proxy first looks up the peer in the kernel's
+/// socket table, which takes seconds beside the other tests and their thousands of sockets.
+pub const PROXY_TIMEOUT: [&str; 2] = ["--connect-timeout", "30s"];
+
 /// The CLI with these nodes and none of the user's configuration.
 pub fn cli(cluster: &ServerSet, args: &[&str]) -> Command {
     cli_with(&cluster.urls(), args)
