@@ -222,20 +222,27 @@ fn unreachable_nodes_and_rejected_logins_are_reported() {
     assert_found(&cluster.urls(), &[], exit::DANGER, &["unreachable", "no-majority"]);
 }
 
+/// An address of `server` through which no client rewrites the marker. One connection in 1,024
+/// does, and so suspends for a moment the vote of another address of the same server.
+fn without_rewrites(server: &Server) -> String {
+    harness::command_proxy(server, |mut words| {
+        if words[0] == b"EVAL" && words.len() == 4 && words[3] == b"redquorum:node" {
+            words[3] = b"redquorum:none".to_vec();
+        }
+        words
+    })
+}
+
 /// Nodes that are not what a lock needs: the same one twice, a copy, a replica, in cluster mode,
 /// too few, an even number.
 #[test]
 fn invalid_node_lists_are_reported() {
     let cluster = good_set();
-    let again = format!("redis://localhost:{}", cluster[0].port());
     let (first, second) = (cluster[0].url(), cluster[1].url());
-    assert_found(&[first.clone(), second.clone(), again], &[], exit::DANGER, &["same-server"]);
-    assert_found(
-        &[first.clone(), second.clone(), format!("{first}/3")],
-        &[],
-        exit::DANGER,
-        &["same-server"],
-    );
+    let twice = without_rewrites(&cluster[0]);
+    for again in [twice.replace("127.0.0.1", "localhost"), format!("{twice}/3")] {
+        assert_found(&[twice.clone(), second.clone(), again], &[], exit::DANGER, &["same-server"]);
+    }
     assert_found(std::slice::from_ref(&first), &[], exit::WARNING, &["one-node"]);
     let fourth = good().start();
     assert_found(&[cluster.urls(), vec![fourth.url()]].concat(), &[], exit::WARNING, &["even"]);
@@ -435,20 +442,15 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
 #[test]
 fn a_duplicate_server_does_not_count_towards_the_quorum() {
     let cluster = good_set();
-    let (first, port) = (cluster[0].url(), cluster[0].port());
-    let again = format!("redis://localhost:{port}");
+    let first = without_rewrites(&cluster[0]);
+    let again = first.replace("127.0.0.1", "localhost");
     assert_found(
-        &[first.clone(), again, format!("{first}/3")],
+        &[first.clone(), again.clone(), format!("{first}/3")],
         &[],
         exit::DANGER,
         &["same-server", "no-majority"],
     );
-    assert_found(
-        &[first, format!("redis://localhost:{port}")],
-        &[],
-        exit::DANGER,
-        &["same-server", "no-majority", "even"],
-    );
+    assert_found(&[first, again], &[], exit::DANGER, &["same-server", "no-majority", "even"]);
 }
 
 #[test]

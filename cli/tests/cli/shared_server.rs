@@ -1,5 +1,7 @@
 //! The CLI does no harm to servers that also hold an application's data.
 
+use std::time::Duration;
+
 use harness::{ApplicationData, Server, ServerSet, server_binary, server_where, skip};
 
 use crate::holders::paste;
@@ -121,6 +123,8 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
             let run = || run_to_end(cli_with(&urls, &args));
             // The first client of a server finds its scripts missing.
             run();
+            // A rewrite of the marker removes this expiry.
+            server.command(&["EXPIRE", "app:redquorum:node", "600"]);
             server.command(&["CONFIG", "RESETSTAT"]);
 
             let output = run();
@@ -135,6 +139,9 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
                             .expect("a number")
                     },
                 );
+            // One connection in 1,024 rewrites the marker, with EVAL, GET and SET.
+            let has_rewritten = server.pttl("app:redquorum:node") == Some(Duration::MAX);
+            let commands = if has_rewritten { commands - 3 } else { commands };
             assert_eq!((code(&output), errors), (0, 0), "{program:?} {more:?}: {output:?}");
             assert!(
                 commands < 100 && misses < 40,

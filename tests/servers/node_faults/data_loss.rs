@@ -542,7 +542,13 @@ async fn new_clients_learn_of_a_node_clock_jump() {
     while !is_too_young(&built(build).await.nodes()[0].vote) {
         assert!(poller.again().await, "new clients count its vote");
     }
-    assert!(all_count(&[known.nodes()[1].vote, known.nodes()[2].vote]), "the others keep theirs");
+    // A new client may rewrite a marker, which suspends that node's vote until the next probe.
+    let is_delayed = |vote| matches!(vote, NodeVote::TooYoung { remaining: Some(_) });
+    until_status(&known, SOON, "the others keep their votes", |votes| {
+        assert!(!votes[1..].iter().copied().any(is_delayed), "{votes:?}");
+        all_count(&votes[1..])
+    })
+    .await;
 }
 
 /// A durable node comes back with an older state. Clients that were connected notice it, and a new
