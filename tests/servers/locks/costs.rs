@@ -125,5 +125,11 @@ async fn many_cycles_leave_no_key_and_a_frozen_node_takes_no_memory() {
     cluster[2].thaw();
 
     assert!(grown < 20 << 20, "{grown} bytes more");
+    eventually(SOON, "no key is left after the thaw", || keys_left(&cluster) == 0).await;
+
+    // Only a few cleanups are in flight at a time, so thousands take long on a distant node.
+    while let pending @ 1.. = redlock.pending_cleanups() {
+        eventually(SOON, "the cleanups go on", || redlock.pending_cleanups() < pending).await;
+    }
     eventually(SOON, "nothing is left after the thaw", is_clean).await;
 }
