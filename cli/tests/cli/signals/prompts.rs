@@ -296,8 +296,10 @@ fn ctrl_z_suspends_the_job_if_the_command_answers_it_with_sigstop() {
 #[test]
 fn a_stop_from_outside_does_not_suspend_run() {
     let Some(console) = Console::open() else { return };
+    // It waits without a child. dash blocks all signals while it starts or awaits one, and a stop
+    // at that moment looks like a reaction to Ctrl-Z.
     let command =
-        "stty sane; echo $$ > command.pid; echo $PPID > run.pid; echo Waiting; . ./linger";
+        "stty sane; echo $$ > command.pid; echo $PPID > run.pid; echo Waiting; read -r line";
     std::fs::write(console.scratch.path("command"), command).expect("write a file");
     console.terminal.enter("$RQ run job -- sh command; echo ended $?");
     console.terminal.shows("Waiting");
@@ -313,7 +315,7 @@ fn a_stop_from_outside_does_not_suspend_run() {
     assert_eq!(state(run), State::Running);
 
     kill(command, Signal::SIGCONT).expect("send a signal");
-    std::fs::write(console.scratch.path("paged"), "").expect("write a file");
+    console.terminal.enter("go");
     console.assert_ends_well();
 }
 
