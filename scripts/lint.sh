@@ -39,17 +39,13 @@ redis_features() {
 }
 
 check_features() {
-    # Without a feature, the protocol must build with nothing but std.
-    lint_features "" runtime
+    lint_features ""
     # With a second provider compiled in, an application's own use of rustls panics.
     local crates
     crates=$(cargo tree --locked --package redquorum --features tls-aws-lc-rs --edges normal --prefix none)
     [[ $crates == *aws-lc-rs* && $crates != *$'\nring '* ]]
-    # Released features switch `redis` to rustls, and programs may get their own TLS that way. No other feature may do so.
-    for feature in tls tls-aws-lc-rs tls-no-provider; do
-        [[ $(redis_features $feature) == *tokio-rustls-comp* ]]
-    done
-    [[ $(redis_features blocking,metrics,metrics-0-25,serde,testing,tls-isolated) == aio,bytes,script,tokio-comp ]]
+    # Cargo would enable any further feature of `redis` for the application too, and could replace its TLS library.
+    [[ $(redis_features "$(library_features | paste -sd,)") == aio,bytes,script,tokio-comp ]]
 }
 
 check_dependencies() {

@@ -134,16 +134,16 @@ compiled_dependencies() {
         \( -path '*/.fingerprint/*' -o -path '*/build/*' -o -path '*/deps/lib*' \) -print
 }
 
-# The library's features that switch something on, one on each line.
+# The library's features, one on each line.
 library_features() {
-    sed -nE '/^\[features/,/^\[dep/ s/^([a-z0-9-]+) = .*/\1/p' Cargo.toml | grep -vxE 'default|cli'
+    sed -nE '/^\[features/,/^\[dep/ s/^([a-z0-9-]+) = .*/\1/p' Cargo.toml
 }
 
 # lint_features FEATURE...: runs clippy on the library with each of these features alone.
 lint_features() {
     local feature
     for feature in "$@"; do
-        cargo clippy --locked --package redquorum --no-default-features --features "$feature" -- -D warnings
+        cargo clippy --locked --package redquorum --features "$feature" -- -D warnings
     done
 }
 

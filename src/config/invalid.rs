@@ -304,7 +304,7 @@ impl InvalidRequest {
     pub(crate) fn from_ttl(ttl: Duration, error: TtlError) -> Self {
         match error {
             TtlError::Zero => Self::ZeroTtl,
-            TtlError::NotWholeMillis => Self::FractionalTtl { ttl },
+            TtlError::BelowMillisecond => Self::FractionalTtl { ttl },
             TtlError::WithinDrift { allowance } => Self::TtlWithinDrift { ttl, allowance },
             TtlError::AboveMaximum { maximum } => Self::TtlTooLong { ttl, maximum },
         }

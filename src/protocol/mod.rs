@@ -2,7 +2,7 @@
 //!
 //! A driver reports one event through a `handle_*` method, and then drains the `poll_*` methods for
 //! commands, results and the next timer. Nothing here reads a clock, does I/O or depends on more
-//! than `std`, which the build with `--no-default-features` checks.
+//! than `std`, which `tests/docs/layers.rs` checks.
 //!
 //! Redlock itself is in [`lock`]: start there. Each of [`nodes`], [`primitives`], [`load`],
 //! [`waiting`] and [`request`] builds on those before it.

@@ -1,5 +1,4 @@
-//! A client of all primitives that is built against every release that has them:
-//! `compat-peer NODES`.
+//! A client of all primitives that is built against both versions: `compat-peer NODES`.
 //!
 //! It reads one command from each line of its input, and prints one line for it. Every primitive
 //! uses the key `pool:slot:0`.
@@ -22,7 +21,6 @@ async fn take(request: LockRequest<impl Guard>, waits: bool) -> Option<Box<dyn A
 }
 
 #[tokio::main(worker_threads = 1)]
-#[allow(deprecated, reason = "every release with primitives has `once`")]
 async fn main() {
     let nodes = std::env::args().nth(1).expect("the nodes");
     let builder = Redlock::builder().nodes(nodes.split(',')).ttl(TIMEOUT).connect_timeout(TIMEOUT);
@@ -50,8 +48,8 @@ async fn main() {
                 redlock.election(KEY).leader().await.expect("a quorum").expect("a leader").value
             }
             ("once", period) => {
-                let job =
-                    redlock.lock(KEY).once(period, 10 * TIMEOUT, async |_| Ok::<_, ()>(())).await;
+                let job = redlock.lock(KEY).once_per(period, 10 * TIMEOUT);
+                let job = job.run(async |_| Ok::<_, redquorum::Error>(())).await;
                 if matches!(job.expect("a quorum"), Once::AlreadyDone) { "done" } else { "ran" }
                     .to_owned()
             }

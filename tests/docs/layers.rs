@@ -20,7 +20,6 @@ const LAYERS: &[&[&str]] = &[
     &["runtime"],
     &["client"],
     &["blocking", "testing"],
-    &["deprecated"],
 ];
 
 /// Files and folders that are tests as a whole, by their names.
@@ -134,6 +133,35 @@ fn assert_imports_go_down(folder: &str, prefix: &str, rows: &[&str], at_least: u
 fn the_protocols_folders_import_only_from_lower_ones() {
     let rows = ["lock", "nodes", "primitives", "load", "waiting", "request"];
     assert_imports_go_down("src/protocol", "crate::protocol::", &rows, 200);
+}
+
+/// The simulation can replay the protocol only as long as no other crate takes part in it.
+#[test]
+fn the_protocol_uses_no_crate_but_std() {
+    let manifest = fs::read_to_string(harness::top().join("Cargo.toml")).expect("the manifest");
+    let (_, dependencies) = manifest.split_once("\n[dependencies]").expect("dependencies");
+    let (dependencies, _) = dependencies.split_once("[dev-dependencies]").expect("their end");
+    let crates: Vec<_> = regex(r"(?m)^([\w-]+) = ")
+        .captures_iter(dependencies)
+        .map(|name| name[1].replace('-', "_"))
+        .collect();
+    assert!(crates.iter().any(|name| name == "tokio"), "{crates:?}");
+
+    let path_into_a_crate = regex(&format!(r"(^|[^\w:]|[^\w>]::)({})::", crates.join("|")));
+    let root = harness::top().join("src/protocol");
+    let mut uses = Vec::new();
+    for (path, _) in files(&root, None).into_iter().filter(|(path, _)| !is_test(path, &root)) {
+        let text = fs::read_to_string(&path).expect("a source");
+        let code = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        let name = path.strip_prefix(&root).expect("a source").display();
+        uses.extend(
+            code.filter(|line| path_into_a_crate.is_match(line)).map(|it| format!("{name}: {it}")),
+        );
+    }
+
+    // The one exception is `FencingToken`, which applications serialize.
+    let exception = r#"lock/fencing.rs: #[cfg_attr(feature = "serde", derive(serde::"#;
+    assert!(matches!(&uses[..], [only] if only.starts_with(exception)), "{uses:#?}");
 }
 
 #[test]

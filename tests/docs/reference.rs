@@ -55,15 +55,6 @@ fn the_front_page_states_the_manifests_rust_version() {
     );
 }
 
-#[test]
-fn each_deprecation_says_since_when() {
-    let deprecations = in_sources(r"(?s)#\[(deprecated.*?)\]");
-    let since = regex(r#"since = "\d+\.\d+\.\d+""#);
-
-    assert!(deprecations.len() > 10, "{deprecations:?}");
-    all(deprecations, |attribute| since.is_match(attribute));
-}
-
 /// Automatic badges are off, so an item without its own would seem to need no feature.
 #[test]
 fn each_public_item_of_an_optional_feature_has_its_badge() {
@@ -73,9 +64,7 @@ fn each_public_item_of_an_optional_feature_has_its_badge() {
         let is_hidden = path.starts_with("src/node") || item.contains("doc(hidden)");
         // Other items get their badge from the module that exports them.
         let is_root_or_member = path.ends_with("lib.rs") || item.starts_with(' ');
-        is_root_or_member
-            && !is_hidden
-            && feature.captures(item).is_some_and(|feature| &feature[1] != "runtime")
+        is_root_or_member && !is_hidden && feature.is_match(item)
     });
 
     assert!(items.len() >= 10, "{items:?}");
@@ -85,9 +74,7 @@ fn each_public_item_of_an_optional_feature_has_its_badge() {
             return item.contains("#[cfg_attr(docsrs, doc(auto_cfg))]");
         }
         let condition = match &feature.captures(item).expect("a feature")[1] {
-            "tls-isolated-no-provider" => {
-                r#"any(feature = "tls", feature = "tls-aws-lc-rs")"#.to_owned()
-            }
+            "tls-no-provider" => r#"any(feature = "tls", feature = "tls-aws-lc-rs")"#.to_owned(),
             feature => format!(r#"feature = "{feature}""#),
         };
         item.contains(&format!("#[cfg_attr(docsrs, doc(cfg({condition})))]"))

@@ -40,14 +40,12 @@ fn panics() -> usize {
     PANICS.load(Ordering::SeqCst)
 }
 
-#[expect(deprecated, reason = "shared helpers end this builder with `build`")]
 fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     clients::builder(nodes)
         .reply_timeout(REPLY_TIMEOUT)
         .ttl(ms(2_000))
         .max_ttl(ms(2_000))
         .connect_timeout(REPLY_TIMEOUT)
-        .lazy()
 }
 
 /// A builder with longer timeouts, for a client that must succeed on a busy machine.
@@ -264,7 +262,7 @@ async fn one_malicious_node_costs_at_most_one_vote() {
     let urls = [proxy.url(), cluster[1].url(), cluster[2].url()];
     for share in [0.1, 0.5, 1.0] {
         send_arbitrary_replies(&proxy, share, 1);
-        let redlock = builder_with_long_timeouts(urls.clone()).build().await.expect("a client");
+        let redlock = builder_with_long_timeouts(urls.clone()).build_lazy().expect("a client");
         clients::until_votes(&redlock, |votes| {
             votes[1..].iter().all(|vote| *vote == redquorum::Outcome::Granted)
         })
@@ -287,7 +285,7 @@ async fn the_client_recovers_after_all_nodes_misbehave() {
     panics();
     let cluster = ServerSet::start(3);
     let proxies: Vec<Proxy> = cluster.iter().map(Proxy::start).collect();
-    let redlock = builder(proxies.iter().map(Proxy::url)).build().await.expect("a client");
+    let redlock = builder(proxies.iter().map(Proxy::url)).build_lazy().expect("a client");
     for share in [0.05, 0.3, 1.0] {
         proxies
             .iter()
@@ -338,7 +336,7 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
         for first in [0, 1, 5, 14, 18] {
             let bytes = bytes.clone();
             proxy.replace_replies(move |number| (number >= first).then(|| bytes.clone()));
-            let redlock = builder([proxy.url()]).build().await.expect("a client");
+            let redlock = builder([proxy.url()]).build_lazy().expect("a client");
             let counted = panics();
             use_every_call(&redlock, "k").await;
             redlock.close(Duration::ZERO).await;
@@ -346,7 +344,7 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
         }
     }
     proxy.pass();
-    let redlock = builder([proxy.url()]).build().await.expect("a client");
+    let redlock = builder([proxy.url()]).build_lazy().expect("a client");
     eventually(SOON, "connected", || redlock.nodes()[0].version.is_some()).await;
     assert!(resident() < before + (64 << 20), "{} bytes more", resident() - before);
 }

@@ -113,10 +113,8 @@ async fn server_text_cannot_leak_passwords_or_control_characters() {
     let (until, mut round) = (Instant::now() + generation_time(), 0);
     while Instant::now() < until || round < 20 || round < 200 && !was_harmful() {
         let (share, from) = ([0.05, 0.3, 1.0][round % 3], [0, 0, 12, 40][round % 4]);
-        let redlock = builder([url.clone().into_node().expect("an address")])
-            .build()
-            .await
-            .expect("a client");
+        let redlock =
+            builder([url.clone().into_node().expect("an address")]).build_lazy().expect("a client");
         tokio::time::sleep(ms(20)).await;
         let mut random = StdRng::seed_from_u64(33 + round as u64);
         proxy.replace_replies(move |number| {
@@ -143,6 +141,6 @@ async fn server_text_cannot_leak_passwords_or_control_characters() {
     }
     println!("{round} clients wrote {lines} lines");
     assert!(was_harmful(), "no harmful text reached the log");
-    let redlock = builder([url]).build().await.expect("a client");
+    let redlock = builder([url]).build_lazy().expect("a client");
     redlock.lock("after").wait(SOON).await.expect("acquired").release().await.expect("released");
 }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use clients::{SOON, connected, ms, resident};
+use clients::{SOON, all_vote, ms, resident};
 use harness::{Proxy, ServerSet, eventually};
 use redquorum::Health;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -68,8 +68,7 @@ async fn endless_streams_use_bounded_memory() {
         }
         let redlock = builder_with_long_timeouts(urls)
             .connect_timeout(SOON / 2)
-            .build()
-            .await
+            .build_lazy()
             .expect("a client");
         clients::until_votes(&redlock, |votes| {
             votes.iter().filter(|vote| **vote == redquorum::Outcome::Granted).count() >= 3
@@ -100,7 +99,7 @@ async fn an_oversized_reply_closes_the_connection_with_a_reason() {
     let cluster = ServerSet::start(1);
     let proxy = Proxy::start(&cluster[0]);
     for first in [0, 3, 40] {
-        let redlock = builder([proxy.url()]).build().await.expect("a client");
+        let redlock = builder([proxy.url()]).build_lazy().expect("a client");
         proxy.replace_replies(move |number| (number >= first).then(|| b"*100000\r\n".to_vec()));
         eventually(SOON, "the connection is closed", || {
             let asking = redlock.clone();
@@ -127,7 +126,8 @@ async fn an_oversized_value_counts_as_a_holder() {
             .ttl(3 * SOON)
             .max_ttl(3 * SOON)
             .reply_timeout(SOON / 2);
-        let redlock = connected(builder.connect_timeout(SOON)).await;
+        let redlock = builder.connect_timeout(SOON).build_lazy().expect("a client");
+        all_vote(&redlock).await;
         cluster.command(&["SETRANGE", "k", length, "x"]);
         let connections = || -> Vec<u64> {
             cluster.iter().map(harness::Server::total_connections_received).collect()

@@ -80,7 +80,6 @@ fn settings_configure_the_builder() {
 
 /// The environment supplies every value as text.
 #[test]
-#[expect(deprecated, reason = "released calls keep working")]
 fn settings_accept_numbers_and_switches_as_text() {
     let builder =
         |written| format!("{:?}", serde_json::from_value::<Settings>(written).unwrap().builder());
@@ -93,7 +92,10 @@ fn settings_accept_numbers_and_switches_as_text() {
         format!("{expected:?}")
     );
     assert_eq!(builder(json!({ "max_in_flight": null, "wait": null })), builder(json!({})));
-    let all_on = Redlock::builder().keep_alive().lazy().without_restart_delay();
+    let all_on = builder(switches(json!(true)));
+    let eager = format!("{:?}", Redlock::builder().keep_alive().without_restart_delay());
+    assert_eq!(all_on, eager.replace("is_lazy: false", "is_lazy: true"));
+    assert_ne!(all_on, eager);
     for on in [
         json!(true),
         json!("true"),
@@ -103,7 +105,7 @@ fn settings_accept_numbers_and_switches_as_text() {
         json!("1"),
         json!(1),
     ] {
-        assert_eq!(builder(switches(on)), format!("{all_on:?}"));
+        assert_eq!(builder(switches(on)), all_on);
     }
     for off in [json!(false), json!("false"), json!("NO"), json!("off"), json!("0"), json!(0)] {
         assert_eq!(builder(switches(off)), builder(json!({})));

@@ -103,7 +103,7 @@ async fn each_exclusive_lock_is_named_unless_it_describes_itself() {
     assert_eq!(redlock.election("outbox").leader().await.unwrap().unwrap().value, "10.0.0.1");
 }
 
-/// The CLI of each release takes a job for dead if its lock names somebody else than its history.
+/// The CLI takes a job for dead if its lock names somebody else than its history.
 #[tokio::test(start_paused = true)]
 async fn a_job_is_named_only_by_the_runner_in_its_history() {
     let redlock = named(&MemoryCluster::new(3), NAME).await;

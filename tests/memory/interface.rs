@@ -43,7 +43,6 @@ fn futures_keep_their_released_auto_traits() {
         unreachable!("nothing here is run")
     }
 
-    #[allow(deprecated, reason = "the promise covers deprecated calls too")]
     let _compiles = |redlock: Redlock, parts: LockParts| {
         sync(Redlock::connect(""));
         sync(Redlock::builder().build());
@@ -87,8 +86,6 @@ fn futures_keep_their_released_auto_traits() {
         send(any::<OnceRequest>().begin());
         send(any::<LeaderStream>().next());
         send(redlock.lock("k").with(async |_| ()));
-        send(redlock.lock("k").begin_once("", Duration::ZERO));
-        send(redlock.lock("k").once("", Duration::ZERO, async |_| Ok::<_, ()>(())));
         send(any::<OnceRequest>().run(async |_| Ok::<_, redquorum::Error>(())));
         send(any::<OnceRequest>().run_reporting(async |_| Ok::<_, redquorum::Error>(())));
     };

@@ -155,16 +155,11 @@ fn setting(output: &std::process::Output, name: &str) -> String {
 }
 
 #[test]
-fn old_restart_delay_flags_work_as_hidden_aliases() {
-    for (file, flags, expected) in [
-        ("restart-guard = \"20s\"", &[][..], "20s"),
-        ("no-restart-guard = true", &[], "off"),
-        ("", &["--restart-guard", "20s"], "20s"),
-        ("", &["--no-restart-guard"], "off"),
-    ] {
-        assert_eq!(setting(&config(file, &[], flags), "restart-delay"), expected);
+fn stored_files_may_name_the_restart_delay_restart_guard() {
+    for (file, expected) in [("restart-guard = \"20s\"", "20s"), ("no-restart-guard = true", "off")]
+    {
+        assert_eq!(setting(&config(file, &[], &[]), "restart-delay"), expected);
     }
-    assert!(!out(&run_to_end(cli_without_nodes(&["--help"]))).contains("restart-guard"));
 }
 
 #[test]

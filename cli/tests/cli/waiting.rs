@@ -46,3 +46,16 @@ fn a_wait_that_runs_out_names_its_flag() {
         }
     }
 }
+
+#[test]
+fn a_job_that_waits_forever_fails_on_a_missing_permission() {
+    let cluster = durable_node();
+    cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*redquorum*", "&*", "+@all"]);
+    let urls = cluster.urls_as("app", "s3cret");
+
+    let arguments = ["run", "--once", "1", "--wait", "forever", "job", "--", "true"];
+    let refused = run_to_end(cli_with(&urls, &arguments));
+
+    assert_eq!(code(&refused), exit::NO_QUORUM, "{refused:?}");
+    assert!(err(&refused).contains("NOPERM"), "{refused:?}");
+}

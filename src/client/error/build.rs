@@ -80,10 +80,7 @@ pub enum BuildError {
     },
     /// A `rediss://` address, but the crate was compiled without a
     /// [TLS feature](crate::docs::security#tls).
-    #[error(
-        "\"{url}\" needs TLS: compile redquorum with its `tls` feature, or with `tls-isolated` if \
-         your application uses the redis crate with native-tls"
-    )]
+    #[error("\"{url}\" needs TLS: compile redquorum with its `tls` feature")]
     TlsNotCompiled {
         /// The address, without its password.
         url: String,

@@ -2,7 +2,7 @@
 //!
 //! Auxiliary keys begin with the client's prefix, so that an ACL pattern for the prefix covers
 //! them. They share their lock key's cluster slot, unless that key has a `}` but no hash tag. The
-//! names must not change, because clients of earlier releases use them.
+//! names must not change, because stored data and clients of 0.1.14 use them.
 
 use smallvec::SmallVec;
 
@@ -98,8 +98,7 @@ mod tests {
         assert_eq!(queue("a{bc", "").0, "{a{bc}:redquorum:line");
         assert_eq!(counter(b"app:k", b"app:")[..], b"app:{app:k}:redquorum:fence"[..]);
         assert_eq!(counter(b"a{b}c", b"")[..], b"a{b}c:redquorum:fence"[..]);
-        // These names hash to a different slot than their key, but must stay compatible with
-        // earlier releases.
+        // These names hash to a different slot than their key, but stored data has them.
         assert_eq!(queue("a{}c", "").0, "{a{}c}:redquorum:line");
         assert_eq!(queue("a}b", "").0, "{a}b}:redquorum:line");
     }

@@ -21,7 +21,7 @@ pub struct Ttl(u64);
 pub enum TtlError {
     Zero,
     /// The duration is shorter than a millisecond, the unit in which servers count.
-    NotWholeMillis,
+    BelowMillisecond,
     /// The duration does not exceed the drift allowance, so no validity would be left.
     WithinDrift {
         allowance: Duration,
@@ -52,7 +52,7 @@ impl Ttl {
             });
         }
         if millis == 0 {
-            return Err(TtlError::NotWholeMillis);
+            return Err(TtlError::BelowMillisecond);
         }
 
         let checked = Self(millis);
@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(Ttl::new(Duration::ZERO, Drift::default(), ms(10)), Err(TtlError::Zero));
         assert_eq!(
             Ttl::new(Duration::from_micros(500), Drift::default(), ms(10)),
-            Err(TtlError::NotWholeMillis)
+            Err(TtlError::BelowMillisecond)
         );
         assert_eq!(ttl(2), Err(TtlError::WithinDrift { allowance: Duration::from_micros(2_020) }));
         assert_eq!(ttl(3).map(Ttl::as_millis), Ok(3));

@@ -51,8 +51,8 @@ impl Queued {
     }
 
     /// Prepares to enter the queue of a single slot instead of the semaphore's queue. Plain locks
-    /// and older client versions wait in a slot's own queue, and their releases hand over only to
-    /// waiters there. Waiters are then in order only within each slot.
+    /// wait in a slot's own queue, and their releases hand over only to waiters there. Waiters
+    /// are then in order only within each slot.
     pub(super) fn for_slot(
         spec: &Spec,
         role: Role<'_>,

@@ -120,7 +120,7 @@ impl<'a> Role<'a> {
     }
 
     /// The nodes that may host the request's queue, in order of preference. For a semaphore they
-    /// are ranked by its first slot's key. Older client versions queue per slot, and this puts the
+    /// are ranked by its first slot's key. Plain locks may queue for a slot, and this puts the
     /// semaphore's queue on a node where it can see them.
     pub(super) fn ranks(self, host: &impl Host) -> Option<Ranks> {
         match self {

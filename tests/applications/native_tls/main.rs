@@ -17,6 +17,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let redlock = redquorum::Redlock::connect(&url).await?;
     let guard = redlock.acquire("lock").await?;
     assert_eq!(data.get("lock").await?, guard.value());
+    guard.release().await?;
+
+    // The application's own client is a node too.
+    let redlock = redquorum::Redlock::builder().node(client).build().await?;
+    let guard = redlock.acquire("lock").await?;
     data.set("invoice", "paid").await?;
     Ok(guard.release().await?)
 }

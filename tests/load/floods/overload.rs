@@ -164,11 +164,10 @@ async fn callers_that_cancel_before_the_reply_do_not_cap_a_distant_client() {
 
 /// These have no error for it, so a refusal would look like a free key or a job that never ran.
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "this call outlasts an outage without waiting for a holder")]
 async fn inspect_and_success_wait_for_their_turn() {
     let (_cluster, redlock) = weak_nodes().await;
     let _held = redlock.lock("k").keep_alive().await.unwrap();
-    assert!(redlock.lock("job").once("p", 100 * TTL, async |_| Ok::<_, ()>(())).await.is_ok());
+    assert!(job(redlock.lock("job")).await);
     let ask = |call: usize, redlock: Redlock| async move {
         if call.is_multiple_of(2) {
             redlock.inspect("k").await.unwrap().holder().is_some()
@@ -235,13 +234,13 @@ async fn an_overloaded_fleet_keeps_its_locks_and_its_rate_through_an_outage() {
 
 /// A job that is done needs no lock, so only its first read can be limited.
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "this call outlasts an outage without waiting for a holder")]
 async fn a_job_that_is_done_does_not_flood_the_nodes() {
     survives_a_flood(TTL, async |redlock, key| {
         if key != "f0" {
             sleep(ms(100)).await;
         }
-        drop(timeout(ms(200), redlock.lock("job").once("p", TTL, async |_| Ok::<_, ()>(()))).await);
+        let job = redlock.lock("job").once_per("p", TTL);
+        drop(timeout(ms(200), job.run(async |_| Ok::<_, redquorum::Error>(()))).await);
     })
     .await;
 }

@@ -95,7 +95,6 @@ async fn work<G: Guard>(request: LockRequest<G>) -> Waited {
 }
 
 impl Primitive {
-    #[expect(deprecated, reason = "`once` keeps the acquire error apart from that of the work")]
     async fn call(self, redlock: Redlock, key: String, random: u64) -> Waited {
         match self {
             Self::Lock => work(redlock.lock(key)).await,
@@ -109,12 +108,12 @@ impl Primitive {
             Self::Election => work(redlock.election(key).campaign("me")).await,
             Self::Job => {
                 let period = format!("p{random}");
-                let job = redlock.lock(key).wait(WAIT).once(&period, TTL, async |_| {
+                let job = redlock.lock(key).wait(WAIT).once_per(&period, TTL).run(async |_| {
                     sleep(WORK).await;
-                    Ok::<_, ()>(())
+                    Ok(())
                 });
                 match timed(job).await {
-                    (Err(redquorum::WithLockError::Acquire(error)), _) => Err(error),
+                    (Err(redquorum::Error::Acquire(error)), _) => Err(error),
                     (_, took) => Ok(took),
                 }
             }

@@ -61,8 +61,7 @@ pub(super) async fn work<G: Guard>(request: LockRequest<G>, patience: Duration) 
 }
 
 /// Runs an empty job. Returns whether it ran and was recorded.
-#[expect(deprecated, reason = "this call outlasts an outage without waiting for a holder")]
 pub(super) fn job(request: LockRequest) -> impl Future<Output = bool> {
-    let ran = request.once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
+    let ran = request.once_per("p", 100 * TTL).run(async |_| Ok::<_, redquorum::Error>(()));
     ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
 }

@@ -1,4 +1,4 @@
-//! Endings of a history in which the server holds data in the format of the first release.
+//! Endings of a history in which the server holds data that this client does not write.
 //!
 //! The store knows only the current format. It computes the results, and the expected data is then
 //! adjusted.
@@ -39,41 +39,12 @@ impl Drawing {
         }
     }
 
-    /// A waiter whose client stores no entry count gets the key, and the client stays alive for its
-    /// other waiters.
-    pub(super) fn serves_a_legacy_waiter(&mut self, by_release: bool) {
+    /// A dead waiter is skipped whose poll record is missing.
+    pub(super) fn skips_a_waiter_without_record(&mut self, by_release: bool) {
         self.pass_one_of(&[130_000_000]);
         let claim = self.claim_of(owner(1));
         self.ask_if(vec![], claim);
         self.look(owner(0), None);
-        let [key, _] = keys();
-        if !by_release {
-            self.delete(&key);
-        }
-        let (name, field) = (helper(&key, "lives"), client_of(owner(0)).to_hex().to_vec());
-        let record = format!("w{}", self.now / 1_000).into_bytes();
-        let expect_record = |drawing: &mut Self| {
-            let Data::Fields(fields) = drawing.expected(&name) else { panic!("not a hash") };
-            fields.insert(field.clone(), record.clone());
-        };
-        self.push(
-            "a legacy waiter".into(),
-            Sent::Foreign(vec![words([b"HSET", &name, &field, &record])]),
-        );
-        expect_record(self);
-
-        self.pass_the_key_on(key, by_release);
-        expect_record(self);
-    }
-
-    /// A dead waiter is skipped whose client stores no entry count, or whose record an earlier
-    /// release has deleted.
-    pub(super) fn skips_a_dead_legacy_waiter(&mut self, by_release: bool, has_record: bool) {
-        self.pass_one_of(&[130_000_000]);
-        let claim = self.claim_of(owner(1));
-        self.ask_if(vec![], claim);
-        self.look(owner(0), None);
-        let record = format!("w{}", self.now / 1_000).into_bytes();
         self.pass_one_of(&[4_000_000]);
         self.look(owner(4), None);
         let [key, _] = keys();
@@ -81,19 +52,10 @@ impl Drawing {
             self.delete(&key);
         }
         let (name, field) = (helper(&key, "lives"), client_of(owner(0)).to_hex().to_vec());
-        let command = if has_record {
-            words([b"HSET", &name, &field, &record])
-        } else {
-            words([b"HDEL", &name, &field])
-        };
-        self.push("a dead legacy waiter".into(), Sent::Foreign(vec![command]));
+        self.push("a lost record".into(), Sent::Foreign(vec![words([b"HDEL", &name, &field])]));
         let Data::Fields(fields) = self.expected(&name) else { panic!("not a hash") };
         fields.remove(&field).expect("its record");
-        fields.extend(has_record.then_some((field, record)));
-        self.pass_the_key_on(key, by_release);
-    }
 
-    fn pass_the_key_on(&mut self, key: Key, by_release: bool) {
         if by_release {
             let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVERS[0]));
             self.ask_if(

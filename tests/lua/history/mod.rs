@@ -223,8 +223,7 @@ pub fn draw(seed: u64, compares: bool) -> History {
         drawn.yields();
     }
     match theme {
-        Theme::Line if seed % 2 == 1 => drawn.skips_a_dead_legacy_waiter(by_release, seed % 16 > 7),
-        Theme::Line => drawn.serves_a_legacy_waiter(by_release),
+        Theme::Line => drawn.skips_a_waiter_without_record(by_release),
         Theme::Fencing => drawn.meets_a_legacy_counter(),
         Theme::Lives => {}
     }

@@ -7,7 +7,6 @@ use redquorum::testing::ManualClock;
 use super::*;
 
 #[test]
-#[expect(deprecated, reason = "released calls keep working")]
 fn every_primitive_works_without_async() {
     let redlock =
         MemoryCluster::with_clock(3, ManualClock::new()).builder().build_blocking().unwrap();
@@ -37,12 +36,12 @@ fn every_primitive_works_without_async() {
     leadership.resign().unwrap();
     assert_eq!(election.leader().unwrap(), None);
 
-    let run = |result: Result<(), ()>| redlock.lock("job").once("1", TTL, |_| result).unwrap();
-    assert!(matches!(run(Err(())), Once::Ran { recorded: false, .. }));
-    assert!(matches!(run(Ok(())), Once::Ran { recorded: true, .. }));
-    assert_eq!(run(Ok(())), Once::AlreadyDone);
+    let run = |result: anyhow::Result<()>| redlock.lock("job").once_per("1", TTL).run(|_| result);
+    assert_eq!(run(Err(anyhow::anyhow!("failed"))).unwrap_err().to_string(), "failed");
+    assert!(matches!(run(Ok(())), Ok(Once::Ran { recorded: true, .. })));
+    assert_eq!(run(Ok(())).unwrap(), Once::AlreadyDone);
 
-    let Ok(OnceStart::Due(guard)) = redlock.lock("job").begin_once("2", TTL) else {
+    let Ok(OnceStart::Due(guard)) = redlock.lock("job").once_per("2", TTL).begin() else {
         panic!("not due")
     };
     assert!(guard.attempt() == 1 && guard.mark_done() && guard.release().is_ok());

@@ -84,7 +84,7 @@ async fn a_waiter_gets_no_slot_above_its_own_permit_count() {
     assert_eq!(few.await.unwrap().slot(), 1);
 }
 
-/// Earlier releases wait in the queues of single slots, as these plain locks do.
+/// Plain locks wait in the queues of single slots.
 #[tokio::test(start_paused = true)]
 async fn waiters_for_one_slot_and_waiters_for_any_slot_do_not_starve_each_other() {
     let (_cluster, clients) = start::<8>().await;

@@ -10,7 +10,6 @@ use redquorum::protocol::lock::message::Reply;
 use redquorum::protocol::nodes::group::{Reading, Request, Step, Term};
 
 use super::monitor::{Bug, Setup};
-use super::released::Released;
 use super::servers::{Change, Server, first_history};
 use super::world::{Action, Confirming, Connection, Route, World};
 use crate::search::Frontier;
@@ -257,16 +256,6 @@ impl Fingerprint<'_> {
             ],
             Step::Read | Step::Record(_) => [0, 0],
         });
-        match connection.monitor.released {
-            None | Some(Released::Read) => self.add([0]),
-            Some(Released::Verify { links, acks, .. }) => {
-                self.add([1, server.counters.syncs.wrapping_sub(links), acks])
-            }
-            Some(Released::Record(term)) => {
-                self.add([2]);
-                self.term(Some(term), server);
-            }
-        }
         match &connection.confirming {
             None => self.add([0]),
             Some(Confirming::Sent(sent, _)) => self.add([1, self.age(*sent)]),

@@ -5,7 +5,6 @@
 
 mod checker;
 pub mod monitor;
-mod released;
 pub mod servers;
 mod world;
 
@@ -76,10 +75,6 @@ const FIVE: Scope = Scope {
 const SURPLUS: Scope =
     Scope { name: "surplus", setup: Setup { servers: 4, ..RETURN.setup }, ..FAILOVER };
 
-const fn beside_released(client: usize, scope: Scope) -> Scope {
-    Scope { setup: Setup { released_client: Some(client), ..scope.setup }, ..scope }
-}
-
 /// Each bug of a single group, with the scope in which the checker finds it.
 const BUGS: [(Bug, Scope); 16] = [
     (Bug::NoConfirmation, FAILOVER),
@@ -133,15 +128,6 @@ fn maintenance_during_a_failover_never_gives_two_holders() {
     let five = Scope { any_changes: 1, ..FIVE };
     check([ANY_THREE, AFTER_FAILOVER, five].map(|scope| Scope { has_maintenance: true, ..scope }));
     check([Scope { name: "slow return", slow_confirmations: true, ..RETURN }]);
-}
-
-#[test]
-fn clients_of_different_versions_never_hold_a_lock_together() {
-    check(
-        [0, 1]
-            .into_iter()
-            .flat_map(|client| [RETURN, OLD_SNAPSHOT].map(|it| beside_released(client, it))),
-    );
 }
 
 /// A client that arrives after the maintenance gets the lock at its first attempt, if it has the

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use redquorum::protocol::lock::{Drift, Instant, Quorum};
 use redquorum::protocol::nodes::group::{
-    Confirmation, Confirmer, Outcome, Reading, Request, Step, Term, Verified, predecessor_wait,
+    Confirmation, Confirmer, Outcome, Reading, Request, Step, Term, predecessor_wait,
 };
 use redquorum::protocol::nodes::restart::RestartDelay;
-
-use super::released::{self, Released};
 
 /// A mistake in the use of the protocol, which must lead to two holders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,26 +49,17 @@ pub struct Setup {
     pub keeps_dead_links: bool,
     /// Whether clients may list links and ask replicas.
     pub has_permissions: bool,
-    /// The client that follows the rules of release 0.1.1.
-    pub released_client: Option<usize>,
 }
 
 impl Setup {
-    pub const THREE: Self = Self {
-        servers: 3,
-        confirm: 1,
-        keeps_dead_links: false,
-        has_permissions: true,
-        released_client: None,
-    };
+    pub const THREE: Self =
+        Self { servers: 3, confirm: 1, keeps_dead_links: false, has_permissions: true };
     pub const FIVE: Self = Self { servers: 5, confirm: 2, ..Self::THREE };
 }
 
 #[derive(Clone, Debug)]
 pub struct Monitor {
     pub confirmer: Confirmer,
-    /// Takes the decisions of `confirmer` in the client of the earlier release.
-    pub released: Option<Released>,
     pub confirmation: Confirmation,
     setup: Setup,
     drift: Drift,
@@ -78,18 +67,11 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(
-        setup: Setup,
-        client: usize,
-        quorum: Quorum,
-        delay: RestartDelay,
-        bug: Option<Bug>,
-    ) -> Self {
+    pub fn new(setup: Setup, quorum: Quorum, delay: RestartDelay, bug: Option<Bug>) -> Self {
         let alone = Quorum::of(1).filter(|_| bug == Some(Bug::EarlyExtensionInQuorum));
         let confirm = if bug == Some(Bug::OneAckSuffices) { 1 } else { setup.confirm };
         Self {
             confirmer: Confirmer::new(confirm, alone.unwrap_or(quorum), Some(delay)),
-            released: (setup.released_client == Some(client)).then(Released::default),
             confirmation: Confirmation::default(),
             setup,
             drift: delay.drift(),
@@ -98,15 +80,12 @@ impl Monitor {
     }
 
     pub fn request(&self) -> Request {
-        self.released.map_or(self.confirmer.request(), |released| {
-            released.request(self.setup.confirm.into())
-        })
+        self.confirmer.request()
     }
 
     /// Abandons the confirmation in progress, if there is one.
     pub fn reset(&mut self) {
         self.confirmer.reset();
-        self.released = self.released.map(|_| Released::default());
     }
 
     /// Returns whether the primary is confirmed, or `None` if another round trip is needed.
@@ -118,22 +97,6 @@ impl Monitor {
     ) -> Option<bool> {
         reading.links = reading.links.filter(|_| self.setup.has_permissions);
         self.inject(&mut reading);
-        if let Some(released) = &mut self.released {
-            match released.handle_reading(&reading, self.setup.confirm.into()) {
-                // Both releases derive the same waits from a term.
-                released::Outcome::Confirmed(term) => {
-                    reading.record = Some(Term {
-                        verified: Some(Verified {
-                            full_syncs: reading.counters.full_syncs,
-                            newest_link: 0,
-                        }),
-                        ..term
-                    });
-                }
-                released::Outcome::Again => return None,
-                released::Outcome::Failed => return Some(false),
-            }
-        }
         let confirmation = match self.confirmer.handle_reading(&reading) {
             Outcome::Confirmed(confirmation) => confirmation,
             Outcome::Failed(_) => return Some(false),

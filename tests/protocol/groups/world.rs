@@ -88,8 +88,7 @@ impl World {
             quorum: Quorum::of(nodes).expect("a few nodes"),
             serial: 0,
         };
-        let client =
-            |client| Client { connections: vec![world.connection(client, 0); nodes], lease: None };
+        let client = |_| Client { connections: vec![world.connection(0); nodes], lease: None };
         world.clients = (0..clients).map(client).map(Rc::new).collect();
         world
     }
@@ -125,9 +124,7 @@ impl World {
         match action {
             Action::Wait(time) => self.wait(time),
             Action::Change(node, change) => self.change(node, change),
-            Action::Connect(route, server) => {
-                *self.route_mut(route) = self.connection(route.client, server)
-            }
+            Action::Connect(route, server) => *self.route_mut(route) = self.connection(server),
             Action::Confirm(route) => self.confirm(route),
             Action::StepConfirmation(route) => drop(self.step_confirmation(route)),
             Action::Acquire(client) => self.acquire(client),
@@ -164,9 +161,9 @@ impl World {
         Rc::make_mut(&mut self.groups[node])
     }
 
-    fn connection(&self, client: usize, server: usize) -> Connection {
+    fn connection(&self, server: usize) -> Connection {
         let delay = RestartDelay::new(Ttl::unchecked(TTL), DRIFT);
-        let monitor = Monitor::new(self.setup, client, self.quorum, delay, self.bug);
+        let monitor = Monitor::new(self.setup, self.quorum, delay, self.bug);
         Connection { server, monitor, confirming: None, call: None }
     }
 
@@ -201,7 +198,7 @@ impl World {
         // clients start afresh instead.
         for route in (0..self.clients.len()).map(|client| Route { client, node }) {
             if self.route(route).server == server {
-                *self.route_mut(route) = self.connection(route.client, server);
+                *self.route_mut(route) = self.connection(server);
             }
         }
     }

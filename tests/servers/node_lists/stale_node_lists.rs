@@ -84,7 +84,6 @@ async fn build_with_old_list(
 /// lists are in use. Clients that the others exclude start at once, however their addresses are
 /// written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(deprecated, reason = "released calls keep working")]
 async fn a_client_with_an_outdated_list_is_refused() {
     let cluster = ServerSet::start(4);
     let working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
@@ -105,10 +104,10 @@ async fn a_client_with_an_outdated_list_is_refused() {
         ("the new list in other words", builder(other_names)),
         ("other locks", nodes(&cluster, OLD).prefix("other:")),
         ("on purpose", nodes(&cluster, OLD).allow_other_lists()),
-        ("without waiting for nodes", nodes(&cluster, OLD).lazy()),
     ] {
         starts_at_once(what, builder).await;
     }
+    drop(nodes(&cluster, OLD).build_lazy().expect("it waits for no node"));
 
     // Once the others have ended, their entries get old. The client waits for that.
     working.close(SOON).await;

@@ -143,6 +143,33 @@ async fn errors_name_missing_permissions() {
     }
 }
 
+/// No wait cures a missing permission, so a job reports it at once, as a plain lock does.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_that_waits_forever_fails_on_a_missing_permission() {
+    let cluster = ServerSet::start_with(1, |_| Server::builder().args(["--appendonly", "yes"]));
+    for rules in [
+        &["~*redquorum*", "&*", "+@all"][..],
+        &["~*", "&*", "+@all", "-set", "(+set ~redquorum:*)"],
+        &["~*", "&*", "+@all", "-@scripting"],
+    ] {
+        // Redis 6.2 has no selectors.
+        let has_selectors = cluster[0].version().at_least((7, 0), (0, 0));
+        if !has_selectors && rules.contains(&"-set") {
+            continue;
+        }
+        user(&cluster, rules);
+        let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
+        // A fenced lock needs scripts on every server.
+        let job = redlock.lock("job").once_per("1", TTL).fenced().wait_forever();
+
+        let begun = tokio::time::timeout(3 * SOON, job.begin()).await;
+
+        let error = begun.unwrap_or_else(|_| panic!("{rules:?}: it still waits")).unwrap_err();
+        let text = format!("{error:#}");
+        assert!(text.contains("NOPERM") || text.contains("allow"), "{rules:?}: {text}");
+    }
+}
+
 /// Whether the server's slow log has a SET of this key.
 fn has_logged_set(server: &Server, key: &str) -> bool {
     let set = ["SET", key].map(|word| Value::BulkString(word.into()));

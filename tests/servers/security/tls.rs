@@ -52,6 +52,24 @@ async fn locks_work_over_tls() {
     cluster.no_key("k", SOON).await;
 }
 
+/// The application's own client uses the TLS code of the `redis` crate, and ours its own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redis_client_with_its_own_certificates_connects_beside_ours() {
+    if !tls_is_there() {
+        return;
+    }
+    let server = Server::builder().tls().start();
+    let own = Client::open(trusting(&server)).expect("a client");
+    let by_url = builder([server.url()]).tls_root_certificates_file(server.ca());
+
+    for redlock in [client([own.clone()]).await, clients::connected(by_url).await] {
+        let guard = redlock.acquire("k").await.expect("acquired");
+        let mut data = own.get_connection().expect("the application's connection");
+        assert_eq!(redis::cmd("GET").arg("k").query(&mut data).ok(), guard.value());
+        guard.release().await.expect("released");
+    }
+}
+
 /// A plain connection to a TLS port, TLS to a plain port, and a certificate of an unknown
 /// authority. The error names the cause for each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,7 +12,6 @@ const POOL: &str = "pool";
 const KEYS: [&str; 2] = ["pool:slot:0", "pool:slot:1"];
 
 impl Client {
-    #[expect(deprecated, reason = "this call outlasts an outage without waiting for a holder")]
     pub(super) async fn use_a_primitive(&self) {
         let (redlock, key) = (&self.redlock, KEYS[rand::random_range(0..KEYS.len())]);
         sleep(between(10, 150)).await;
@@ -61,7 +60,7 @@ impl Client {
             }
             Feature::Job => {
                 let due = async {
-                    match lock.begin_once([rand::random::<u8>()], TTL).await? {
+                    match lock.once_per([rand::random::<u8>()], TTL).begin().await? {
                         OnceStart::Due(guard) if guard.mark_done().await => Ok(guard),
                         _ => Err(AcquireError::Closed),
                     }

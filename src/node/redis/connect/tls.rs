@@ -135,7 +135,6 @@ pub(crate) fn fault(error: &Error) -> NodeFault {
 
 /// Installs a process-wide crypto provider if there is none. The `redis` crate's own TLS code
 /// panics without one, unless exactly one provider is compiled in.
-#[cfg(feature = "tls-no-provider")]
 pub(super) fn install_provider() -> io::Result<()> {
     let _already_installed =
         Arc::unwrap_or_clone(TlsOptions::crypto().map_err(invalid)?).install_default();

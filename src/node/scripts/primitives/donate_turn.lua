@@ -3,8 +3,8 @@
 -- KEYS: queue. ARGV: owner, client, the score with which the owner entered.
 -- Returns 1 if a waiter was moved, otherwise 0.
 local queue, score = KEYS[1], ARGV[3]
--- A waiter whose turn has come has no entry. Before that, the newest waiter could poll and see its
--- better position, after which clients of 0.1.3 and older never poll again.
+-- A waiter whose turn has come has no entry. A donation counts only then: an earlier one would
+-- change the order of waiters.
 if redis.call('ZSCORE', queue, ARGV[1] .. ARGV[2]) then return 0 end
 local newest = redis.call('ZREVRANGE', queue, 0, 0)[1]
 if not newest then return 0 end

@@ -9,8 +9,8 @@ local queue, polls, permits = KEYS[1], KEYS[2], #KEYS / 2 - 1
 local request, unpack_keys = read_request(queue, polls, ARGV), table.unpack or unpack
 local now, ttl = request.now, tonumber(request.ttl)
 
--- Plain locks and clients of earlier releases queue for individual slots. While they do, the
--- semaphore's waiters must use those queues too.
+-- Plain locks may queue for individual slots. While they do, the semaphore's waiters must use
+-- those queues too.
 local slot_queues = redis.pcall('EXISTS', unpack_keys(KEYS, 3 + permits))
 if type(slot_queues) == 'number' and slot_queues > 0 then
     for i = 3 + permits, #KEYS do

@@ -15,7 +15,7 @@ macro_rules! helper_keys {
     };
 }
 
-// Every helper key takes its name from this list. Older client versions use the same names.
+// Every helper key takes its name from this list. Stored data has these names, so they stay.
 helper_keys! {
     /// The sorted set that is a key's wait queue.
     QUEUE_SUFFIX = ":redquorum:line";

@@ -7,7 +7,7 @@
 //!
 //! The record has five fields, joined by `:`: the primary's replication ID, the number of links so
 //! far, the term's start in microseconds of Unix time, the number of full synchronisations, and the
-//! newest link's ID. Clients of 0.1.1 write only the first three. No link counts from before the
+//! newest link's ID. Stored records may have only the first three. No link counts from before the
 //! client first saw this server as the primary, unless the record covers it: the replica may have
 //! connected while this server was itself a replica.
 

@@ -14,7 +14,7 @@ use crate::protocol::primitives::nodes_where;
 pub const MAX_PERIOD: usize = 128;
 
 /// The key of a period's success record. The record's existence alone marks the period as done,
-/// whatever its value, because older client versions store just `1`.
+/// whatever its value, because a stored record may be just `1`.
 pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
     period_key(key, prefix, period, DONE_SUFFIX)
 }

@@ -72,9 +72,9 @@ impl KeyRequest {
                 let until = now.after(split_vote::time_for_undo(round_trip));
                 self.activity = Activity::AwaitingUndos { failed: Box::new(failed), rivals, until };
             }
-            // The key's owner may have asked for all keys at once, as waiting requests and releases
-            // before 0.1.6 do. It has then lost the first key to this request, and its undo is
-            // under way. The first retry has no pause, which would keep the first key from others.
+            // The key's owner may have asked for all keys at once, as waiting requests do. It has
+            // then lost the first key to this request, and its undo is under way. The first retry
+            // has no pause, which would keep the first key from others.
             Verdict::GiveUp
                 if self.index > 0 && !self.has_split_the_vote() && spec.is_multi_key_try(host) =>
             {

@@ -839,8 +839,7 @@ fn waiters_follow_one_that_claims_the_key_on_a_higher_ranked_node() {
     );
 }
 
-/// Clients of 0.1.3 donate before their turn has come, so the recipient can see its new position in
-/// a poll.
+/// The recipient of a donation may see its new position in a poll, and is still only a waiter.
 #[test]
 fn a_waiter_whose_position_improves_goes_on_polling() {
     let mut cohorts = cohorts();

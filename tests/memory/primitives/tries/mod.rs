@@ -191,7 +191,7 @@ async fn a_refusal_takes_one_round_trip_although_the_queue_node_is_down() {
     }
 }
 
-/// Releases before 0.1.6 ask for all keys at once, so one that has lost the first key has the
+/// Waiting requests ask for all keys at once, so one that has lost the first key has the
 /// second until its undo arrives.
 #[tokio::test(start_paused = true)]
 async fn the_winner_of_the_first_key_outlasts_a_losers_hold_on_the_second() {

@@ -337,8 +337,6 @@ counters! {
     JobExhausted,
     /// A job asked for its lock again after a split vote.
     RetriedAfterSplit,
-    /// A job asked for its lock again during an outage.
-    JobRetriedInOutage,
     /// A job's record had to wait because a replica was missing.
     JobAwaitedMissingReplica,
     /// A job acquired its lock again because a group had not recorded its attempt.

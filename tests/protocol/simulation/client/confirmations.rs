@@ -60,7 +60,7 @@ impl World {
             (self.client_now(client), RestartDelay::new(self.plan.longest_ttl(), Drift::default()));
         let bug = self.injected_bug.and_then(Bug::in_confirmation);
         self.connections[connection].confirmations = Some(Box::new(Confirmations {
-            monitor: Monitor::new(setup, client, self.plan.quorums[client], delay, bug),
+            monitor: Monitor::new(setup, self.plan.quorums[client], delay, bug),
             schedule: Schedule::new(PROBE_INTERVAL, now),
             followers: Followers::new(setup.confirm),
             asks_seeds: self.groups.draw.chance(500),

@@ -53,11 +53,11 @@ pub struct Plan {
     pub only_a_minority_fails: bool,
     /// Whether it is a history of `nodes/no_scripts.rs`.
     pub without_scripts: bool,
-    /// Whether holders heal soon after a refusal, and before a transfer. Clients before 0.1.8 do
-    /// neither.
+    /// Whether holders heal soon after a refusal, and before a transfer. Some rare histories
+    /// replay only without that.
     pub heals_early: bool,
-    /// Whether a waiter notices that its client lacks a quorum before its wait is over. Those of
-    /// 0.1.8 do not.
+    /// Whether a waiter notices that its client lacks a quorum before its wait is over. Some
+    /// rare histories replay only without that.
     pub stands_aside: bool,
     /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
     pub attempt_limit: Option<u32>,

@@ -1,15 +1,13 @@
-//! Scheduled jobs: the shipped `Job` and `JobRetries` machines, under the real lock.
+//! Scheduled jobs: the shipped `Job` machine, under the real lock.
 
 use std::time::Duration;
 
 use redquorum::protocol::lock::lease::Failure;
 use redquorum::protocol::lock::message::{Operation, Reply};
-use redquorum::protocol::lock::{Instant, NodeSet, Ttl};
+use redquorum::protocol::lock::{NodeSet, Ttl};
 use redquorum::protocol::primitives::once::{Batch, Context, End, Job, Params, Step};
 use redquorum::protocol::request::Target;
-use redquorum::protocol::waiting::backoff::Backoff;
-use redquorum::protocol::waiting::job_retries::JobRetries;
-use redquorum::protocol::waiting::strategy::{Failed, Wait};
+use redquorum::protocol::waiting::strategy::Failed;
 
 use super::task::State;
 use crate::features::Feature;
@@ -31,7 +29,8 @@ const RETENTION: Duration = Duration::from_secs(3_600);
 #[derive(Debug)]
 pub struct JobRun {
     job: Job,
-    retries: JobRetries,
+    /// Whether its requests wait for a holder, and for the end of an outage.
+    waits: bool,
     key: usize,
     period: usize,
     lock: Option<usize>,
@@ -41,7 +40,6 @@ pub struct JobRun {
 
 #[derive(Debug)]
 enum Next {
-    Retry,
     Send(Batch),
     EndWork,
 }
@@ -70,13 +68,10 @@ impl World {
             runner: task.to_string(),
             utc_offset: None,
         };
-        let outages =
-            Wait::AtMost(Duration::from_nanos(self.draw.below(self.plan.restart_delay())));
-        let backoff = Backoff::new(Duration::from_nanos(4 * self.plan.latency), self.plan.backoff);
-        let retries = JobRetries::new(outages, self.client_now(self.tasks[task].client), backoff);
+        let waits = self.draw.chance(700);
         let job = Job::new(&self.keys[key], b"", params);
         self.tasks[task].job =
-            Some(Box::new(JobRun { job, retries, key, period, lock: None, next: None }));
+            Some(Box::new(JobRun { job, waits, key, period, lock: None, next: None }));
         self.advance_job(task, Job::handle_connected);
     }
 
@@ -127,7 +122,8 @@ impl World {
                     self.counters.add(Seen::JobRelocked);
                     self.drop_driver(driver);
                 }
-                self.lock_for_job(task, true);
+                let JobRun { key, waits, .. } = *self.run_of(task);
+                self.request(task, Target::Lock(self.keys[key].clone()), waits);
             }
             Step::Send(batch) => self.after(task, batch.delay.as_nanos() as u64, Next::Send(batch)),
             Step::Start => self.start_work(task, context.validity),
@@ -135,15 +131,8 @@ impl World {
         }
     }
 
-    fn lock_for_job(&mut self, task: usize, is_first: bool) {
-        let key = self.run_of(task).key;
-        let may_wait = is_first && self.draw.chance(300);
-        self.request(task, Target::Lock(self.keys[key].clone()), may_wait);
-    }
-
     pub fn job_timer(&mut self, task: usize) {
         match self.run_of(task).next.take() {
-            Some(Next::Retry) => self.lock_for_job(task, false),
             Some(Next::Send(Batch { calls, until, .. })) => {
                 let calls = calls.into_iter().map(|call| {
                     (call.nodes, Operation::Auxiliary { key: call.key, request: call.request })
@@ -175,7 +164,6 @@ impl World {
     pub fn job_not_locked(&mut self, task: usize, failed: &Failed) {
         self.tasks[task].state = State::RunningJob;
         self.wake_after(task, None);
-        let client = self.tasks[task].client;
         match failed.failure {
             _ if failed.is_final() => self.think(task),
             Failure::Contended => {
@@ -183,20 +171,8 @@ impl World {
                     (self.injected_bug == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
                 self.advance_job(task, |job, context| job.handle_lock(owner, context));
             }
-            Failure::TooYoung { until } if until != Instant::FAR_FUTURE => {
-                self.retry_job(task, until.since(self.client_now(client)));
-            }
-            _ => self.retry_job(task, Duration::ZERO),
+            _ => self.think(task),
         }
-    }
-
-    fn retry_job(&mut self, task: usize, outage: Duration) {
-        let (random, now) = (self.draw.next(), self.client_now(self.tasks[task].client));
-        let Some(pause) = self.run_of(task).retries.handle_outage(outage, random, now) else {
-            return self.think(task);
-        };
-        self.counters.add(Seen::JobRetriedInOutage);
-        self.after(task, pause.as_nanos() as u64, Next::Retry);
     }
 
     /// Checks that a period starts neither after its success nor more often than its limit allows.
