@@ -1,5 +1,5 @@
-//! The parts of an address that make a node a replicated group: `confirm`, and how to find the
-//! primary.
+//! The parts of an address that describe its server: whether it is a replicated group, how to find
+//! the primary, and whether it may evict locks.
 //!
 //! As in [`url`](super::url), errors never quote the input.
 
@@ -17,11 +17,13 @@ pub(super) const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2
                                         where NAME is the name under which the Sentinels monitor \
                                         the primary";
 
-/// A node's replication settings. The default is a single server without `confirm`.
+/// What an address says of its server. The default is a single server without `confirm`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
     /// How many replicas must acknowledge; `None` if the address does not say.
     pub(crate) confirm: Option<u8>,
+    /// Whether the address has `eviction=allow`.
+    pub(crate) allows_eviction: bool,
     pub(crate) discovery: Option<Arc<Discovery>>,
 }
 
@@ -146,6 +148,7 @@ impl Mode {
 #[derive(Default)]
 pub(super) struct Parser {
     confirm: Option<u8>,
+    allows_eviction: bool,
     mode: Option<Mode>,
     sentinel: Sentinel,
     seeds: Vec<Endpoint>,
@@ -191,7 +194,7 @@ impl Parser {
         Ok(parser)
     }
 
-    /// Consumes a query option. Returns `false` if it is not a group option.
+    /// Consumes a query option. Returns `false` if it is not one of a [`Topology`].
     pub(super) fn take_option(&mut self, name: &str, value: &str) -> Result<bool, String> {
         match (name.to_ascii_lowercase().replace('-', "_").as_str(), self.mode) {
             ("confirm", _) => {
@@ -202,6 +205,12 @@ impl Parser {
                 if self.confirm.replace(confirm).is_some_and(|earlier| earlier != confirm) {
                     return Err("confirm is given twice".into());
                 }
+            }
+            ("eviction", _) if value.eq_ignore_ascii_case("allow") => self.allows_eviction = true,
+            ("eviction", _) => {
+                return Err("the only value of eviction is allow, which accepts that an evicted \
+                            lock gets a second holder: write eviction=allow, or remove the option"
+                    .into());
             }
             ("addr", Some(mode)) => {
                 let seed = Endpoint::parse(value, mode.default_port());
@@ -248,6 +257,7 @@ impl Parser {
         // 1.
         Ok(Topology {
             confirm: self.confirm.or(is_sentinel.then_some(1)),
+            allows_eviction: self.allows_eviction,
             discovery: self.mode.map(|_| Arc::new(discovery)),
         })
     }
