@@ -1,8 +1,6 @@
 #!/usr/bin/env bash
-# What must pass before a release, in addition to .ci/run. `scripts/test-release.sh msrv formats` runs only the named parts.
+# What must pass before a release, in addition to .ci/run. `scripts/test-release.sh msrv peers` runs only the named parts.
 #
-#   formats     this version shares locks with each release that introduced a new format of stored data
-#   examples    the examples of all releases link and run; a merge only type-checks them
 #   features    the library compiles with each feature alone, and with all together; a merge checks only
 #               no features, only `runtime`, and all except `tls-aws-lc-rs`
 #   late_node   the server and CLI suites pass with one node late
@@ -20,14 +18,6 @@ export CARGO_INCREMENTAL=0
 
 target=${CARGO_TARGET_DIR:-target}
 published=(--package redquorum --package redquorum-cli)
-
-check_formats() {
-    scripts/compat.sh formats
-}
-
-check_examples() {
-    scripts/compat.sh examples
-}
 
 # Each position and each kind of delay once. `REDQUORUM_LATE_NODE` has two more combinations.
 check_late_node() {
@@ -71,20 +61,5 @@ check_platforms() {
         --no-default-features --features redquorum/blocking,redquorum/metrics
 }
 
-if [ $# != 0 ]; then
-    run_steps check "$@"
-    exit
-fi
-
-# The static checks often use one core, and the tests mostly wait. So the two run side by side.
-mkdir -p "$target"
-nice scripts/test-release.sh features peers msrv platforms >"$target/static-checks.log" 2>&1 &
-result=passed
-(run_steps check formats examples) || result=FAILED
-echo "Waiting for the static checks, which write to $target/static-checks.log."
-wait $! || result=FAILED
-cat "$target/static-checks.log"
-# Alone, because the compilers would take the CPU time that tests with deadlines need.
-(run_steps check late_node) || result=FAILED
-echo "The checks for a release $result in $SECONDS s."
-[ $result = passed ]
+[ $# != 0 ] || set -- features peers msrv platforms late_node
+run_steps check "$@"

@@ -1,9 +1,6 @@
-"""Compares the public declarations in a rustdoc folder with released/api.txt.
+"""Prints the public declarations of one rustdoc folder that another lacks: api.py PREVIOUS CURRENT
 
-    api.py FOLDER            fails if a released declaration is missing
-    api.py FOLDER RELEASE    adds that release's new declarations to the list
-
-The comparison is textual, so it also reports changes that are compatible. After a review, these go into api-changes.txt.
+What the previous release has deprecated may go. The comparison is textual, so it also reports changes that are compatible.
 """
 
 import html
@@ -12,7 +9,9 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-RELEASED = Path(__file__).with_name("released") / "api.txt"
+# A member's header with its note of deprecation, which follows before any other header or text.
+DEPRECATED_MEMBER = re.compile(r'class="code-header">(?:(?!code-header|docblock).)*?class="stab deprecated"', re.DOTALL)
+DEPRECATED_ITEM = re.compile(r'</pre><span class="item-info"><div class="stab deprecated"')
 
 
 def text(markup: str) -> str:
@@ -46,54 +45,37 @@ def declarations(page: str) -> Iterator[str]:
             yield item
     for markup in re.findall(r'class="code-header">(.*?)</h[34]>', page, re.DOTALL):
         line = text(markup)
-        if not re.search(r"^impl(<.*>)? (!|Freeze |UnsafeUnpin )", line):
+        # A bare `impl Type` promises nothing beyond its members.
+        if not re.search(r"^impl(<.*>)? (!|Freeze |UnsafeUnpin )|^impl \w+$", line):
             yield re.sub(r"(\(|, )[a-z_]+: ", r"\1", line)  # Parameter names do not matter.
 
 
-def listing(folder: Path) -> set[str]:
-    """All declarations of a crate, each after the path of its item."""
-    return {
-        f"{page.relative_to(folder).with_suffix('')}: {line}"
-        for page in folder.rglob("*.*.html")
-        for line in declarations(page.read_text(encoding="utf-8"))
-    }
+def without_deprecated(page: str) -> str:
+    """A page without the members that are deprecated; empty if its item is."""
+    return "" if DEPRECATED_ITEM.search(page) else DEPRECATED_MEMBER.sub("", page)
 
 
-def released() -> set[str]:
-    """The declarations of all releases."""
-    return {line for line in RELEASED.read_text(encoding="utf-8").splitlines() if not line.startswith("# ")}
-
-
-def record(release: str, new: set[str]) -> None:
-    """Appends a heading for the release, and the declarations that no earlier one has."""
-    if f"# {release}" not in RELEASED.read_text(encoding="utf-8").splitlines():
-        lines = [f"# {release}", *sorted(new - released())]
-        with RELEASED.open("a", encoding="utf-8") as file:
-            file.writelines(f"{line}\n" for line in lines)
-
-
-def check(new: set[str]) -> None:
-    """Exits with the released declarations that are missing, if there are any."""
-    old = released()
-    if len(old) < 500:
-        sys.exit(f"{RELEASED} has only {len(old)} declarations")
-    changes = Path(__file__).with_name("api-changes.txt").read_text().splitlines()
-    rules = [line.split(" => ") for line in changes if line and not line.startswith("#")]
-    for pattern, replacement in rules:
-        new |= {re.sub(pattern, replacement, line) for line in new}
-    if missing := sorted(old - new):
-        sys.exit("removed or changed:\n" + "\n".join(missing))
-    print(f"API: all {len(old)} declarations are present")
+def listing(folder: Path, *, with_deprecated: bool) -> set[str]:
+    """All modules and declarations of a crate, each after the path of its item."""
+    found = set()
+    for path in folder.rglob("*.html"):
+        page = path.read_text(encoding="utf-8")
+        name = path.relative_to(folder).with_suffix("")
+        if 'http-equiv="refresh"' in page:  # A redirection from a private path.
+            continue
+        if path.name == "index.html":
+            found.add(f"{name}: module")
+        else:
+            found.update(f"{name}: {line}" for line in declarations(page if with_deprecated else without_deprecated(page)))
+    if len(found) < 500:
+        sys.exit(f"only {len(found)} declarations found in {folder}: has rustdoc's markup changed?")
+    return found
 
 
 def main() -> None:
-    found = listing(Path(sys.argv[1]))
-    if len(found) < 500:
-        sys.exit(f"only {len(found)} declarations found: has rustdoc's markup changed?")
-    if len(sys.argv) > 2:
-        record(sys.argv[2], found)
-    else:
-        check(found)
+    previous, current = map(Path, sys.argv[1:])
+    for line in sorted(listing(previous, with_deprecated=False) - listing(current, with_deprecated=True)):
+        print(line)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-//! A client that is built against every release: `compat-client NODES COMMAND plain|fenced FILE`.
+//! A client that is built against both versions: `compat-client NODES COMMAND plain|fenced FILE`.
 
 use std::io::Write;
 use std::time::Duration;

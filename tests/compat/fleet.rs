@@ -1,4 +1,4 @@
-//! Clients of different releases on the same five servers.
+//! Clients of the previous release and the current version on the same five servers.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use harness::ServerSet;
 use tempfile::NamedTempFile;
 
-use crate::releases::{CURRENT, FIRST, SECOND, both_ways_since, since};
+use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
 use crate::{program, redquorum, stdout};
 
 const COUNTER: &str = "{job}:redquorum:fence";
@@ -20,41 +20,38 @@ fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
-    let pairs =
-        since(FIRST).into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
-    // The first release cannot read the counters of later ones.
-    for (release, kind) in pairs.filter(|pair| *pair != (FIRST, "fenced")) {
+    for kind in ["plain", "fenced"] {
         let (cluster, log) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
         let redlock = clients::client(cluster.urls()).await;
         let gate = clients::held_on_all(&redlock, "job").await;
         let start = |version| {
             client(version, &cluster, "contend", kind, log.path()).spawn().expect("started")
         };
-        let mut contenders = [release, CURRENT].map(start);
+        let mut contenders = [PREVIOUS, CURRENT].map(start);
         clients::until_waiting(&redlock, "job", 4).await;
         drop(gate);
         let ends =
             contenders.each_mut().map(|contender| contender.wait().expect("ended").success());
-        assert_eq!(ends, [true; 2], "{release}, {kind}");
+        assert_eq!(ends, [true; 2], "{kind}");
 
         let turn = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
             [process, token, "end"] => {
                 (process.parse().expect("an ID"), token.parse().expect("a token"))
             }
-            _ => panic!("{release}, {kind}: two holders at once: {line}"),
+            _ => panic!("{kind}: two holders at once: {line}"),
         };
         let turns: Vec<(u32, u64)> =
             std::fs::read_to_string(&log).expect("the log").lines().map(turn).collect();
         assert!(
             kind == "plain" || turns.is_sorted_by(|a, b| a.1 < b.1),
-            "{release}: tokens do not rise"
+            "tokens do not rise"
         );
         let shares = contenders
             .map(|contender| turns.iter().filter(|turn| turn.0 == contender.id()).count());
-        println!("{release} and the current version, {kind}: {shares:?} turns");
+        println!("{kind}: {shares:?} turns");
         assert!(
             shares.iter().all(|share| *share > turns.len() / 3),
-            "{release}, {kind}: unfair: {shares:?}"
+            "{kind}: unfair: {shares:?}"
         );
     }
 }
@@ -62,10 +59,8 @@ async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
 #[test]
 #[ignore = "make compat"]
 fn lock_parts_can_be_resumed_by_another_version() {
-    for [from, to] in both_ways_since(FIRST) {
-        // The first release cannot read the counters of later ones.
-        for kind in ["plain", "fenced"].into_iter().filter(|kind| (to, *kind) != (FIRST, "fenced"))
-        {
+    for [from, to] in BOTH_WAYS {
+ for kind in ["plain", "fenced"] {
             let (cluster, parts) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
             let token = stdout(&mut client(from, &cluster, "export", kind, parts.path()));
             assert!(clients::quorum_value(&cluster, "job").is_some());
@@ -79,43 +74,21 @@ fn lock_parts_can_be_resumed_by_another_version() {
 #[test]
 #[ignore = "make compat"]
 fn fencing_tokens_increase_across_versions() {
-    for release in since(FIRST) {
-        let cluster = ServerSet::start(5);
-        let run = |version| -> u64 {
-            let flag = if [FIRST, CURRENT].contains(&version) {
-                "--no-restart-guard"
-            } else {
-                "--no-restart-delay"
-            };
-            let arguments = [
-                flag,
-                "run",
-                "--ttl",
-                "60s",
-                "--fenced",
-                "job",
-                "--",
-                "printenv",
-                "REDQUORUM_FENCING_TOKEN",
-            ];
-            let token = stdout(
-                redquorum(version).env("REDQUORUM_NODES", cluster.urls().join(",")).args(arguments),
-            );
-            token.trim().parse().expect("a token")
-        };
-        // Tokens follow the clock, so they would rise even if the counters were discarded. Put
-        // these a day ahead.
-        let ahead = run(release) + 86_400_000_000;
-        for server in cluster.iter() {
-            match release {
-                FIRST => drop(server.command(&["SET", COUNTER, &format!("{ahead} {:032X}", 10)])),
-                _ => server.set_fencing_counter(COUNTER, ahead),
-            }
-        }
-
-        let mut tokens = vec![ahead, run(release), run(CURRENT), run(CURRENT)];
-        tokens.extend(since(SECOND).into_iter().map(run));
-
-        assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
+    let cluster = ServerSet::start(5);
+    let run = |version| -> u64 {
+        let arguments = "run --fenced job -- printenv REDQUORUM_FENCING_TOKEN";
+        let mut command = redquorum(version);
+        command.env("REDQUORUM_NODES", cluster.urls().join(",")).args(arguments.split(' '));
+        stdout(&mut command).trim().parse().expect("a token")
+    };
+    // Tokens follow the clock, so they would rise even if the counters were discarded. Put these a
+    // day ahead.
+    let ahead = run(PREVIOUS) + 86_400_000_000;
+    for server in cluster.iter() {
+        server.set_fencing_counter(COUNTER, ahead);
     }
+
+    let tokens = [ahead, run(PREVIOUS), run(CURRENT), run(CURRENT), run(PREVIOUS)];
+
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }

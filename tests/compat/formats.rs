@@ -1,22 +1,21 @@
-//! Stored data in both directions, without an old build.
+//! Stored data of every format opens.
 //!
-//! The first release of each format has left a sample: its keys, `LockParts` and configuration file
-//! after a fixed scenario. The current version must understand that sample. It must also write the
-//! same shapes in that scenario, since those are what the release is known to read.
+//! The first release of each format has left a sample in `released/formats/`: its keys, `LockParts`
+//! and configuration file after a fixed scenario.
 
-use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use harness::{Group, Poller, Server, eventually_blocking};
+use harness::{Group, Server, eventually_blocking};
 use regex::Regex;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::keys::{Key, Snapshot};
-use crate::releases::{CURRENT, FIRST, SECOND, THIRD, first_of_each_format, is_since};
-use crate::{Running, cli, program, recorded, redquorum, stdout};
+use crate::releases::{CURRENT, FIRST, PREVIOUS, SECOND, THIRD, formats, is_since, previous_name};
+use crate::{Running, program, redquorum, stdout};
 
 const KEYS: &str = "keys.jsonl";
 const CONFIG: &str = "config.toml";
@@ -27,41 +26,37 @@ const PARTS_FILE: &str = "parts-file.json";
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The scenario's calls that end: the first release that has each, its arguments, and its exit
-/// code.
-const CALLS: [(&str, &str, i32); 7] = [
-    (FIRST, "run --fenced counted -- true", 0),
-    (SECOND, "acquire saved --parts parts-file.json", 0),
-    (THIRD, "acquire revoked --parts revoked.json", 0),
-    (THIRD, "revoke revoked", 0),
-    (THIRD, "run --once monday --retention 1d daily -- true", 0),
-    ("0.1.1", "run --once tuesday --attempts 1 daily -- false", 1),
-    ("0.1.2", "run --schedule @yearly --zone UTC yearly -- true", 0),
+/// The scenario's configuration file.
+const SETTINGS: &str = r#"nodes = ["NODE"]
+prefix = "app:"
+ttl = "1h"
+wait = "1m"
+connect-timeout = "1m"
+reply-timeout = "10s"
+retry-delay = ["5ms", "90ms"]
+probe-interval = "10s"
+"#;
+
+/// The scenario's calls that end, each with its exit code.
+const CALLS: [(&str, i32); 7] = [
+    ("run --fenced counted -- true", 0),
+    ("acquire saved --parts parts-file.json", 0),
+    ("acquire revoked --parts revoked.json", 0),
+    ("revoke revoked", 0),
+    ("run --once monday --retention 1d daily -- true", 0),
+    ("run --once tuesday --attempts 1 daily -- false", 1),
+    ("run --schedule @yearly --zone UTC yearly -- true", 0),
 ];
 
-/// The scenario's holders and waiters: the first release that has each, its arguments, and a key
-/// that shows it.
-const RUNS: [(&str, &str, &str); 7] = [
-    (FIRST, "plain", "app:plain"),
-    (FIRST, "plain", "app:{app:plain}:redquorum:line"),
-    (THIRD, "--reason why described", "app:{app:described}:redquorum:holder"),
-    (THIRD, "--shared read", "app:{app:read}:redquorum:readers"),
-    (THIRD, "--writer written", "app:written"),
-    (THIRD, "--permits 1 pool", "app:pool:slot:0"),
-    ("0.1.1", "--permits 1 pool", "app:{app:pool:redquorum:permits}:redquorum:line"),
-];
-
-/// What later releases have appended to a value, as the current shape and the earlier one. Add a
-/// case only after `scripts/compat.sh formats` has shown that the earlier releases tolerate it.
-const APPENDED: [(&str, &str); 4] = [
-    // The number of a client's queue entries.
-    ("w<ms>1", "w<ms>"),
-    // The details of a job's success. The third release only tests whether the key exists.
-    ("1\t1\t1\t<ms>\t<ms>\tok\t6d6f6e646179\t<process>\t", "1"),
-    // What a term record says about the replicas.
-    ("<µs>:<n>:<n>", "<µs>"),
-    // The schedule's fingerprint, in free text.
-    ("<process>, schedule 4c74a5ae", "<process>"),
+/// The scenario's holders and waiters, each with a key that shows it.
+const RUNS: [(&str, &str); 7] = [
+    ("plain", "app:plain"),
+    ("plain", "app:{app:plain}:redquorum:line"),
+    ("--reason why described", "app:{app:described}:redquorum:holder"),
+    ("--shared read", "app:{app:read}:redquorum:readers"),
+    ("--writer written", "app:written"),
+    ("--permits 1 pool", "app:pool:slot:0"),
+    ("--permits 1 pool", "app:{app:pool:redquorum:permits}:redquorum:line"),
 ];
 
 /// A server, and a folder with a configuration file for it.
@@ -111,62 +106,38 @@ impl Site {
         fs::read_to_string(self.folder.path().join(name)).expect("a file")
     }
 
-    /// Lets `version` do the part of the scenario that the release `format` has.
-    fn play(&mut self, version: &str, format: &str) {
-        let undelayed = if version == FIRST { "--no-restart-guard" } else { "--no-restart-delay" };
-        for (_, arguments, code) in CALLS.into_iter().filter(|(first, ..)| is_since(format, first))
-        {
-            self.call(version, &format!("{undelayed} {arguments}"), code);
+    /// Lets the previous release play the scenario.
+    fn play(&mut self) {
+        for (arguments, code) in CALLS {
+            self.call(PREVIOUS, &format!("--no-restart-delay {arguments}"), code);
         }
-        for (_, arguments, key) in RUNS.into_iter().filter(|(first, ..)| is_since(format, first)) {
-            // `cat` ends with the pipe, even if an early release leaves it behind.
-            let mut run =
-                self.cli(version, &format!("{undelayed} run --wait 10m {arguments} -- cat"));
+        for (arguments, key) in RUNS {
+            let mut run = self
+                .cli(PREVIOUS, &format!("--no-restart-delay run --wait 10m {arguments} -- cat"));
             self.running.push(Running(
                 run.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("started"),
             ));
             eventually_blocking(TIMEOUT, key, || self.server.exists(key));
         }
-        self.client(version, "export");
+        self.client(PREVIOUS, "export");
     }
 }
 
-/// The term record that a version writes to the primary of a group, if the release `format` has
-/// groups.
-fn term_record(version: &str, format: &str) -> Option<Key> {
-    if !is_since(format, "0.1.1") {
-        return None;
-    }
+/// The term record that the previous release writes to the primary of a group.
+fn term_record() -> Key {
     let group = Group::start(3, 1);
-    let mut run = redquorum(version);
+    let mut run = redquorum(PREVIOUS);
     stdout(
         run.env("REDQUORUM_NODES", group.url()).args(["run", "--ttl", "3s", "job", "--", "true"]),
     );
-    Some(Key::read(&group[0], "redquorum:term").expect("a term record"))
+    Key::read(&group[0], "redquorum:term").expect("a term record")
 }
 
-/// A configuration file with the keys that a release has, as far as they fit the scenario.
-fn config_of(release: &str) -> String {
-    let settings = [
-        ("nodes", r#"["NODE"]"#),
-        ("prefix", r#""app:""#),
-        ("ttl", r#""1h""#),
-        ("wait", r#""1m""#),
-        ("connect-timeout", r#""1m""#),
-        ("reply-timeout", r#""10s""#),
-        ("retry-delay", r#"["5ms", "90ms"]"#),
-        ("probe-interval", r#""10s""#),
-    ];
-    let known = cli::config_keys(release);
-    let lines = settings.into_iter().filter(|(key, _)| known.contains(*key));
-    lines.map(|(key, value)| format!("{key} = {value}\n")).collect()
-}
-
-/// The files of a format's sample, from the real build of its first release.
-pub fn sample(release: &str) -> Vec<(&'static str, String)> {
-    let (config, term) = (config_of(release), term_record(release, release));
-    let mut site = Site::new(&config);
-    site.play(release, release);
+/// The files of a sample, from the previous release.
+fn sample() -> [(&'static str, String); 4] {
+    let term = term_record();
+    let mut site = Site::new(SETTINGS);
+    site.play();
     let mut snapshot = Snapshot::take(&site.server);
     // A holder's record is written in the background, so only timing decides whether a lock that
     // has ended left one.
@@ -176,22 +147,40 @@ pub fn sample(release: &str) -> Vec<(&'static str, String)> {
         lock.is_some_and(|(_, lock)| !site.server.exists(lock))
     };
     snapshot.keys.retain(|key| !is_leftover(key));
-    snapshot.keys.extend(term);
+    snapshot.keys.push(term);
 
     // On the machine that recorded them, the parts would expire.
     let clock = Regex::new(r#""clock":"[^"]*""#).expect("a pattern");
     let parts =
         |name| clock.replace(&site.file(name), r#""clock":"another machine""#).into_owned() + "\n";
-    let mut files =
-        vec![(KEYS, snapshot.to_text()), (CONFIG, config), (LOCK_PARTS, parts(LOCK_PARTS))];
-    if is_since(release, SECOND) {
-        files.push((PARTS_FILE, parts(PARTS_FILE)));
+    [
+        (KEYS, snapshot.to_text()),
+        (CONFIG, SETTINGS.to_owned()),
+        (LOCK_PARTS, parts(LOCK_PARTS)),
+        (PARTS_FILE, parts(PARTS_FILE)),
+    ]
+}
+
+fn sample_folder(format: &str) -> PathBuf {
+    harness::top().join("tests/compat/released/formats").join(format)
+}
+
+#[test]
+#[ignore = "make record-format"]
+fn record_the_format_of_the_previous_release() {
+    let name = previous_name();
+    assert_eq!(formats().last(), Some(name), "add it to tests/compat/formats.txt");
+    let files = sample();
+
+    fs::create_dir(sample_folder(name)).expect("a format is recorded only once");
+    for (file, text) in files {
+        fs::write(sample_folder(name).join(file), text).expect("written");
     }
-    files
 }
 
 fn recorded_file(format: &str, name: &str) -> String {
-    recorded::read(&format!("formats/{format}/{name}"))
+    let path = sample_folder(format).join(name);
+    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 fn json(text: &str) -> Value {
@@ -202,7 +191,7 @@ fn json(text: &str) -> Value {
 /// thread.
 fn for_each_format(check: fn(&str)) {
     std::thread::scope(|scope| {
-        for format in first_of_each_format() {
+        for format in formats() {
             let thread = std::thread::Builder::new().name(format!("format of {format}"));
             thread.spawn_scoped(scope, move || check(format)).expect("a thread");
         }
@@ -284,57 +273,4 @@ fn assert_job_records_are_understood(site: &Site, format: &str) {
     if is_since(format, "0.1.2") {
         assert_eq!(history("yearly"), [r#"1 "succeeded""#]);
     }
-}
-
-#[test]
-#[ignore = "make compat"]
-fn the_current_version_writes_what_every_format_reads() {
-    for_each_format(|format| {
-        let term = term_record(CURRENT, format);
-        let mut site = Site::new(&recorded_file(format, CONFIG));
-        site.play(CURRENT, format);
-
-        assert_shapes_are_written(&site, format, term);
-        assert_fields_are_written(&site, format, LOCK_PARTS);
-        if is_since(format, SECOND) {
-            assert_fields_are_written(&site, format, PARTS_FILE);
-            // The CLI refuses a file with a field that it does not know.
-            let names = |text: String| -> Vec<_> {
-                json(&text).as_object().expect("fields").keys().cloned().collect()
-            };
-            assert_eq!(names(site.file(PARTS_FILE)), names(recorded_file(format, PARTS_FILE)));
-        }
-    });
-}
-
-fn assert_shapes_are_written(site: &Site, format: &str, term: Option<Key>) {
-    let mut released = Snapshot::from_text(&recorded_file(format, KEYS));
-    if format == FIRST {
-        // As the changelog says, that release cannot read the counters of later ones.
-        released.keys.retain(|key| !key.name.ends_with(":fence"));
-    }
-    let mut missing = released.shapes();
-    let mut written: BTreeSet<_> = term.iter().flat_map(Key::shapes).collect();
-    // Some keys are written in the background.
-    let are_all_written = Poller::new(TIMEOUT).block_until(|| {
-        written.extend(Snapshot::take(&site.server).shapes());
-        for shape in &written {
-            missing.remove(shape);
-            for (current, earlier) in APPENDED {
-                missing.remove(&shape.replace(current, earlier));
-            }
-        }
-        missing.is_empty()
-    });
-    assert!(are_all_written, "no longer written: {missing:#?}\nwritten: {written:#?}");
-}
-
-fn assert_fields_are_written(site: &Site, format: &str, file: &str) {
-    let [released, written] = [recorded_file(format, file), site.file(file)].map(|text| {
-        let mut found = BTreeSet::new();
-        cli::fields("", &json(&text), &mut found);
-        found
-    });
-    let missing: Vec<_> = released.difference(&written).collect();
-    assert!(missing.is_empty(), "{file} no longer has {missing:#?}");
 }

@@ -1,14 +1,13 @@
-//! The current version and the releases with replicated groups, on one Sentinel group.
+//! The current version and the previous release on one Sentinel group.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use harness::{Group, Server, eventually};
 
-use crate::releases::{CURRENT, both_ways_since, since};
+use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
 use crate::{Running, redquorum, stdout};
 
-const FIRST_WITH_GROUPS: &str = "0.1.1";
 const TERM: &str = "redquorum:term";
 
 /// Enough for a failover on a loaded machine.
@@ -31,7 +30,7 @@ fn term_date(primary: &Server) -> String {
 #[test]
 #[ignore = "make compat"]
 fn clients_of_different_versions_share_a_primarys_term_record() {
-    for [first, second] in both_ways_since(FIRST_WITH_GROUPS) {
+    for [first, second] in BOTH_WAYS {
         let group = Group::start(3, 1);
         stdout(&mut run(first, &group, &["job", "--", "true"]));
         let date = term_date(&group[0]);
@@ -58,7 +57,7 @@ async fn clients_of_different_versions_exclude_each_other_across_a_failover() {
             command.arg(version).arg(log.path()).stderr(Stdio::null()).spawn().expect("started"),
         )
     };
-    let versions = [since(FIRST_WITH_GROUPS), vec![CURRENT]].concat();
+    let versions = [PREVIOUS, CURRENT];
     let mut contenders: Vec<_> =
         versions.iter().map(|version| (*version, start(version))).collect();
     let mut all_take_turns = async |from: usize| {

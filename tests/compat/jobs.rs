@@ -1,17 +1,16 @@
-//! The attempt and history records of scheduled jobs, between the current version and the releases
-//! that have them.
+//! The attempt and history records of scheduled jobs, between the current version and the previous
+//! release.
 
 use harness::ServerSet;
 use serde_json::Value;
 
-use crate::releases::{CURRENT, both_ways_since};
+use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
 use crate::{redquorum, stdout};
 
 #[test]
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
-    for [one, other] in both_ways_since("0.1.1") {
-        let release = if one == CURRENT { other } else { one };
+    for [one, other] in BOTH_WAYS {
         let cluster = ServerSet::start(3);
         let cli = |version| {
             let mut command = redquorum(version);
@@ -33,7 +32,7 @@ fn job_attempts_and_history_are_shared_across_versions() {
             assert_eq!(output.status.code(), Some(code), "{version}, {period}: {output:?}");
         }
 
-        let [old, new] = [release, CURRENT].map(|version| {
+        let [old, new] = [PREVIOUS, CURRENT].map(|version| {
             let status = stdout(cli(version).args(["--json", "status", "job"]));
             serde_json::from_str::<Value>(&status).expect("JSON")["history"].take()
         });
@@ -63,7 +62,7 @@ fn a_scheduled_period_runs_once_across_versions() {
         command.env("REDQUORUM_NODES", cluster.urls().join(","));
         command
     };
-    for [one, other] in both_ways_since("0.1.2") {
+    for [one, other] in BOTH_WAYS {
         let job = format!("{one}-{other}");
         let run = ["run", "--schedule", "30 2 1 7 *", "--zone", "UTC", &job, "--", "echo", "ran"];
         assert_eq!(stdout(cli(one).args(run)), "ran\n");

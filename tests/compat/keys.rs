@@ -1,7 +1,5 @@
-//! A server's keys as text: saved, restored at a later time, and reduced to their shapes.
+//! A server's keys as text: saved, and restored at a later time.
 
-use std::collections::BTreeSet;
-use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use harness::Server;
@@ -12,27 +10,6 @@ const DAY_MS: i64 = 86_400_000;
 
 /// The milliseconds of a Unix time, and the digits after them: microseconds, or a flag.
 const TIME: &str = r"(?<before>\b|\bw|\bp)(?<ms>[12]\d{12})(?<after>\d{0,3})\b";
-
-/// What differs between two runs, and its placeholder.
-static VARIABLE_PARTS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
-    let parts = [
-        // A period's ID is in hex.
-        (r"(3\d){4}(2d30312d3031)", "<year>$2"),
-        (r"[0-9A-F]{32}", "<id>"),
-        (r"\b[0-9a-f]{40}\b", "<run ID>"),
-        (r"\b[0-9a-f]{32}:(\d)", "<marker ID>:$1"),
-        (r"\b[0-9a-f]{16}@127\.0\.0\.1:\d+", "<node list>"),
-        (r"[12]\d{15}", "<µs>"),
-        (r"[12]\d{12}", "<ms>"),
-        (r"pid \d+ on [^\s:,]+", "<process>"),
-        // The counts and connection IDs in a term record.
-        (r"<run ID>:\d+:<µs>", "<run ID>:<n>:<µs>"),
-        (r"<µs>:\d+:\d+", "<µs>:<n>:<n>"),
-    ];
-    parts
-        .map(|(pattern, placeholder)| (Regex::new(pattern).expect("a pattern"), placeholder))
-        .into()
-});
 
 pub struct Key {
     pub name: String,
@@ -94,20 +71,6 @@ impl Key {
             server.command(&["EXPIRE", &self.name, "3600"]);
         }
     }
-
-    /// One line for the value or for each entry, with placeholders for what differs between two
-    /// runs.
-    pub fn shapes(&self) -> impl Iterator<Item = String> {
-        let expiry = if self.expires { "expiring" } else { "permanent" };
-        self.content.chunks(2).map(move |entry| {
-            let mut line =
-                format!("{} ({expiry} {}): {}", self.name, self.kind, entry.join(" => "));
-            for (pattern, placeholder) in VARIABLE_PARTS.iter() {
-                line = pattern.replace_all(&line, *placeholder).into_owned();
-            }
-            line
-        })
-    }
 }
 
 impl Snapshot {
@@ -118,10 +81,6 @@ impl Snapshot {
             unix_ms: unix_ms(),
             keys: names.iter().filter_map(|name| Key::read(server, name)).collect(),
         }
-    }
-
-    pub fn shapes(&self) -> BTreeSet<String> {
-        self.keys.iter().flat_map(Key::shapes).collect()
     }
 
     /// Writes the keys, with the times in the node's own keys a day back, and those of the locks a

@@ -1,17 +1,19 @@
-//! The working tree against earlier releases: against the recorded data of all, and against the
-//! programs of those that `scripts/compat.sh` has built.
+//! The working tree against the previous release, and against the stored data of all.
 //!
-//! A merge builds only the previous release, so its cost does not grow with their number.
-//! `scripts/compat.sh` takes that release from Git history, and so needs a full clone. All releases
-//! are also in `tests/compat/released/`, as data recorded from their real builds:
+//! `scripts/compat.sh` builds the previous release from Git history, and so needs a full clone.
 //!
-//! | Data | The current version must |
-//! | --- | --- |
-//! | API declarations, cargo features, flags, configuration keys, exit codes and JSON fields | Still have each. It may add more |
-//! | Each distinct example | Compile it unchanged |
-//! | The keys and `LockParts` that a fixed scenario leaves, for each format of stored data | Read them. In the same scenario, it must write keys and parts of the same shape |
-//! | A configuration file for each of those formats | Read it |
+//! | Check | The current version must | Modules |
+//! | --- | --- | --- |
+//! | Stored data | Read the keys, `LockParts` and configuration file of each format | `formats` |
+//! | A mixed fleet | Share locks, queues and jobs with the previous release, in both directions | `fleet`, `groups`, `jobs`, `peers`, `primitives`, `queues` |
+//! | Documented programs | Compile that release's examples, and the Rust blocks of its README and manual | `source` |
+//! | Interfaces | Have that release's declarations, features, flags, configuration keys, exit codes and JSON fields | `source`, `cli` |
+//!
+//! `breaks.txt` lists the intended exceptions to the last two.
+//!
+//! `readme`, `guide`, `samples` and `recipes` test today's documents, with the same libraries.
 
+mod breaks;
 mod cli;
 mod fleet;
 mod formats;
@@ -24,8 +26,6 @@ mod primitives;
 mod queues;
 mod readme;
 mod recipes;
-mod record;
-mod recorded;
 mod releases;
 mod samples;
 mod source;
@@ -35,7 +35,7 @@ use std::process::{Child, Command};
 
 use releases::CURRENT;
 
-/// The folder with the programs of a version, and with the sources of a release.
+/// The folder with the programs of a version, and with the sources of the previous release.
 fn folder(version: &str) -> PathBuf {
     match version {
         CURRENT => std::env::current_exe()
@@ -44,12 +44,7 @@ fn folder(version: &str) -> PathBuf {
             .nth(2)
             .expect("target/debug")
             .into(),
-        _ => {
-            let release =
-                releases::all().find(|release| release.name == version).expect("a release");
-            PathBuf::from(std::env::var_os("REDQUORUM_RELEASES").expect("run `make compat`"))
-                .join(release.revision)
-        }
+        _ => std::env::var_os("REDQUORUM_PREVIOUS").expect("run `make compat`").into(),
     }
 }
 

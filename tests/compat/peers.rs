@@ -1,5 +1,4 @@
-//! Every primitive between the current version and the releases that have them all, in both
-//! directions.
+//! Every primitive between the current version and the previous release, in both directions.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -8,7 +7,7 @@ use clients::{SOON, until_waiting};
 use harness::{ServerSet, eventually};
 
 use crate::program;
-use crate::releases::{THIRD, both_ways_since};
+use crate::releases::BOTH_WAYS;
 
 pub const KEY: &str = "pool:slot:0";
 const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
@@ -53,7 +52,7 @@ impl Drop for Peer {
 /// Servers of each of these numbers with a peer of each version, in both orders.
 fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
-        both_ways_since(THIRD).map(|[one, other]| {
+        BOTH_WAYS.into_iter().map(|[one, other]| {
             let cluster = ServerSet::start(*nodes);
             let peers = (Peer::start(one, &cluster.urls()), Peer::start(other, &cluster.urls()));
             (cluster, peers.0, peers.1)

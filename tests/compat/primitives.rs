@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use self::python::Python;
 use crate::redquorum;
-use crate::releases::{SECOND, since};
+use crate::releases::PREVIOUS;
 
 const KEY: &str = "pool:slot:0";
 
@@ -30,7 +30,7 @@ impl Rival {
             (Self::RedisPy(python), "extend") => python.extend().await,
             (Self::RedisPy(python), _) => python.release().await,
             (Self::Release { nodes, folder }, _) => {
-                let mut command = redquorum(since(SECOND)[0]);
+                let mut command = redquorum(PREVIOUS);
                 command
                     .env("REDQUORUM_NODES", nodes)
                     .args(["--no-restart-delay", action, "--parts"])
@@ -74,7 +74,7 @@ impl Rival {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn plain_locks_of_the_oldest_live_release_exclude_every_primitive_on_the_same_key() {
+async fn plain_locks_of_the_previous_release_exclude_every_primitive_on_the_same_key() {
     let cluster = ServerSet::start(5);
     Rival::Release { nodes: cluster.urls().join(","), folder: TempDir::new().unwrap() }
         .meets_every_primitive(&cluster)

@@ -1,4 +1,4 @@
-//! What 0.1.3 added to the stored data: tagged owners, and holders in queues.
+//! Tagged owners and holders in queues, between the current version and the previous release.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::{Mode, Proxy, Server, ServerSet, eventually_blocking};
 
 use crate::peers::{KEY, Peer};
-use crate::releases::{CURRENT, both_ways_since, since};
+use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
 use crate::{Running, redquorum, stdout};
 
 /// Enough to measure a slow node, or for several renewals, on a loaded machine.
@@ -40,10 +40,7 @@ fn owners_have_the_same_tag_for_a_slow_node_across_versions() {
         tags.pop()
     };
 
-    let current = tag_of(CURRENT);
-    for release in since("0.1.3") {
-        assert_eq!(tag_of(release), current, "{release}");
-    }
+    assert_eq!(tag_of(PREVIOUS), tag_of(CURRENT));
 }
 
 /// Whether the queue of `job` has an entry with score 0.
@@ -56,7 +53,7 @@ fn has_holder_in_queue(server: &Server) -> bool {
 #[test]
 #[ignore = "make compat"]
 fn a_holder_in_a_queue_gets_its_key_from_a_rival_of_another_version() {
-    for [holder, rival] in both_ways_since("0.1.3") {
+    for [holder, rival] in BOTH_WAYS {
         let (cluster, folder) = (ServerSet::start(3), tempfile::tempdir().expect("a folder"));
         let cli = |version, urls: &[String], arguments: &str| {
             let mut command = redquorum(version);

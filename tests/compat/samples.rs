@@ -18,7 +18,7 @@ const TIME_LIMITS: &str = include_str!("../../docs/time-limits.md");
 
 /// A page's Rust blocks, without the excerpts from the example service, which `make lint` checks in
 /// their own files.
-fn whole_samples(page: &str) -> Vec<&str> {
+pub fn whole_samples(page: &str) -> Vec<&str> {
     let blocks = page.split("```").filter_map(|block| block.split_once('\n'));
     let whole =
         blocks.filter(|(language, _)| language.starts_with("rust") && !language.contains("ignore"));

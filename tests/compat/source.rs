@@ -1,31 +1,27 @@
-//! Code that was written for a release builds and runs with the current library.
+//! Code that was written for the previous release compiles with the current library.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 
 use serde_json::Value;
 
-use crate::recorded::{self, FEATURES};
-use crate::releases::{self, CURRENT};
+use crate::breaks::assert_intended;
+use crate::releases::{CURRENT, PREVIOUS};
+use crate::samples::whole_samples;
 use crate::{folder, stdout};
 
-/// The module that a release's examples share.
-pub const COMMON: &str = "common/mod.rs";
-
-const CRATES: [&str; 16] = [
+const CRATES: [&str; 15] = [
     "anyhow",
     "axum",
-    "chrono",
-    "cron",
     "futures",
     "metrics_exporter_prometheus",
     "opentelemetry",
     "opentelemetry_sdk",
     "redquorum",
     "rusqlite",
+    "serde",
     "thiserror",
     "tokio",
     "tokio_util",
@@ -41,7 +37,7 @@ pub fn libraries() -> Vec<String> {
     let library = |line| {
         let message: Value = serde_json::from_str(line).expect("JSON");
         let (name, file) = (message["target"]["name"].as_str()?, message["filenames"][0].as_str()?);
-        // The tests also build a newer exporter than the released examples use.
+        // The tests also build a newer exporter than the examples use.
         if name == "metrics_exporter_prometheus"
             && !message["package_id"].as_str()?.contains("@0.18.")
         {
@@ -61,72 +57,79 @@ fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path())
 }
 
-/// The examples that consist of one file.
-pub fn examples_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    entries(folder).filter(|path| path.extension() == Some("rs".as_ref()))
+/// The files with this extension in a folder and its subfolders.
+pub fn files_below(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for path in entries(folder) {
+        if path.is_dir() {
+            files.extend(files_below(&path, extension));
+        } else if path.extension() == Some(extension.as_ref()) {
+            files.push(path);
+        }
+    }
+    files
 }
 
-/// Each distinct example of all releases.
-pub fn recorded_examples() -> Vec<PathBuf> {
-    entries(&recorded::path("examples")).flat_map(|release| examples_in(&release)).collect()
+/// A documented program of the previous release.
+struct Program {
+    /// Its file in that release, and for a block of a page also its line.
+    name: String,
+    source: PathBuf,
 }
 
-/// Compiles each recorded example to rustc's output kind `emit`, on all processors, and passes the
-/// output to `then`.
-fn compile_examples(emit: &str, then: impl Fn(&Path, &Path) + Sync) {
-    let (libraries, sources) = (libraries(), recorded_examples());
-    assert!(sources.len() > 70, "only {} examples found", sources.len());
-    let remaining = Mutex::new(sources);
-    let next = || remaining.lock().expect("no panic").pop();
-    let compile_remaining = || {
-        let scratch = tempfile::tempdir().expect("a folder");
-        let output = scratch.path().join("example");
-        while let Some(source) = next() {
-            let mut rustc = Command::new("rustc");
-            rustc.args(["--edition=2024", "--emit", emit]).args(&libraries);
-            stdout(rustc.arg(&source).arg("-o").arg(&output));
-            then(&source, &output);
+/// The examples that consist of one file, and the Rust blocks, which it copies into `scratch`.
+fn documented_programs(scratch: &Path) -> Vec<Program> {
+    let tree = folder(PREVIOUS);
+    let name = |path: &Path| path.strip_prefix(&tree).expect("in the tree").display().to_string();
+    let examples =
+        entries(&tree.join("examples")).filter(|path| path.extension() == Some("rs".as_ref()));
+    let mut programs: Vec<_> =
+        examples.map(|source| Program { name: name(&source), source }).collect();
+
+    for path in files_below(&tree.join("docs"), "md").into_iter().chain([tree.join("README.md")]) {
+        let page = fs::read_to_string(&path).expect("a page");
+        for block in whole_samples(&page) {
+            let line = page[..page.find(block).expect("its place")].lines().count();
+            let source = scratch.join(format!("block{}.rs", programs.len()));
+            fs::write(&source, block).expect("written");
+            programs.push(Program { name: format!("{}:{line}", name(&path)), source });
         }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(compile_remaining);
-        }
-    });
+    }
+    programs
 }
 
 #[test]
 #[ignore = "make compat"]
-fn released_examples_compile_unchanged() {
-    compile_examples("metadata", |source, metadata| {
-        assert!(metadata.exists(), "{}", source.display())
-    });
+fn documented_programs_compile_unchanged() {
+    let scratch = tempfile::tempdir().expect("a folder");
+    let (libraries, programs) = (libraries(), documented_programs(scratch.path()));
+    assert!(programs.len() > 30, "only {} programs found", programs.len());
+
+    let mut broken = Vec::new();
+    for Program { name, source } in programs {
+        let mut rustc = Command::new("rustc");
+        // As a test, a block needs no `main`, and its own tests are checked too.
+        rustc.args(["--edition=2024", "--test", "--emit=metadata", "--cap-lints=allow"]);
+        rustc.args(&libraries).arg(source).current_dir(&scratch);
+        let output = rustc.output().expect("rustc runs");
+        if !output.status.success() {
+            println!("{name}: {}", String::from_utf8_lossy(&output.stderr));
+            broken.push(name);
+        }
+    }
+    assert_intended("program", &broken);
 }
 
-#[test]
-#[ignore = "make test-release"]
-fn released_examples_run_unchanged() {
-    compile_examples("link", |source, program| {
-        assert_ne!(stdout(Command::new(program).env("ONCE", "1").env("EXAMPLE", source)), "");
-    });
-}
-
-/// A version's cargo features, each after the folder of its package.
-pub fn features(version: &str) -> BTreeSet<String> {
-    let (tree, cli_folder) = match releases::all().find(|release| release.name == version) {
-        Some(release) => (folder(version), release.cli_folder),
-        None => (harness::top().to_owned(), "cli"),
-    };
+/// A version's cargo features, each after the name of its package.
+fn features(tree: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for package in [".", cli_folder] {
-        let text = fs::read_to_string(tree.join(package).join("Cargo.toml")).expect("a manifest");
+    for (package, manifest) in [("redquorum", "Cargo.toml"), ("redquorum-cli", "cli/Cargo.toml")] {
+        let text = fs::read_to_string(tree.join(manifest)).expect("a manifest");
         let table =
             text.split("\n[").find(|table| table.starts_with("features]")).expect("features");
-        found.extend(
-            table
-                .lines()
-                .filter_map(|line| Some(format!("{package} {}", line.split_once(" = [")?.0))),
-        );
+        let names = table.lines().filter_map(|line| Some(line.split_once(" = [")?.0));
+        // Every package has the feature `default`, also without that line.
+        found.extend(names.chain(["default"]).map(|name| format!("{package}/{name}")));
     }
     found
 }
@@ -134,5 +137,20 @@ pub fn features(version: &str) -> BTreeSet<String> {
 #[test]
 #[ignore = "make compat"]
 fn released_cargo_features_still_exist() {
-    recorded::assert_kept(FEATURES, 10, &features(CURRENT));
+    let released = features(&folder(PREVIOUS));
+    assert!(released.len() >= 10, "only these features found: {released:?}");
+
+    assert_intended("feature", released.difference(&features(harness::top())));
+}
+
+#[test]
+#[ignore = "make compat"]
+fn released_declarations_still_exist() {
+    let mut compare = Command::new("python3");
+    compare.arg(harness::top().join("tests/compat/api.py"));
+    compare.arg(folder(PREVIOUS).join("rustdoc"));
+    compare.arg(folder(CURRENT).join("../lint/doc/redquorum"));
+
+    let missing: Vec<_> = stdout(&mut compare).lines().map(str::to_owned).collect();
+    assert_intended("api", &missing);
 }

@@ -324,9 +324,7 @@ fn documented_test_names_exist() {
     let word = regex("[a-z0-9_]+");
     let known: BTreeSet<String> = sources
         .iter()
-        .filter(|path| {
-            !path.ends_with("tests/docs/main.rs") && !path.starts_with("tests/compat/released")
-        })
+        .filter(|path| !path.ends_with("tests/docs/main.rs"))
         .map(|path| fs::read_to_string(top().join(path)).expect("a source"))
         .flat_map(|text| {
             word.find_iter(&text).map(|word| word.as_str().to_owned()).collect::<Vec<_>>()
