@@ -42,17 +42,11 @@ async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
         };
         let turns: Vec<(u32, u64)> =
             std::fs::read_to_string(&log).expect("the log").lines().map(turn).collect();
-        assert!(
-            kind == "plain" || turns.is_sorted_by(|a, b| a.1 < b.1),
-            "tokens do not rise"
-        );
+        assert!(kind == "plain" || turns.is_sorted_by(|a, b| a.1 < b.1), "tokens do not rise");
         let shares = contenders
             .map(|contender| turns.iter().filter(|turn| turn.0 == contender.id()).count());
         println!("{kind}: {shares:?} turns");
-        assert!(
-            shares.iter().all(|share| *share > turns.len() / 3),
-            "{kind}: unfair: {shares:?}"
-        );
+        assert!(shares.iter().all(|share| *share > turns.len() / 3), "{kind}: unfair: {shares:?}");
     }
 }
 
@@ -60,7 +54,7 @@ async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
 #[ignore = "make compat"]
 fn lock_parts_can_be_resumed_by_another_version() {
     for [from, to] in BOTH_WAYS {
- for kind in ["plain", "fenced"] {
+        for kind in ["plain", "fenced"] {
             let (cluster, parts) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
             let token = stdout(&mut client(from, &cluster, "export", kind, parts.path()));
             assert!(clients::quorum_value(&cluster, "job").is_some());

@@ -61,8 +61,7 @@ fn the_index_of_symptoms_leads_to_each_entry() {
 fn the_pages_that_other_files_name_exist() {
     let extensions = ["rs", "lua", "sh", "toml", "yml", "yaml", "json"];
     let folders = ["src", "cli", "tests", "benches", "examples", "scripts", "deploy"];
-    let sources: Vec<_> =
-        folders.iter().flat_map(|folder| files(folder, &extensions)).collect();
+    let sources: Vec<_> = folders.iter().flat_map(|folder| files(folder, &extensions)).collect();
 
     let page = regex(r"\bdocs/[a-z/-]+\.md");
     let mut named = Vec::new();

@@ -143,6 +143,9 @@ fn common_duration_formats_are_parsed() {
         ".025h",
         "90000ms",
         "90000000µs",
+        "9e1s",
+        "30s 1m",
+        "0.5m60s",
     ] {
         assert_eq!(Settings::parse_duration(text), Some(Duration::from_secs(90)), "{text}");
     }
@@ -157,6 +160,8 @@ fn common_duration_formats_are_parsed() {
         "1,5s",
         "1m30",
         "1 30s",
+        "1m 1 30s",
+        "1m -30s",
         "nan",
         "inf s",
     ] {

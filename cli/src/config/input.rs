@@ -23,17 +23,12 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Reads UTF-8, or UTF-16 with a byte order mark as Windows tools write it.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    let utf16 = |bytes: &[u8], decode: fn([u8; 2]) -> u16| {
-        let (units, []) = bytes.as_chunks() else { return None };
-        char::decode_utf16(units.iter().copied().map(decode)).collect::<Result<_, _>>().ok()
-    };
-    let text = match read_bytes(path)?.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
-    };
-    text.filter(|text| !text.contains('\0'))
-        .ok_or_else(|| io::Error::other("its encoding is not supported: save it as UTF-8"))
+    let bytes = read_bytes(path)?;
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if is_malformed || text.contains('\0') {
+        return Err(io::Error::other("its encoding is not supported: save it as UTF-8"));
+    }
+    Ok(text.into_owned())
 }
 
 /// The error for a file that cannot be used. The path is masked if it is a misplaced address or

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use chrono::Utc;
-use cron::Schedule;
+use croner::Cron;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use redquorum::{OnceGuard, OnceStart};
 
 use crate::error::Error;
@@ -21,23 +22,22 @@ const OPEN_DAYS: &str = "
     FROM billing, generate_series(0, $1::text::date - first_open_day) n ORDER BY n";
 const CLOSE_DAY: &str =
     "UPDATE billing SET first_open_day = greatest(first_open_day, $1::text::date + 1)";
-/// A range, because the periods of older invoices have a time after the date.
-const UNSENT: &str = "
-    SELECT id FROM accounts
-    EXCEPT SELECT account FROM invoices WHERE period >= $1 AND period < to_char($1::date + 1, 'YYYY-MM-DD')";
+const UNSENT: &str =
+    "SELECT id FROM accounts EXCEPT SELECT account FROM invoices WHERE period = $1";
 const MARK_SENT: &str = "INSERT INTO invoices VALUES ($1, $2) ON CONFLICT DO NOTHING";
 
 impl Shop {
-    pub async fn follow_schedule(&self, schedule: &Schedule) {
+    pub async fn follow_schedule(&self, schedule: &Cron) {
+        let now = || TimeZone::UTC.to_datetime(Timestamp::now());
         // Also look at start-up: a deploy stops the running job, and all instances that stand by.
-        let now = Utc::now();
-        let last = schedule.after(&now).next_back();
-        for tick in last.into_iter().chain(schedule.after(&last.unwrap_or(now))) {
-            let due = tokio::time::sleep((tick - Utc::now()).to_std().unwrap_or_default());
+        let start = now();
+        let last = schedule.find_previous_occurrence(&start, true).ok();
+        for tick in last.into_iter().chain(schedule.iter_after(start)) {
+            let due = tokio::time::sleep(tick.duration_since(now()).try_into().unwrap_or_default());
             if self.shutdown.run_until_cancelled(due).await.is_none() {
                 return;
             }
-            let day = tick.date_naive().to_string();
+            let day = tick.date().to_string();
             while let Err(error) = self.bill_open_days(&day).await {
                 error.log("the billing job");
                 if self.shutdown.is_cancelled() {

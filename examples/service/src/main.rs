@@ -19,7 +19,7 @@ mod top_ups;
 use std::env;
 
 use anyhow::Context;
-use cron::Schedule;
+use croner::Cron;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -32,8 +32,7 @@ async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().init();
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".into());
     let schedule = env::var("INVOICE_SCHEDULE").unwrap_or_else(|_| "0 0 3 * * *".into());
-    let schedule =
-        schedule.parse().context("INVOICE_SCHEDULE is not a cron schedule with seconds")?;
+    let schedule = schedule.parse().context("INVOICE_SCHEDULE is not a cron schedule")?;
     let metrics = metrics::install()?;
     let shop = Shop::connect().await?;
     cancel_on_signal(shop.shutdown.clone())?;
@@ -50,7 +49,7 @@ async fn main() -> anyhow::Result<()> {
 async fn serve(
     shop: &Shop,
     address: &str,
-    schedule: &Schedule,
+    schedule: &Cron,
     metrics: PrometheusHandle,
 ) -> anyhow::Result<()> {
     match shop.migrate().await {

@@ -5,6 +5,8 @@
 pub(crate) mod builder;
 mod connection_options;
 pub(crate) mod diagnostics;
+#[cfg(feature = "serde")]
+mod duration;
 pub(crate) mod prefix;
 mod provider_runtime;
 #[cfg(feature = "serde")]

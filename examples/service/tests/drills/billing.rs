@@ -1,20 +1,18 @@
 //! Each account gets one invoice for each day, whatever happens to the schedule.
 //!
-//! The schedules end in January 2025, so that their last tick stands for the present. They include
-//! 2024, because on some dates the `cron` crate overlooks the ticks of the last year when it
-//! searches backwards.
+//! The schedules end in January 2025, so that their last tick stands for the present.
 
 use harness::eventually;
 
 use crate::DEADLINE;
 use crate::fleet::Fleet;
 
-/// Two accounts, of which release 0.1.7 has billed the first for 1 January.
+/// Two accounts, of which the first has been billed for 1 January.
 async fn half_billed() -> Fleet {
     let fleet = Fleet::new().await;
     fleet.database.run(include_str!("../../src/schema.sql")).await;
     fleet.database.run("INSERT INTO accounts VALUES (1, 0), (2, 0)").await;
-    fleet.database.run("INSERT INTO invoices VALUES ('2025-01-01T03:00:00+00:00', 1)").await;
+    fleet.database.run("INSERT INTO invoices VALUES ('2025-01-01', 1)").await;
     fleet
 }
 
@@ -43,7 +41,7 @@ impl Fleet {
 async fn a_moved_schedule_sends_no_second_invoice() {
     let mut fleet = half_billed().await;
 
-    for schedule in ["0 0 3 1 1 * 2024,2025", "0 15 3 1 1 * 2024,2025", "0 45 2 1 1 * 2024,2025"] {
+    for schedule in ["0 0 3 1 1 * 2025", "0 15 3 1 1 * 2025", "0 45 2 1 1 * 2025"] {
         fleet.bill_by(schedule, 1).await;
     }
 
@@ -53,9 +51,9 @@ async fn a_moved_schedule_sends_no_second_invoice() {
 #[tokio::test]
 async fn the_days_of_a_downtime_are_billed_once_although_a_deploy_interrupts_that() {
     let mut fleet = half_billed().await;
-    fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
+    fleet.bill_by("0 0 3 1 1 * 2025", 1).await;
 
-    let three_days_later = "0 0 3 1-4 1 * 2024,2025";
+    let three_days_later = "0 0 3 1-4 1 * 2025";
     fleet.schedule = three_days_later.into();
     fleet.provider.hold_next(1);
     fleet.scale_to(3).await;
@@ -73,7 +71,7 @@ async fn billing_goes_on_under_logical_replication() {
     let mut fleet = half_billed().await;
     fleet.database.run("CREATE PUBLICATION everything FOR ALL TABLES").await;
 
-    fleet.bill_by("0 0 3 1-2 1 * 2024,2025", 2).await;
+    fleet.bill_by("0 0 3 1-2 1 * 2025", 2).await;
 
     fleet.assert_billed_through(2);
 }
@@ -81,7 +79,7 @@ async fn billing_goes_on_under_logical_replication() {
 #[tokio::test]
 async fn a_shutdown_does_not_work_through_the_coming_ticks() {
     let mut fleet = half_billed().await;
-    fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
+    fleet.bill_by("0 0 3 1 1 * 2025", 1).await;
     // No tick finds an open day, as for the rest of a day that is billed.
     fleet.database.run("UPDATE billing SET first_open_day = '2100-01-01'").await;
     fleet.schedule = "* * * * * *".into();
@@ -97,13 +95,13 @@ async fn a_shutdown_does_not_work_through_the_coming_ticks() {
 #[tokio::test]
 async fn a_day_that_a_restored_database_has_forgotten_is_closed_without_new_invoices() {
     let mut fleet = half_billed().await;
-    fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
+    fleet.bill_by("0 0 3 1 1 * 2025", 1).await;
     fleet
         .database
         .run("DELETE FROM invoices; UPDATE billing SET first_open_day = '2025-01-01'")
         .await;
 
-    fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
+    fleet.bill_by("0 0 3 1 1 * 2025", 1).await;
 
     fleet.database.until("SELECT first_open_day = '2025-01-02' FROM billing").await;
     fleet.assert_billed_through(1);

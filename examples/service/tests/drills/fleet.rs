@@ -74,11 +74,11 @@ impl Fleet {
             "INSERT INTO accounts SELECT generate_series(1, {BACKLOG}), 0 ON CONFLICT DO NOTHING"
         );
         self.database.run(&accounts).await;
-        let tick = chrono::Utc::now() + Duration::from_secs(2);
-        self.schedule = tick.format("%S %M %H %d %m * %Y").to_string();
+        let tick = jiff::Timestamp::now() + Duration::from_secs(2);
+        self.schedule = tick.strftime("%S %M %H %d %m * %Y").to_string();
         // A drill that crosses midnight would otherwise bill two days.
         self.database
-            .run(&format!("UPDATE billing SET first_open_day = '{}'", tick.date_naive()))
+            .run(&format!("UPDATE billing SET first_open_day = '{}'", tick.strftime("%F")))
             .await;
     }
 
