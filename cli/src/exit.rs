@@ -45,7 +45,7 @@ pub const CODES: [(&str, &str); 16] = [
     ("71", "the operating system refused something"),
     ("75", "another client holds the lock (`run --held-code` sets another code)"),
     ("76", "the lock was lost; `run` stopped the command before the validity ended"),
-    ("78", "the configuration cannot be used, or names no node"),
+    ("78", "the configuration cannot be used; a job's clock, zone or schedule is wrong"),
     ("79", "`run --attempts` found the attempts used up"),
     ("80", "`status --succeeded-within` found no such success"),
     ("124", "`run --max-hold` stopped the command"),

@@ -78,16 +78,6 @@ fn parse_and_run() -> u8 {
         cli.command.takes_locks(),
     );
 
-    if let Some(key) =
-        cli.command.key().filter(|key| key.ends_with('\r') || key.starts_with('\u{feff}'))
-    {
-        tracing::warn!(
-            safety = true,
-            ?key,
-            "the lock name has an invisible character: check for Windows line endings"
-        );
-    }
-
     dispatch(&cli, &output).unwrap_or_else(|failure| {
         output.failure(&failure, cli.command.key());
         failure.code

@@ -13,6 +13,10 @@ use crate::output::{Output, Verbosity, print_json_error, stderr};
 const NONBLOCK_HINT: &str = "-n is short for --nodes; for the -n of flock, use --nonblock";
 const REVOKE_HINT: &str = "to end a lock by its name, use `redquorum revoke KEY`; `release` takes \
                            the file that `acquire` wrote";
+const INTERVAL_HINT: &str =
+    "to run a job once in each interval, use --every, as in `--every day`, or --schedule";
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Parses the command line. If that prints help, the version or an error, returns the exit code
 /// instead.
@@ -39,16 +43,23 @@ fn check_key(cli: &mut Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
     }
     let is_address =
         |key: &str| key.contains("password=") || (key.contains('@') && key.into_node().is_ok());
-    let has_stray_address = match &cli.command {
-        Command::Watch(watch) => watch.keys.iter().any(|key| is_address(key)),
-        Command::Run(run) => run.keys().any(is_address),
-        command => command.key().is_some_and(is_address),
+    let keys: Vec<&str> = match &cli.command {
+        Command::Watch(watch) => watch.keys.iter().map(String::as_str).collect(),
+        Command::Run(run) => run.keys().collect(),
+        command => command.key().into_iter().collect(),
     };
+
     // Refuse a lock name that looks like an address. An unquoted `--nodes $NODES` can put one
     // there, and lock names are printed and stored, password included.
-    if has_stray_address && !cli.global.nodes.is_empty() {
+    if keys.iter().any(|key| is_address(key)) && !cli.global.nodes.is_empty() {
         return Err(Failure::usage("the lock name looks like a node address")
             .next("separate nodes with commas, without spaces"));
+    }
+    if keys.iter().any(|key| key.contains(['\r', BYTE_ORDER_MARK])) {
+        let what = "the lock name has an invisible character, so it would not exclude a client \
+                    that has the name without it";
+        return Err(Failure::usage(what)
+            .next("check the script or its input for Windows line endings and a byte order mark"));
     }
     Ok(())
 }
@@ -97,6 +108,11 @@ fn report(mut error: clap::Error) -> u8 {
     }
     mask_input(&mut error);
     let hint = hint(&error);
+    if hint == Some(INTERVAL_HINT) {
+        // clap would suggest `--once`, with which the job never runs again.
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::Suggested);
+    }
     if has_argument("--json") {
         let text = error.to_string();
         let first_paragraph: Vec<_> =
@@ -167,11 +183,13 @@ fn joined_arguments(option: &str) -> Vec<String> {
 }
 
 fn hint(error: &clap::Error) -> Option<&'static str> {
-    let is_about_nodes = error
-        .get(ContextKind::InvalidArg)
-        .is_some_and(|arg| arg.to_string().starts_with("--nodes"));
-    if is_about_nodes && has_argument("-n") {
+    let is_about = |flag| {
+        error.get(ContextKind::InvalidArg).is_some_and(|arg| arg.to_string().starts_with(flag))
+    };
+    if is_about("--nodes") && has_argument("-n") {
         Some(NONBLOCK_HINT)
+    } else if is_about("--once-") || is_about("--once_") {
+        Some(INTERVAL_HINT)
     } else if tries_to_unlock() {
         Some(REVOKE_HINT)
     } else if has_argument("run") && !std::env::args_os().any(|arg| arg == "--") {

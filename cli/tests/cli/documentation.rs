@@ -353,15 +353,13 @@ fn the_documented_rsync_job_accepts_only_vanished_files() {
 /// Both jobs start at midnight on two hosts.
 #[test]
 fn the_documented_jobs_on_one_resource_each_run_once_and_never_together() {
-    let Some(faketime) = harness::faketime() else { return harness::skip("needs libfaketime") };
     let home = Home::with(durable_node());
     home.write("backup.sh", "#!/bin/sh\nmkdir busy && sleep 0.5 && rmdir busy && echo $1 >> ran\n");
     let jobs = block(PAGE, "sh\n", "repository").replace("\\\n", "");
     let starts: String = jobs.lines().map(|job| format!("{job} &\n{job} &\n")).collect();
     let mut shell = home.calls(&format!("chmod +x backup.sh\n{starts}wait"));
-    let clock = home.scratch.path("clock");
-    harness::set_clock(&clock, -(jiff::Timestamp::now().as_second() % 86_400) as f64);
-    harness::with_clock_in(&mut shell, &faketime, &clock).env("TZ", "UTC");
+    // In this zone, the day has just begun.
+    shell.env("TZ", jiff::Timestamp::now().strftime("ZONE+%H:%M").to_string());
 
     let shown = out(&run_to_end(shell));
 

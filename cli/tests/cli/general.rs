@@ -478,7 +478,7 @@ fn flock_flags_are_accepted_or_get_a_hint() {
         (&["-n", "job", "--", "true"], exit::USAGE, "--nonblock"),
         (&["-n", "-q", "job", "--", "true"], exit::USAGE, "--nonblock"),
         (&["job", "--", "echo one && echo two"], exit::NOT_FOUND, "sh -c"),
-        (&["job\r", "--", "true"], 0, "line endings"),
+        (&["job\r", "--", "true"], exit::USAGE, "line endings"),
     ] {
         let output = run_to_end(cli(&cluster, &[&["run"], args].concat()));
         assert!(code(&output) == expected && err(&output).contains(text), "{args:?}: {output:?}");
@@ -491,10 +491,10 @@ fn the_metrics_file_has_no_control_characters() {
     let path = scratch.path("metrics");
     run_to_end(cli(
         &cluster,
-        &["run", "--metrics", path.to_str().expect("a path"), "ü\x1b\r", "--", "true"],
+        &["run", "--metrics", path.to_str().expect("a path"), "ü\x1b\t", "--", "true"],
     ));
     assert!(
-        scratch.read("metrics").contains(r#"{key="ü\\u{1b}\\r"}"#),
+        scratch.read("metrics").contains(r#"{key="ü\\u{1b}\\t"}"#),
         "{}",
         scratch.read("metrics")
     );

@@ -1,5 +1,6 @@
 //! Scheduled jobs: `run --once`, `--every` and `--hold-at-least`, and their history in `status`.
 
+use std::process::Command;
 use std::time::Duration;
 
 use harness::{Mode, Proxy, ServerSet};
@@ -7,6 +8,7 @@ use nix::sys::signal::Signal;
 
 use crate::schema::assert_events;
 use crate::support::*;
+use crate::terminal::Terminal;
 
 const DONE: &str = "{job}:31:redquorum:done";
 
@@ -212,6 +214,12 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
     for (flags, said) in [
         (&["--once", "$(date -u +%F)"][..], "was not expanded"),
         (&["--once", "1", "--retention", "1M"], "`m` for minutes, or `month`"),
+        (&["--once", "2\r"], "Windows line endings"),
+        (&["--once", "monday "], "surrounding space"),
+        (&["--once", "24h"], "use --every or --schedule"),
+        (&["--once", "daily"], "use --every or --schedule"),
+        (&["--once", "1", "--retention", "7"], "means 7 seconds"),
+        (&["--once", "2026-12", "--retention", "7d"], "could run twice"),
         (&["--every", "month", "--retention", "30d"], "could run twice"),
         (&["--every", "day", "--once", "1"], "cannot be used with"),
         (&["--every", "day", "--attempts", "0"], "--attempts"),
@@ -270,17 +278,85 @@ fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
 }
 
 #[test]
-fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
+fn a_lock_name_with_a_windows_line_ending_is_refused() {
+    let cluster = ServerSet::start(1);
+    for words in [
+        "run -q job\r -- echo ran",
+        "run \u{feff}job -- echo ran",
+        "run --also other\r job -- echo ran",
+        "status job\r",
+    ] {
+        let output = call(&cluster, words, exit::USAGE);
+        assert!(err(&output).contains("line endings") && out(&output).is_empty(), "{output:?}");
+    }
+}
+
+#[test]
+fn ids_and_retentions_that_only_resemble_mistakes_are_accepted() {
     let cluster = durable_node();
-    assert!(
-        err(&call(&cluster, "run -q --once 1 --retention 7 job -- true", 0))
-            .contains("means 7 seconds")
-    );
-    assert!(
-        err(&call(&cluster, "run -q --once 2\r job -- true", 0))
-            .contains("\"2\\r\" has surrounding space")
-    );
-    assert_eq!(err(&call(&cluster, "run --once 3 --retention 7s job -- true", 0)), "");
+    for flags in
+        ["4711", "123456d", "1 --retention 7s", "2 --retention 86400", "2020-12 --retention 31d"]
+    {
+        let output = call(&cluster, &format!("run --once {flags} job -- echo ran"), 0);
+        assert_eq!((out(&output).as_str(), err(&output).as_str()), ("ran\n", ""));
+    }
+}
+
+#[test]
+fn the_librarys_once_per_is_not_answered_with_a_tip_for_once() {
+    let said = err(&call(&durable_node(), "run --once-per 24h job -- true", exit::USAGE));
+    assert!(said.contains("--every") && !said.contains("'--once'"), "{said}");
+}
+
+#[test]
+fn a_period_id_that_is_a_name_is_retained_for_three_years() {
+    let cluster = durable_node();
+    call(&cluster, "run --once release-42 job -- true", 0);
+    let record = cluster[0].keys().into_iter().find(|key| key.ends_with("done"));
+    assert!(cluster[0].pttl(record.unwrap()) > Some(Duration::from_secs(3 * 365 * 86_400)));
+}
+
+#[test]
+fn a_quiet_job_says_that_it_gave_up_behind_another_run() {
+    let cluster = durable_node();
+    let _stuck = holding(&cluster, "--once 1 job");
+
+    let said = err(&call(&cluster, "run -q --once 2 --wait 1s job -- true", exit::HELD));
+    assert!(said.contains("is in progress (pid") && said.lines().count() == 1, "{said}");
+
+    // A try is meant to be skipped.
+    assert_eq!(err(&call(&cluster, "run -q --once 2 --nonblock job -- true", exit::HELD)), "");
+}
+
+#[test]
+fn a_job_that_catches_ctrl_c_is_not_done_and_its_calling_script_stops() {
+    let (cluster, scratch) = (durable_node(), Scratch::new());
+    let job = "trap \"exit 0\" INT; echo ready; while :; do sleep 0.05; done";
+    let mut shell = Command::new("bash");
+    shell.args(["-c", "cd $0; echo $$ > pid; \"$@\"; : > went-on"]).arg(scratch.dir());
+    wrap(&mut shell, &cli(&cluster, &["run", "--once", "1", "job", "--", "sh", "-c", job]));
+    let Some(terminal) = Terminal::open(shell) else { return harness::skip("needs tmux") };
+    terminal.shows("ready");
+
+    terminal.type_in("C-c");
+
+    eventually("the script ends", || !is_alive(scratch.pid("pid")));
+    assert_eq!(json(&cluster, "status job")["history"][0]["reason"], "stopped by SIGINT");
+    assert!(!scratch.path("went-on").exists());
+}
+
+#[test]
+fn a_job_can_prompt_on_the_terminal() {
+    let cluster = durable_node();
+    let job = "echo ready; read line; echo read $line";
+    let command = cli(&cluster, &["run", "--once", "1", "job", "--", "sh", "-c", job]);
+    let Some(terminal) = Terminal::open(command) else { return harness::skip("needs tmux") };
+    terminal.shows("ready");
+
+    terminal.enter("word");
+
+    terminal.shows("read word");
+    terminal.shows("ended 0");
 }
 
 #[test]

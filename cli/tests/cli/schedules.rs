@@ -2,11 +2,12 @@
 
 use std::process::Output;
 
-use harness::ServerSet;
+use harness::{Server, ServerSet};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::support::*;
 
+/// Hosts and their node, at a time that the test sets.
 struct Hosts {
     cluster: ServerSet,
     scratch: Scratch,
@@ -19,25 +20,260 @@ impl Hosts {
             harness::skip("needs libfaketime");
             return None;
         };
-        Some(Self { cluster: ServerSet::start(1), scratch: Scratch::new(), faketime })
+        let scratch = Scratch::new();
+        let clock = scratch.path("node-clock");
+        harness::set_clock(&clock, 0.0);
+        let cluster =
+            ServerSet::start_with(1, |_| Server::builder().aof().clock_in(&faketime, &clock));
+        Some(Self { cluster, scratch, faketime })
     }
 
-    /// Starts a job that prints its period, on a host in `zone` whose clock shows `now`.
-    fn run(&self, zone: &str, now: &str, flags: &[&str]) -> Output {
+    fn set_clock(&self, name: &str, now: &str) {
+        let offset = Timestamp::now().duration_until(now.parse().unwrap());
+        harness::set_clock(&self.scratch.path(name), offset.as_secs_f64());
+    }
+
+    /// Starts a job that prints its period, on a host in `zone` whose clock shows `now`. The node's
+    /// clock stays as it is.
+    fn run_with_own_clock(&self, zone: &str, now: &str, flags: &[&str]) -> Output {
+        self.set_clock("clock", now);
+        // A step of the node's clock looks like a restart.
+        let run = ["run", "--no-restart-delay"];
+        let command = ["job", "--", "printenv", "REDQUORUM_PERIOD"];
+        let mut command = cli(&self.cluster, &[&run[..], flags, &command].concat());
         let clock = self.scratch.path("clock");
-        harness::set_clock(
-            &clock,
-            Timestamp::now().duration_until(now.parse().unwrap()).as_secs_f64(),
-        );
-        let mut command = cli(
-            &self.cluster,
-            &[&["run"], flags, &["job", "--", "printenv", "REDQUORUM_PERIOD"]].concat(),
-        );
         harness::with_clock_in(&mut command, &self.faketime, &clock).env("TZ", zone);
-        let output = run_to_end(command);
+        run_to_end(command)
+    }
+
+    /// Like [`Self::run_with_own_clock`], with the same time on the node.
+    fn try_run(&self, zone: &str, now: &str, flags: &[&str]) -> Output {
+        self.set_clock("node-clock", now);
+        self.run_with_own_clock(zone, now, flags)
+    }
+
+    #[track_caller]
+    fn run(&self, zone: &str, now: &str, flags: &[&str]) -> Output {
+        let output = self.try_run(zone, now, flags);
         assert_eq!(code(&output), 0, "{output:?}");
         output
     }
+}
+
+/// What becomes of one start of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    Runs,
+    Skips,
+    Refused,
+}
+
+use Start::{Refused, Runs, Skips};
+
+impl Start {
+    #[track_caller]
+    fn of(output: &Output) -> Self {
+        match (code(output), out(output).is_empty()) {
+            (0, false) => Runs,
+            (0, true) => Skips,
+            (exit::CONFIG, true) if err(output).contains("--again") => Refused,
+            _ => panic!("{output:?}"),
+        }
+    }
+}
+
+/// The starts of one job: the host's zone, the time, the flags separated by `|`, and the result.
+type Story = &'static [(&'static str, &'static str, &'static str, Start)];
+
+const BERLIN: &str = "Europe/Berlin";
+const LONDON: &str = "Europe/London";
+const NEW_YORK: &str = "America/New_York";
+const AT_THREE: &str = "--schedule|0 3 * * *";
+
+fn play(stories: &[(&str, Story)]) {
+    for (name, starts) in stories {
+        let Some(hosts) = Hosts::start() else { return };
+        for (zone, now, flags, expected) in *starts {
+            let flags: Vec<_> = ["-q"].into_iter().chain(flags.split('|')).collect();
+            let output = hosts.try_run(zone, now, &flags);
+            assert_eq!(Start::of(&output), *expected, "{name}, at {now}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn a_start_that_a_mistake_would_skip_or_repeat_is_refused() {
+    play(&[
+        (
+            "hosts in two zones",
+            &[
+                (BERLIN, "2030-01-10T03:00+01:00", AT_THREE, Runs),
+                ("UTC", "2030-01-10T03:00Z", AT_THREE, Refused),
+                ("UTC", "2030-01-10T03:01Z", "--schedule|0 3 * * *|--again", Runs),
+                ("UTC", "2030-01-10T03:02Z", AT_THREE, Skips),
+            ],
+        ),
+        (
+            "the hours of two zones",
+            &[
+                (BERLIN, "2030-01-10T03:00Z", "--every|hour", Runs),
+                ("UTC", "2030-01-10T03:00Z", "--every|hour", Refused),
+            ],
+        ),
+        (
+            "two spellings of one time",
+            &[
+                ("UTC", "2030-01-10T03:00Z", AT_THREE, Runs),
+                ("UTC", "2030-01-10T09:00Z", "--once|2030-01-10T04:00+01:00", Refused),
+            ],
+        ),
+        (
+            "two schedules under one name",
+            &[
+                ("UTC", "2030-01-10T00:00Z", "--schedule|@hourly", Runs),
+                ("UTC", "2030-01-10T00:00Z", "--schedule|@daily", Refused),
+                ("UTC", "2030-01-10T00:01Z", "--schedule|@daily|--again", Runs),
+            ],
+        ),
+        (
+            "TZ=UTC in a London crontab, when summer time begins",
+            &[
+                ("UTC", "2030-03-30T03:00Z", AT_THREE, Runs),
+                ("UTC", "2030-03-31T03:00+01:00", AT_THREE, Refused),
+                (
+                    "UTC",
+                    "2030-03-31T03:01+01:00",
+                    "--schedule|0 3 * * *|--zone|Europe/London",
+                    Runs,
+                ),
+            ],
+        ),
+    ]);
+}
+
+#[test]
+fn ordinary_changes_and_starts_by_hand_are_not_refused() {
+    const IN_THE_CHANGE: &str = "--schedule|30 2 * * *";
+    play(&[
+        (
+            "summer time begins",
+            &[
+                (BERLIN, "2030-03-30T02:30+01:00", IN_THE_CHANGE, Runs),
+                (BERLIN, "2030-03-31T03:00+02:00", IN_THE_CHANGE, Runs),
+                (BERLIN, "2030-03-31T03:30+02:00", IN_THE_CHANGE, Skips),
+                (BERLIN, "2030-04-01T02:30+02:00", IN_THE_CHANGE, Runs),
+            ],
+        ),
+        (
+            "summer time ends",
+            &[
+                (BERLIN, "2030-10-26T02:30+02:00", IN_THE_CHANGE, Runs),
+                (BERLIN, "2030-10-27T02:30+02:00", IN_THE_CHANGE, Runs),
+                (BERLIN, "2030-10-27T02:30+01:00", IN_THE_CHANGE, Skips),
+                (BERLIN, "2030-10-28T02:30+01:00", IN_THE_CHANGE, Runs),
+            ],
+        ),
+        (
+            "an hourly job in the repeated hour",
+            &[
+                (BERLIN, "2030-10-27T02:00+02:00", "--schedule|@hourly", Runs),
+                (BERLIN, "2030-10-27T02:00+01:00", "--schedule|@hourly", Runs),
+            ],
+        ),
+        (
+            "an hourly job in two zones",
+            &[
+                (BERLIN, "2030-01-10T03:00+01:00", "--schedule|@hourly", Runs),
+                (LONDON, "2030-01-10T02:00Z", "--schedule|@hourly", Skips),
+                (LONDON, "2030-01-10T03:00Z", "--schedule|@hourly", Runs),
+            ],
+        ),
+        (
+            "a move to another zone, and back",
+            &[
+                (BERLIN, "2030-01-10T03:00+01:00", AT_THREE, Runs),
+                (NEW_YORK, "2030-01-11T03:00-05:00", AT_THREE, Runs),
+                (BERLIN, "2030-01-12T03:00+01:00", AT_THREE, Runs),
+            ],
+        ),
+        (
+            "a new schedule",
+            &[
+                ("UTC", "2030-01-10T03:00Z", AT_THREE, Runs),
+                ("UTC", "2030-01-10T15:00Z", "--schedule|0 3,15 * * *", Runs),
+                ("UTC", "2030-01-11T03:00Z", "--schedule|0 3,15 * * *", Runs),
+                ("UTC", "2030-01-11T04:00Z", "--schedule|0 4 * * *", Runs),
+            ],
+        ),
+        (
+            "a backfill and a rerun",
+            &[
+                ("UTC", "2030-01-10T03:00Z", AT_THREE, Runs),
+                ("UTC", "2030-01-10T09:00Z", "--once|2030-01-09T03:00:00Z", Runs),
+                ("UTC", "2030-01-10T09:01Z", "--once|2030-01-10T03:00:00Z", Skips),
+                ("UTC", "2030-01-10T09:02Z", "--once|2030-01-10T03:00:00Z|--again", Runs),
+                ("UTC", "2030-01-10T15:00Z", AT_THREE, Skips),
+                ("UTC", "2030-01-11T03:00Z", AT_THREE, Runs),
+            ],
+        ),
+        (
+            "a late start by hand, with the zone",
+            &[
+                ("UTC", "2030-01-10T03:00Z", "--schedule|0 3 * * *|--zone|UTC", Runs),
+                ("UTC", "2030-01-11T02:00Z", "--schedule|0 3 * * *|--zone|UTC", Skips),
+            ],
+        ),
+        (
+            "a start by hand at the weekend",
+            &[
+                ("UTC", "2030-01-11T03:00Z", "--schedule|0 3 * * 1-5", Runs),
+                ("UTC", "2030-01-12T12:00Z", "--schedule|0 3 * * 1-5", Skips),
+            ],
+        ),
+    ]);
+}
+
+#[test]
+fn a_wrong_clock_is_refused_only_if_it_gives_another_period() {
+    let Some(hosts) = Hosts::start() else { return };
+    hosts.set_clock("node-clock", "2030-01-10T23:57Z");
+    let start = |now, flags: &[&str]| {
+        let output =
+            hosts.run_with_own_clock("UTC", now, &[&["-q", "--every=day"], flags].concat());
+        assert!(err(&output).contains("this host's clock is"), "{output:?}");
+        Start::of(&output)
+    };
+
+    assert_eq!(start("2030-01-11T23:57Z", &[]), Refused);
+    assert_eq!(start("2030-01-09T23:57Z", &[]), Refused);
+    assert!(!hosts.cluster[0].exists("{job}:redquorum:history"), "a refusal is no attempt");
+
+    assert_eq!(start("2030-01-10T20:00Z", &[]), Runs, "the same period");
+    assert_eq!(start("2030-01-11T00:02Z", &[]), Runs, "only five minutes early");
+    assert_eq!(start("2030-01-09T23:57Z", &["--again"]), Runs);
+}
+
+#[test]
+fn a_standby_is_refused_if_the_run_ahead_of_it_succeeds_under_another_id() {
+    let (cluster, scratch) = (durable_node(), Scratch::new());
+    let start = |id, script| {
+        let flags = ["run", "--wait=forever", "--once", id, "job", "--", "sh", "-c", script];
+        let mut command = cli(&cluster, &flags);
+        command.current_dir(scratch.dir());
+        spawn(command)
+    };
+    let work = "echo started >&2; : > busy; while [ -e busy ]; do sleep 0.02; done";
+    let mut first = start("2020-01-01T00:00:00Z", work);
+    first.wait_for_stderr("started");
+    let mut standby = start("2020-01-01T01:00+01:00", "echo ran");
+    standby.wait_for_stderr("waiting for");
+
+    std::fs::remove_file(scratch.path("busy")).expect("remove a file");
+
+    let output = standby.end();
+    assert_eq!(Start::of(&output), Refused);
+    assert!(err(&output).contains("--once 2020-01-01T00:00:00Z"), "{output:?}");
+    assert!(!cluster[0].exists("job"));
 }
 
 #[test]
@@ -76,13 +312,12 @@ fn a_late_catch_up_run_does_not_suppress_the_next_scheduled_run() {
 }
 
 #[test]
-fn the_every_flag_warns_of_a_clock_offset_or_a_skip_long_after_the_last_run() {
+fn a_job_with_a_zone_is_warned_of_a_skip_long_after_the_last_run() {
     let Some(hosts) = Hosts::start() else { return };
-    let run = |now| err(&hosts.run("UTC", now, &["-q", "--every", "month"]));
-    assert!(run("2099-03-01T00:00Z").contains("ahead of the nodes'"));
-    assert!(!run("2099-03-01T00:01Z").contains("one period or more"));
-    assert!(run("2099-03-31T23:00Z").contains("31 d ago. That is about one period or more"));
-    assert!(run("2020-03-01T00:00Z").contains("behind the nodes'"));
+    let run = |now| err(&hosts.run("UTC", now, &["-q", "--every=month", "--zone=UTC"]));
+    assert_eq!(run("2030-03-01T00:00Z"), "");
+    assert_eq!(run("2030-03-01T00:01Z"), "");
+    assert!(run("2030-03-31T23:00Z").contains("31 d ago. That is about one period or more"));
 }
 
 #[test]
@@ -93,8 +328,8 @@ fn differing_host_time_zones_cause_a_warning_without_the_zone_flag() {
         command.env("TZ", zone);
         run_to_end(command)
     };
-    assert_eq!(err(&run("UTC", "run --every hour a -- true")), "");
-    let other = err(&run("CET-1", "run --every hour a -- true"));
+    assert_eq!(err(&run("UTC", "run --every month a -- true")), "");
+    let other = err(&run("CET-1", "run --every day a -- true"));
     assert!(
         other.contains("another time zone (UTC+00, pid") && other.contains("here (UTC+01)"),
         "{other}"
@@ -146,18 +381,6 @@ fn a_schedule_that_kubernetes_interprets_differently_causes_a_warning() {
 }
 
 #[test]
-fn a_retention_under_a_month_causes_a_warning_if_the_period_id_is_a_month() {
-    let cluster = ServerSet::start(1);
-    let run = |retention| {
-        let words =
-            ["run", "-q", "--once", "2026-12", "--retention", retention, "job", "--", "true"];
-        err(&run_to_end(cli(&cluster, &words)))
-    };
-    assert!(run("7d").contains("shorter than the period"));
-    assert_eq!(run("31d"), "");
-}
-
-#[test]
 fn monthly_periods_with_timestamp_ids_are_retained_for_three_years() {
     let cluster = ServerSet::start(1);
     // A mistyped year is no gap.
@@ -183,16 +406,6 @@ fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() 
     let records = cluster[0].keys().into_iter().filter(|key| key.ends_with(":done"));
     let days = records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400));
     assert_eq!(days.min(), Some(100));
-}
-
-#[test]
-fn the_same_time_in_another_period_id_format_causes_a_warning() {
-    let cluster = durable_node();
-    let run =
-        |id| err(&run_to_end(cli(&cluster, &["run", "-q", "--once", id, "job", "--", "true"])));
-    assert_eq!(run("2020-01-01T00:00:00Z"), "");
-    assert!(run("2020-01-01T01:00+01:00").contains("--once 2020-01-01T00:00:00Z"));
-    assert_eq!(run("2020-01-01T01:00Z"), "");
 }
 
 /// Runs a command for one period of `job`.
@@ -359,12 +572,12 @@ fn monitoring_still_reports_success_while_a_successful_period_is_rerun() {
 #[test]
 fn monitoring_detects_an_overdue_job_despite_a_wrong_clock() {
     let Some(hosts) = Hosts::start() else { return };
-    hosts.run("UTC", "2099-01-01T00:00Z", &["--once", "ahead"]);
+    hosts.run_with_own_clock("UTC", "2099-01-01T00:00Z", &["--once", "ahead"]);
     let output = monitor(&hosts.cluster, "job");
     assert!(code(&output) == exit::OVERDUE && out(&output).contains("in the future"), "{output:?}");
 
     // The monitor's clock stands at the time of an old success.
-    hosts.run("UTC", "2020-01-01T00:00Z", &["--once", "old"]);
+    hosts.run_with_own_clock("UTC", "2020-01-01T00:00Z", &["--once", "old"]);
     let mut status = cli(&hosts.cluster, &["status", "--succeeded-within", "1h", "job"]);
     harness::with_clock_in(&mut status, &hosts.faketime, &hosts.scratch.path("clock"));
     assert_eq!(code(&run_to_end(status)), exit::OVERDUE);
@@ -391,26 +604,30 @@ fn each_run_that_is_skipped_because_cron_uses_another_zone_warns() {
 }
 
 #[test]
-fn a_run_that_is_skipped_for_another_schedule_of_its_name_warns() {
+fn a_run_that_is_skipped_for_another_schedule_of_its_name_is_refused() {
     let Some(hosts) = Hosts::start() else { return };
     let reason = "x".repeat(400);
-    let warns = |now, schedule| {
-        let output = hosts.run("UTC", now, &["-q", "--reason", &reason, "--schedule", schedule]);
-        err(&output).contains("give each job its own name")
+    let is_refused = |now, schedule| {
+        let output =
+            hosts.try_run("UTC", now, &["-q", "--reason", &reason, "--schedule", schedule]);
+        Start::of(&output) == Refused && err(&output).contains("give each job its own name")
     };
-    assert!(!warns("2027-01-05T00:00Z", "@hourly"));
-    assert!(warns("2027-01-05T00:00Z", "@daily"));
-    assert!(!warns("2027-01-05T00:00Z", "0 0-23 * * *"), "another spelling is the same schedule");
+    assert!(!is_refused("2027-01-05T00:00Z", "@hourly"));
+    assert!(is_refused("2027-01-05T00:00Z", "@daily"));
+    assert!(
+        !is_refused("2027-01-05T00:00Z", "0 0-23 * * *"),
+        "another spelling is the same schedule"
+    );
 
-    assert!(!warns("2027-01-06T00:00Z", "@daily"), "nothing was skipped");
-    assert!(warns("2027-01-06T00:00Z", "@hourly"));
+    assert!(!is_refused("2027-01-06T00:00Z", "@daily"), "nothing was skipped");
+    assert!(is_refused("2027-01-06T00:00Z", "@hourly"));
 
     hosts.run("UTC", "2027-01-07T00:00Z", &["--once", "2027-01-07T00:00:00Z"]);
-    assert!(!warns("2027-01-07T00:00Z", "@daily"), "that run had no schedule");
+    assert!(!is_refused("2027-01-07T00:00Z", "@daily"), "that run had no schedule");
 }
 
 #[test]
-fn another_schedule_that_is_running_or_has_used_up_the_attempts_causes_a_warning() {
+fn another_schedule_that_is_running_or_has_used_up_the_attempts_causes_a_refusal() {
     let cluster = durable_node();
     // The latest time of both schedules was two hours ago.
     let hour = Timestamp::now().as_second() / 3_600;
@@ -429,8 +646,11 @@ fn another_schedule_that_is_running_or_has_used_up_the_attempts_causes_a_warning
     stop(first);
     let exhausted = run_to_end(run(&format!("{past},{future}")));
 
-    for (output, expected) in [(in_progress, exit::HELD), (exhausted, exit::EXHAUSTED)] {
-        assert!(code(&output) == expected && err(&output).contains("its own name"), "{output:?}");
+    for output in [in_progress, exhausted] {
+        assert!(
+            code(&output) == exit::CONFIG && err(&output).contains("its own name"),
+            "{output:?}"
+        );
     }
 }
 

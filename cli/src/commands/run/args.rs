@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::calendar::crontab::Crontab;
-use super::calendar::period::{Every, Period, Retention, parse_id, parse_retention};
+use super::calendar::period::{Every, Period, parse_id, parse_retention};
 use super::calendar::zone::{local_zone, parse_zone};
 use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::Access;
@@ -125,7 +125,7 @@ pub struct Args {
 
     /// Prints only errors, the processes that `run` stops or that outlive a crash, and a scheduled
     /// job's own warnings. Hides the warnings about unsafe servers, and prints nothing if another
-    /// client holds the lock
+    /// client holds the lock, unless a scheduled job has waited for it in vain
     #[arg(short, long)]
     pub quiet: bool,
 
@@ -232,14 +232,15 @@ pub struct Args {
 
     /// Runs the command even if the period has succeeded or has no attempt left
     ///
-    /// A failure does not undo an earlier success.
+    /// It also overrides the refusal of a start with a wrong clock, time zone or schedule. A failure
+    /// does not undo an earlier success.
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub again: bool,
 
     /// How long a period is remembered [default: three times the longest period, and at least 7d]
     ///
     /// A value that is too short for the schedule is refused. With --once, the default is guessed
-    /// from the period's ID.
+    /// from the period's ID: 7d for a number or a day, and 3 years for a name such as release-42.
     #[arg(
         long,
         value_name = "TIME",
@@ -247,7 +248,7 @@ pub struct Args {
         requires = "period",
         help_heading = JOBS
     )]
-    pub retention: Option<Retention>,
+    pub retention: Option<Duration>,
 
     /// Counts exit code 0 as a success even after a stop signal: for a command that finishes its
     /// work on TERM
@@ -305,19 +306,16 @@ impl Args {
         }
     }
 
-    /// The period of a scheduled job.
-    pub fn period(&self) -> Result<Option<Period>, Failure> {
-        let retention = self.retention.map(|retention| retention.duration);
+    /// The period of a scheduled job that starts `now`.
+    pub fn period(&self, now: Timestamp) -> Result<Option<Period>, Failure> {
         let zone = || self.zone.clone().map_or_else(local_zone, Ok);
-        match (&self.schedule, self.every) {
-            (Some(crontab), _) => {
-                Period::of_schedule(crontab, zone()?, Timestamp::now(), retention).map(Some)
-            }
-            (None, Some(every)) => {
-                Period::of_unit(every, zone()?, Timestamp::now(), retention).map(Some)
-            }
-            (None, None) => Ok(self.once.as_deref().map(|id| Period::named(id, retention))),
-        }
+        let period = match (&self.schedule, self.every, &self.once) {
+            (Some(crontab), ..) => Period::of_schedule(crontab, zone()?, now, self.retention)?,
+            (_, Some(every), _) => Period::of_unit(every, zone()?, now, self.retention)?,
+            (.., Some(id)) => Period::named(id, self.retention)?,
+            _ => return Ok(None),
+        };
+        Ok(Some(period))
     }
 
     /// Extracts the key from `run -- -key -- command`, where clap parses everything after the first
@@ -357,7 +355,7 @@ Examples:
 
 Exit codes: the command's own, 128+n if signal n ended it, and of redquorum:
   75 held by another   69 no quorum   76 lost   79 no attempt left
-  124 --max-hold   64 usage   126, 127 not run";
+  124 --max-hold   64 usage   78 wrong set-up, clock or zone   126, 127 not run";
 
 /// A value parser that accepts any string, but lists the common signals for shell completion.
 #[derive(Clone, Copy, Debug)]

@@ -44,6 +44,12 @@ impl Job<'_> {
         self.output.remark(&event, Some(&self.args.key), text);
     }
 
+    /// Prints a job's warning even with `--quiet`, since nothing else reveals a job that is skipped
+    /// or repeated by mistake.
+    pub fn warn(&self, text: &str) {
+        self.alert(Event::WARNING, &format!("warning: {text}"));
+    }
+
     /// Reports a routine event, only with `--json` or `--verbose`.
     pub fn progress(&self, event: Event, text: &str) {
         if self.output.json || self.output.verbosity == Verbosity::Verbose {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::join;
+use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use redquorum::{Health, LockGuard, Lost, Redlock};
 
@@ -49,7 +50,7 @@ const ANNOUNCE_WAIT_AFTER: Duration = Duration::from_secs(1);
 
 pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let signal = signals::parse(&args.signal)?;
-    let period = args.period()?;
+    let period = args.period(Timestamp::now())?;
     let config = Config::find(global)?;
     args.keys().for_each(|key| note_prefixed_name(&config, key, output));
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
@@ -142,8 +143,7 @@ impl Job<'_> {
         let (code, ..) = tokio::join!(
             self.hold(&redlock, guard, watchdog, &mut signals),
             self.warn_of_namesake(&redlock),
-            self.warn_of_other_times(&redlock),
-            self.warn_of_other_spelling(&redlock)
+            self.warn_of_other_times(&redlock)
         );
         self.report_failed_attempt();
 
@@ -265,7 +265,11 @@ impl Job<'_> {
                     return Err(not_run(guard, failure).await);
                 }
             };
-        if let Some(terminal) = &mut terminal {
+        // A job gets the terminal only when it asks for it. Until then Ctrl-C passes through `run`,
+        // which must know of it if the command catches it and exits with 0.
+        if let Some(terminal) = &mut terminal
+            && self.period.is_none()
+        {
             terminal.lend_unless_piped(group.id());
         }
 

@@ -10,10 +10,10 @@ use redquorum::{
 
 use super::args::Args;
 use super::job::Job;
-use crate::client::errors::{WAIT_LONGER, describe_holder, refusal};
+use crate::client::errors::{WAIT_LONGER, refusal};
 use crate::client::nodes::warn_about_rejected_connections;
 use crate::config::duration::Wait;
-use crate::exit::{Failure, Kind};
+use crate::exit::Failure;
 use crate::output::json::Event;
 
 /// The guard that is held while the command runs.
@@ -59,32 +59,12 @@ impl Lock {
         let wait_hint = if wait == Wait::No { "" } else { WAIT_LONGER };
 
         let acquired: Result<_, AcquireError> = if let Some(period) = &job.period {
-            let request = job.once_per(redlock, period, options.apply(redlock.lock(key))).await;
-            match request.clone().begin().await {
-                Ok(OnceStart::Due(guard)) => {
-                    job.warn_of_volatile_records(&guard);
-                    job.open_attempt.set(Some(guard.attempt()));
-                    Ok(Self::Once(guard))
-                }
-                Ok(OnceStart::AlreadyDone) => {
-                    job.report_done(period, request.success().await);
-                    return Ok(None);
-                }
-                Ok(OnceStart::InProgress) => {
-                    job.warn_of_running_schedule(redlock, period).await;
-                    let what = format!(
-                        "job \"{key}\" is in progress{}{wait_hint}",
-                        describe_holder(redlock, key.as_bytes()).await
-                    );
-                    return Err(Failure::new(Kind::Held, what)
-                        .next("that run may still fail: wait for it with --wait"));
-                }
-                Err(error) => {
-                    if let AcquireError::AttemptsExhausted { last: Some(run), .. } = &error {
-                        job.warn_of_other_schedule(run);
-                    }
-                    Err(error)
-                }
+            let request = options.apply(redlock.lock(key));
+            match job.begin(redlock, period, request).await? {
+                Ok(OnceStart::Due(guard)) => Ok(Self::Once(guard)),
+                Ok(OnceStart::AlreadyDone) => return Ok(None),
+                Ok(OnceStart::InProgress) => return Err(job.give_up(redlock, wait).await),
+                Err(error) => Err(error),
             }
         } else if let Some(permits) = args.permits {
             options.apply(redlock.semaphore(key, permits.into()).acquire()).await.map(Self::Permit)

@@ -6,6 +6,7 @@
 //! | `lifecycle` | The steps, from connecting to the release |
 //! | `supervisor` | Watches the command and its lock |
 //! | `lock`, `scheduled`, `messages` | The lock, the record of a period, and what `run` says about them |
+//! | `period_checks` | Refuses a start that would be skipped or repeated by mistake |
 //! | `job` | The settings of one run |
 //! | `args` | The flags |
 //! | `process`, `calendar` | The command's processes; the period of a run |
@@ -20,6 +21,8 @@ mod lifecycle;
 mod lock;
 #[cfg(unix)]
 mod messages;
+#[cfg(unix)]
+mod period_checks;
 #[cfg(unix)]
 mod process;
 #[cfg(unix)]

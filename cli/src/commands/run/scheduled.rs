@@ -5,21 +5,76 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
-use redquorum::{JobRun, LockRequest, OnceGuard, OnceRequest, Redlock};
+use redquorum::{AcquireError, JobRun, LockRequest, OnceGuard, OnceRequest, OnceStart, Redlock};
 
 use super::calendar::period::{Period, retention_from_gaps};
 use super::job::Job;
+use crate::client::errors::{WAIT_LONGER, describe_holder};
 use crate::client::history;
-use crate::exit;
+use crate::config::duration::Wait;
+use crate::exit::{self, Failure, Kind};
 use crate::output::json::Event;
+use crate::signals::ctrl_c;
 
 impl Job<'_> {
-    pub async fn once_per(
+    /// Waits until the period is due on this host, or done. The outer error is a refusal by one of
+    /// the period's checks.
+    pub async fn begin(
         &self,
         redlock: &Redlock,
         period: &Period,
         lock: LockRequest,
-    ) -> OnceRequest {
+    ) -> Result<Result<OnceStart, AcquireError>, Failure> {
+        // A refusal at this point leaves no trace in the job's records.
+        self.check_period(redlock, period).await?;
+
+        let request = self.once_per(redlock, period, lock).await;
+        let start = request.clone().begin().await;
+        match &start {
+            Ok(OnceStart::Due(guard)) => {
+                // Meanwhile another host may have succeeded, or the nodes may have come up.
+                if let Err(failure) = self.check_period(redlock, period).await {
+                    guard.mark_failed("refused: wrong clock or time zone").await;
+                    return Err(failure);
+                }
+                self.warn_of_volatile_records(guard);
+                self.open_attempt.set(Some(guard.attempt()));
+            }
+            Ok(OnceStart::AlreadyDone) => {
+                let success = request.success().await;
+                self.check_clock(redlock, period)?;
+                if let Some(success) = &success {
+                    self.check_schedule_of(success)?;
+                    self.check_age_of_success(period, success)?;
+                }
+                self.report_done(period, success);
+            }
+            Ok(OnceStart::InProgress) => self.check_running_schedule(redlock, period).await?,
+            Err(AcquireError::AttemptsExhausted { last: Some(run), .. }) => {
+                self.check_schedule_of(run)?;
+            }
+            Err(_) => {}
+        }
+        Ok(start)
+    }
+
+    /// The failure of a start that another run still blocks at the end of its `wait`.
+    pub async fn give_up(&self, redlock: &Redlock, wait: Wait) -> Failure {
+        let key = &self.args.key;
+        let holder = describe_holder(redlock, key.as_bytes()).await;
+        let mut what = format!("job \"{key}\" is in progress{holder}");
+        if wait != Wait::No {
+            what += WAIT_LONGER;
+            // `--quiet` hides the error of a held lock. But a run that outlasts the wait may be
+            // stuck, and would then block every later period.
+            if self.args.quiet && !self.output.json {
+                self.alert(Event::WARNING, &format!("gave up: {what}"));
+            }
+        }
+        Failure::new(Kind::Held, what).next("that run may still fail: wait for it with --wait")
+    }
+
+    async fn once_per(&self, redlock: &Redlock, period: &Period, lock: LockRequest) -> OnceRequest {
         // `run` has a warning of its own, which names its flag.
         let request = lock
             .once_per(&period.id, self.retention(redlock, period).await)
@@ -50,7 +105,7 @@ impl Job<'_> {
         retention_from_gaps(past.chain([scheduled]).collect())
     }
 
-    pub fn report_done(&self, period @ Period { id, .. }: &Period, run: Option<JobRun>) {
+    fn report_done(&self, period @ Period { id, .. }: &Period, run: Option<JobRun>) {
         let details = run.as_ref().map_or_else(String::new, |run| {
             format!(
                 ", since {} ({})",
@@ -63,10 +118,6 @@ impl Job<'_> {
             Event::AlreadyDone { period: id.clone(), run: run.as_ref().map(history::value) },
             &text,
         );
-        if let Some(run) = &run {
-            self.warn_of_other_schedule(run);
-            self.warn_of_old_success(period, run);
-        }
         self.warn_of_other_reading(period);
     }
 
@@ -123,6 +174,7 @@ impl Job<'_> {
                 if code == exit::OK { Ok(()) } else { Err(format!("exit code {code}")) },
             );
         };
+        ctrl_c::record_interruption(signal);
         let mut text =
             format!("job \"{}\" got {signal}, so \"{id}\" is not recorded as done", self.args.key);
         if code == exit::OK {

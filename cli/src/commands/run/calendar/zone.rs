@@ -1,6 +1,8 @@
 //! The time zone of `--schedule` and `--every`.
 
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
+use redquorum::JobRun;
 
 use crate::exit::Failure;
 
@@ -25,6 +27,16 @@ pub fn local_zone() -> Result<TimeZone, Failure> {
                 .next("correct TZ, or install the time zone database (tzdata)")
         }),
     }
+}
+
+/// Returns the UTC offset that `run` recorded, if it differs from the offset that `zone` had at
+/// that time. The offset of the day before is accepted too, because the run may have waited for its
+/// lock across a daylight saving change.
+pub fn foreign_offset(run: &JobRun, zone: &TimeZone) -> Option<Offset> {
+    let theirs = Offset::from_seconds(run.utc_offset?).ok()?;
+    let started = Timestamp::try_from(run.started_at).ok()?;
+    let day_before = started.checked_sub(SignedDuration::from_hours(24)).ok()?;
+    [started, day_before].iter().all(|at| zone.to_offset(*at) != theirs).then_some(theirs)
 }
 
 /// Recognises the usual names of UTC, so that they work without a time zone database.

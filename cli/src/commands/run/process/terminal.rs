@@ -39,17 +39,19 @@ impl Terminal {
     /// Returns `None` if this process has no controlling terminal.
     pub fn open() -> Option<Self> {
         let tty = File::options().read(true).write(true).open("/dev/tty").ok()?;
-        Some(Self { tty, saved_settings: None, loan: Loan::Never, is_shared: false })
+        // A command that inherits this can turn the echo off before it asks for the terminal.
+        let is_shared = startup::ignored().contains(Signal::SIGTTOU);
+        Some(Self { tty, saved_settings: None, loan: Loan::Never, is_shared })
     }
 
     /// Puts `group` in the foreground if both stdin and stdout are terminals, that is, outside a
     /// pipeline.
     pub fn lend_unless_piped(&mut self, group: Pid) {
         if io::stdin().is_terminal() && io::stdout().is_terminal() {
+            // The command has not started, so it cannot have changed the settings.
+            self.saved_settings = tcgetattr(&self.tty).ok();
             self.lend(group);
         }
-        // Such a command can turn the echo off before it asks for the terminal.
-        self.is_shared = startup::ignored().contains(Signal::SIGTTOU);
     }
 
     /// Puts `group` in the foreground, unless the job is in the background. Returns whether it is

@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod replay;
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -13,6 +13,7 @@ use super::schedule::{EARLY_START, Schedule};
 use crate::client::period_id::{Form, PeriodId};
 use crate::config::duration::parse_duration;
 use crate::exit::Failure;
+use crate::output::format::needs_escape;
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
@@ -82,18 +83,28 @@ pub struct Period {
 pub struct Calendar {
     pub zone: TimeZone,
     /// When this run was started.
-    pub started: SystemTime,
+    pub started: Timestamp,
     /// The least time that is expected between the starts of two periods.
     pub shortest_gap: Duration,
+    /// How long this period is expected to last.
+    pub length: Duration,
 }
 
 impl Period {
     /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives
-    /// it.
-    pub fn named(id: &str, retention: Option<Duration>) -> Self {
-        let guess = if may_name_part_of_a_year(id) { YEAR } else { Duration::ZERO };
-        let retention = retention.unwrap_or(default_retention(named_length(id).unwrap_or(guess)));
-        Self { id: id.to_owned(), retention, calendar: None }
+    /// it, and fails with a retention that is shorter than that period.
+    pub fn named(id: &str, retention: Option<Duration>) -> Result<Self, Failure> {
+        let longest = match named_length(id) {
+            Some(length) if retention.is_some_and(|retention| retention < length) => {
+                return Err(short_retention(length));
+            }
+            Some(length) => length,
+            // Only these are so many that their records must expire soon.
+            None if is_number_or_date(id) && !may_name_part_of_a_year(id) => Duration::ZERO,
+            None => YEAR,
+        };
+        let retention = retention.unwrap_or(default_retention(longest));
+        Ok(Self { id: id.to_owned(), retention, calendar: None })
     }
 
     /// The period of `--every` for a job that starts `now`.
@@ -107,7 +118,7 @@ impl Period {
         Ok(Self {
             id: every.id(now, zone.clone()),
             retention: covering_retention(longest, retention)?,
-            calendar: Some(Calendar { zone, started: SystemTime::now(), shortest_gap: length }),
+            calendar: Some(Calendar { zone, started: now, shortest_gap: length, length }),
         })
     }
 
@@ -118,7 +129,7 @@ impl Period {
         now: Timestamp,
         retention: Option<Duration>,
     ) -> Result<Self, Failure> {
-        let (start, _) = Schedule { crontab, zone: &zone }.period(now).ok_or_else(|| {
+        let (start, end) = Schedule { crontab, zone: &zone }.period(now).ok_or_else(|| {
             Failure::system(format!("the schedule has no time near {now}: check this host's clock"))
         })?;
         Ok(Self {
@@ -126,20 +137,29 @@ impl Period {
             retention: covering_retention(crontab.longest_gap(), retention)?,
             calendar: Some(Calendar {
                 zone,
-                started: SystemTime::now(),
+                started: now,
                 shortest_gap: crontab.shortest_gap(),
+                length: start.duration_until(end).unsigned_abs(),
             }),
         })
     }
 }
 
 /// The maximum length of the period, if `id` names a week or a month.
-pub fn named_length(id: &str) -> Option<Duration> {
+fn named_length(id: &str) -> Option<Duration> {
     match PeriodId::parse(id)?.form {
         Form::Week => Some(Every::Week.lengths()[1]),
         Form::Month => Some(Every::Month.lengths()[1]),
         Form::Instant | Form::Day => None,
     }
+}
+
+/// Whether all of `id` is a number, a date or a time, in one of the usual formats of `date`.
+fn is_number_or_date(id: &str) -> bool {
+    let has_only_digits_and = |signs: &str| {
+        id.chars().all(|character| character.is_ascii_digit() || signs.contains(character))
+    };
+    has_only_digits_and("") || id.starts_with("20") && has_only_digits_and("-_/:+ TZ")
 }
 
 /// Whether `id` has a year, followed by too few digits to name a day: `2027`, `2027-Q1` or
@@ -174,18 +194,52 @@ fn covering_retention(
     let least = longest_period + longest_period.min(Duration::from_secs(2 * HOUR));
     let retention = given.unwrap_or(default_retention(longest_period));
     if retention < least {
-        let what = "--retention does not safely cover the longest period, so the job could run \
-                    twice in it";
-        let next =
-            format!("leave --retention out, or give at least {}h", least.as_secs().div_ceil(HOUR));
-        return Err(Failure::usage(what).next(next));
+        return Err(short_retention(least));
     }
     Ok(retention)
 }
 
-/// Parses the value of `--once`. Refuses an ID with an unexpanded variable or template, such as
-/// `$(date)`, because it would be the same in every period.
-pub fn parse_id(id: &str) -> Result<String, String> {
+fn short_retention(least: Duration) -> Failure {
+    let what =
+        "--retention does not safely cover the longest period, so the job could run twice in it";
+    let hours = least.as_secs().div_ceil(HOUR);
+    Failure::usage(what).next(format!("leave --retention out, or give at least {hours}h"))
+}
+
+/// Parses the value of `--once`. Refuses an ID that would be the same in every period, or that
+/// would differ between hosts.
+pub fn parse_id(id: &str) -> Result<String, &'static str> {
+    // Trimming would repeat a period that is recorded under the untrimmed ID.
+    if id.trim() != id || id.contains(needs_escape) {
+        return Err("it has surrounding space or an invisible character, so a host without that \
+                    would run the job again: check for Windows line endings");
+    }
+    if is_interval(id) {
+        return Err("--once names a single period, so the job would never run again: for an \
+                    interval, use --every or --schedule");
+    }
+    if has_unexpanded_variable(id) {
+        return Err("the id was not expanded, so it would be the same in every period: use \
+                    --schedule, or let a shell compute it");
+    }
+    Ok(id.to_owned())
+}
+
+/// Whether `id` is an interval such as `24h` or `daily`. A longer number before a unit is more
+/// likely a commit, such as `123456d`.
+fn is_interval(id: &str) -> bool {
+    let unit = id.trim_start_matches(|character: char| character.is_ascii_digit());
+    let is_short_duration = (1..=3).contains(&(id.len() - unit.len()))
+        && !unit.is_empty()
+        && unit.trim_start().chars().all(char::is_alphabetic)
+        && parse_duration(id).is_ok();
+
+    let word = id.trim_start_matches('@').to_lowercase();
+    is_short_duration || ["hourly", "daily", "nightly", "weekly", "monthly"].contains(&&*word)
+}
+
+/// Whether `id` has a variable or template, such as `$(date)`.
+fn has_unexpanded_variable(id: &str) -> bool {
     let is_unexpanded = |(at, sign): (usize, char)| {
         let (before, after) = (&id[..at], &id[at + sign.len_utf8()..]);
         let is_name = after.starts_with(|next: char| next.is_ascii_alphabetic() || next == '_');
@@ -201,34 +255,24 @@ pub fn parse_id(id: &str) -> Result<String, String> {
             _ => sign == '`',
         }
     };
-    match id.char_indices().any(is_unexpanded) {
-        false => Ok(id.to_owned()),
-        true => Err("the id was not expanded, so it would be the same in every period: use \
-                     --schedule, or let a shell compute it"
-            .to_owned()),
-    }
+    id.char_indices().any(is_unexpanded)
 }
 
-/// The value of `--retention`.
-#[derive(Clone, Copy, Debug)]
-pub struct Retention {
-    pub duration: Duration,
-    /// Whether the value is a small number without a unit. That means seconds, but the user
-    /// probably meant days.
-    pub lacks_unit: bool,
-}
-
-/// Parses `--retention` like any other duration, but refuses the unit `M`, which could mean minutes
-/// or months.
-pub fn parse_retention(text: &str) -> Result<Retention, String> {
+/// Parses `--retention` like any other duration, but refuses what probably means a longer time: the
+/// unit `M`, and a small number without a unit.
+pub fn parse_retention(text: &str) -> Result<Duration, String> {
     if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
         return Err("`M` is ambiguous: write `m` for minutes, or `month`".to_owned());
     }
     let duration = parse_duration(text)?;
-    Ok(Retention {
-        duration,
-        lacks_unit: !text.contains(char::is_alphabetic) && duration.as_secs() < HOUR,
-    })
+    if !text.contains(char::is_alphabetic) && duration.as_secs() < HOUR {
+        let number = duration.as_secs_f64();
+        return Err(format!(
+            "that means {number} seconds, after which the job would run again: write {number}d \
+             for days, or {number}s"
+        ));
+    }
+    Ok(duration)
 }
 
 #[cfg(test)]
@@ -299,15 +343,36 @@ mod tests {
     }
 
     #[test]
+    fn intervals_are_refused_as_period_ids_but_numbers_and_commits_are_not() {
+        for id in ["24h", "1d", "5m", "365d", "1 day", "daily", "Nightly", "@hourly"] {
+            assert!(parse_id(id).is_err(), "{id}");
+        }
+        for id in ["7", "4711", "123456d", "1a", "2fa", "12d3", "daily-7", "monday"] {
+            assert_eq!(parse_id(id).as_deref(), Ok(id));
+        }
+    }
+
+    #[test]
+    fn only_numbers_dates_and_times_get_a_short_retention() {
+        let days = |id| Period::named(id, None).unwrap().retention.as_secs() / DAY;
+        for id in ["release-42", "1.2.3", "2027.01.31", "123456d", "release-2027-01-31", "été"] {
+            assert_eq!(days(id), 3 * 366, "{id}");
+        }
+        for id in ["42", "2027-01-31", "2027/01/31", "2027-01-31_20", "2027-01-31 20:30"] {
+            assert_eq!(days(id), 7, "{id}");
+        }
+    }
+
+    #[test]
     fn a_retention_in_capital_m_is_refused_as_ambiguous() {
         assert!(["1M", "1.5 M", "1M2d"].iter().all(|text| parse_retention(text).is_err()));
-        assert_eq!(parse_retention("1m").unwrap().duration, Duration::from_secs(60));
-        assert!(parse_retention("1Month").unwrap().duration > Duration::from_secs(30 * DAY));
+        assert_eq!(parse_retention("1m").unwrap(), Duration::from_secs(60));
+        assert!(parse_retention("1Month").unwrap() > Duration::from_secs(30 * DAY));
     }
 
     #[test]
     fn other_ids_with_a_year_but_no_day_get_a_retention_of_three_years() {
-        let days = |id| Period::named(id, None).retention.as_secs() / DAY;
+        let days = |id| Period::named(id, None).unwrap().retention.as_secs() / DAY;
         for id in
             ["2027", "FY2027", "2027-Q1", "Q1-2027", "2027H2", "202701", "s3-202701", "2026-13"]
         {
@@ -320,10 +385,10 @@ mod tests {
 
     #[test]
     fn week_and_month_ids_get_a_retention_of_three_periods() {
-        let days = |id| Period::named(id, None).retention.as_secs() / DAY;
+        let days = |id| Period::named(id, None).unwrap().retention.as_secs() / DAY;
         assert_eq!(
             ["2026-12", "bill-2026-12", "2026-W53", "2026-12-01", "x"].map(days),
-            [93, 93, 21, 7, 7]
+            [93, 93, 21, 7, 3 * 366]
         );
     }
 }
