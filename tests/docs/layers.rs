@@ -186,8 +186,14 @@ fn the_clients_folders_import_only_from_lower_ones() {
 
 #[test]
 fn the_modules_of_the_run_command_import_only_from_lower_ones() {
-    let rows =
-        ["process calendar", "args", "job", "lock scheduled messages", "supervisor", "lifecycle"];
+    let rows = [
+        "process calendar",
+        "args",
+        "job",
+        "lock scheduled period_checks messages",
+        "supervisor",
+        "lifecycle",
+    ];
     assert_imports_go_down("cli/src/commands/run", "crate::commands::run::", &rows, 30);
 }
 

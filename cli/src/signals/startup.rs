@@ -123,7 +123,9 @@ pub fn ignored() -> SigSet {
 
 /// A set of signals from `/proc/<process>/status`. Empty if that cannot be read.
 pub fn signal_set(process: impl Display, field: &str) -> SigSet {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    // The kernel may have cut the process's name within a character.
+    let status = std::fs::read(format!("/proc/{process}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
     let mask = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
     Signal::iterator().filter(|signal| mask & (1 << (*signal as u32 - 1)) != 0).collect()

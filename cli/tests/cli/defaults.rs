@@ -14,7 +14,7 @@ const KINDS: [&[&str]; 7] = [
     &["--permits", "2"],
     &["--shared"],
     &["--writer"],
-    &["--once", "1d"],
+    &["--once", "1"],
 ];
 
 /// Runs a command under each kind of lock, all at once, and calls `disturb` while they hold their

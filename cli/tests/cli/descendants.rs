@@ -158,7 +158,7 @@ fn a_worker_whose_shell_died_of_a_reload_can_be_reloaded_again() {
 #[test]
 fn max_hold_ends_a_worker_that_ignores_the_stop_signal() {
     let host = Host::new();
-    let running = host.start(&["--max-hold", "5s"], "sh stubborn");
+    let running = host.start(&["--max-hold", "5s", "--grace", "1s"], "sh stubborn");
 
     running.signal(Signal::SIGTERM);
 

@@ -97,10 +97,10 @@ fn pid_1_of_a_container_exits_on_a_signal_in_500_runs() {
     the_first_process_ends(harness::soak_size(500));
 }
 
-/// Invariant: when the lock is lost, the CLI does not kill an orphan that entered the container
-/// from outside.
+/// Invariant: an orphan that entered the container from outside does not keep the CLI from ending
+/// when the lock is lost.
 #[test]
-fn an_unrelated_orphan_is_not_killed() {
+fn an_unrelated_orphan_does_not_hold_up_the_end() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let script = "trap '' TERM; echo up > $0; while :; do sleep 0.1; done";
     let trace = scratch.path("up");

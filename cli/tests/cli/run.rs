@@ -299,7 +299,7 @@ fn wait_for_all_flag_forwards_termination_signals_to_daemons() {
 }
 
 /// Invariant: the CLI neither waits for nor kills children that it inherited from a shell that
-/// exec'd it, or their orphans.
+/// exec'd it, or their orphans that are older than the command.
 #[test]
 #[cfg(target_os = "linux")]
 fn inherited_children_are_neither_awaited_nor_killed() {
@@ -313,7 +313,10 @@ fn inherited_children_are_neither_awaited_nor_killed() {
         // An agent of the shell's, and an orphan that one of the agents leaves behind while the
         // command runs.
         let before = "orphan=$1; shift; sleep 77 >/dev/null 2>&1 & echo $! > $0; \
-                      (sleep 0.2; setsid sleep 78 & echo $! > $orphan) >/dev/null 2>&1 & exec \"$@\"";
+                      (setsid sleep 78 & echo $! > $orphan.new; \
+                       until [ -s ${0%/*}/gone ]; do sleep 0.05; done; \
+                       mv $orphan.new $orphan) >/dev/null 2>&1 & \
+                      until [ -s $orphan.new ]; do sleep 0.05; done; exec \"$@\"";
         let lost = run % 2 == 1;
         let script = match lost {
             true => {
@@ -334,6 +337,8 @@ fn inherited_children_are_neither_awaited_nor_killed() {
             "--wait-for-all",
             "--ttl",
             "5s",
+            "--grace",
+            "1s",
             "--max-hold",
             hold,
             "job",
@@ -455,6 +460,8 @@ fn max_hold_stops_the_command() {
             "run",
             "--ttl",
             "3s",
+            "--grace",
+            "1s",
             "--max-hold",
             "4s",
             "job",
@@ -644,7 +651,7 @@ fn a_nested_run_on_the_same_lock_fails_at_once() {
 #[test]
 fn the_full_grace_period_applies_after_max_hold() {
     let cluster = ServerSet::start(3);
-    for (grace, expected) in [("0", 0.0), ("300ms", 300.0), ("500ms", 500.0), ("3s", 3_000.0)] {
+    for (grace, expected) in [("0", 0.0), ("300ms", 300.0), ("500ms", 500.0), ("30s", 30_000.0)] {
         let flags = ["--json", "run", "--ttl", "20s", "--max-hold", "50ms", "--grace", grace];
         let output =
             run_to_end(cli(&cluster, &[&flags[..], &["job", "--", "sleep", "60"]].concat()));
@@ -652,6 +659,44 @@ fn the_full_grace_period_applies_after_max_hold() {
         let stopping = event(&output, "stopping");
         assert_eq!(stopping["kill_in_ms"].as_f64(), Some(expected), "--grace {grace}: {stopping}");
     }
+}
+
+/// A `run` whose command has reached `--max-hold`, and cleans up until the file `busy` is removed.
+fn cleaning_up(cluster: &ServerSet, scratch: &Scratch) -> Running {
+    let script =
+        "trap 'echo cleaning >&2; while [ -e busy ]; do sleep 0.02; done; : > clean; exit' TERM
+        : > busy; sleep 600";
+    let flags = ["--json", "run", "--ttl", "4s", "--max-hold", "2s", "job", "--", "sh", "-c"];
+    let mut command = cli(cluster, &flags);
+    command.arg(script).current_dir(scratch.dir());
+    let mut running = spawn(command);
+    running.wait_for_stderr("cleaning");
+    running
+}
+
+#[test]
+fn a_cleanup_after_max_hold_can_outlast_the_ttl_under_the_lock() {
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
+    let running = cleaning_up(&cluster, &scratch);
+
+    call(&cluster, "run --wait 5s job -- true", exit::HELD);
+    std::fs::remove_file(scratch.path("busy")).expect("remove a file");
+
+    let output = running.end();
+    assert!(code(&output) == exit::TIMED_OUT && scratch.path("clean").exists(), "{output:?}");
+    assert_eq!(event(&output, "stopping")["kill_in_ms"].as_f64(), Some(30_000.0));
+}
+
+#[test]
+fn an_outage_ends_a_cleanup_after_max_hold_before_the_lock_expires() {
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
+    let running = cleaning_up(&cluster, &scratch);
+
+    cluster[0].freeze();
+
+    let output = running.end();
+    assert!(code(&output) == exit::TIMED_OUT && !scratch.path("clean").exists(), "{output:?}");
+    assert_eq!(event(&output, "gone")["late_ms"].as_f64(), Some(0.0), "{output:?}");
 }
 
 /// Waiting does not help if nodes have also failed, so the error names them beside the restart

@@ -244,7 +244,8 @@ pub fn watchdog(cli: Pid) -> Option<Pid> {
 
 /// Whether a process exists and is not a zombie.
 pub fn is_alive(pid: Pid) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = String::from_utf8_lossy(&stat);
     stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim().starts_with('Z'))
 }
 

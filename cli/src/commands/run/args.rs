@@ -22,10 +22,10 @@ use crate::exit::Failure;
 /// The lock is renewed for as long as the command runs, and released afterwards. Signals are
 /// forwarded to the command's process group.
 ///
-/// If the command is stopped or crashes, its workers must not go on without the lock. So the lock
-/// is held until they have ended, and `run` names any process that it stops. In a script, start the
-/// server that needs the lock with `exec`, and a service that must outlive the script with
-/// `setsid`.
+/// What the command leaves behind must not work without the lock. After a success, the lock is held
+/// until its background jobs have ended. After a failure, `run` stops them, and names them. In a
+/// script, start the server that needs the lock with `exec`, and a service that must outlive the
+/// script with `setsid`. Only a crash or a stop ends such a service too.
 ///
 /// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So
 /// put them into the command: -- bash -o pipefail -c './dump | gzip > db.tmp && mv db.tmp db.gz'.
@@ -82,19 +82,22 @@ pub struct Args {
     pub signal_main_only: bool,
 
     /// The time between --signal and SIGKILL. If the lock cannot be renewed, the command gets
-    /// --signal this long before the lock expires. At most half the TTL [default: a quarter of it]
+    /// --signal this long before the lock expires [default: a quarter of the TTL; 30s after
+    /// --max-hold]
+    ///
+    /// More than half the TTL needs --max-hold, and applies only to that.
     #[arg(short, long, value_name = "TIME", value_parser = parse_duration)]
     pub grace: Option<Duration>,
 
-    /// The longest that the command may run: then it gets --signal, and is killed after --grace
+    /// The longest that the command may run: then it gets --signal, and is killed after --grace, or
+    /// as soon as the lock cannot be renewed
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_hold: Option<Duration>,
 
-    /// Keeps the lock until everything that the command started has ended, even without a stop
-    /// signal
+    /// Keeps the lock until everything that the command started has ended, even its daemons
     ///
-    /// Use it for a command that leaves its work to background processes. They go on under the lock
-    /// even if the command crashes. To end them, send TERM to `run`.
+    /// Use it for a command whose work detaches itself. All processes go on under the lock even if
+    /// the command fails or crashes. To end them, send TERM to `run`.
     #[arg(long)]
     pub wait_for_all: bool,
 
@@ -123,7 +126,7 @@ pub struct Args {
     )]
     pub held_code: u8,
 
-    /// Prints only errors, the processes that `run` stops or that outlive a crash, and a scheduled
+    /// Prints only errors, the processes that `run` stops or waits for, and a scheduled
     /// job's own warnings. Hides the warnings about unsafe servers, and prints nothing if another
     /// client holds the lock, unless a scheduled job has waited for it in vain
     #[arg(short, long)]

@@ -54,7 +54,10 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     let config = Config::find(global)?;
     args.keys().for_each(|key| note_prefixed_name(&config, key, output));
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
-    let deadlines = Deadlines::new(ttl, args.grace)?;
+    let deadlines = match args.max_hold {
+        Some(_) => Deadlines::with_max_hold(ttl, args.grace)?,
+        None => Deadlines::new(ttl, args.grace)?,
+    };
 
     let runtime = start_runtime(tokio::runtime::Builder::new_current_thread())?;
     // Start the watchdog early, so that its startup overlaps with the acquisition.
@@ -259,7 +262,7 @@ impl Job<'_> {
         let mut terminal = Terminal::open();
         let pid = watchdog.as_ref().map(Watchdog::pid);
         let (mut group, mut launch) =
-            match ProcessGroup::start(&self.args.command, &environment, &mark, pid) {
+            match ProcessGroup::start(&self.args.command, &environment, pid) {
                 Ok(started) => started,
                 Err(failure) => {
                     return Err(not_run(guard, failure).await);
@@ -303,6 +306,10 @@ impl Job<'_> {
                 Some(failure) => Err(not_run(guard, failure).await),
                 None => self.release(guard, ended, &group, signals).await,
             },
+            supervisor::End::Interrupted(signal) => {
+                ctrl_c::record_interruption(signal);
+                self.release(guard, Ended::Signal(signal as i32).code(), &group, signals).await
+            }
             supervisor::End::Stopped { failure, result } => {
                 if let Some(result) = result {
                     guard.mark_failed(result).await;

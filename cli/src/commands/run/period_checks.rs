@@ -22,7 +22,7 @@ use crate::output::format::time;
 /// A clock that is off by less only starts each period a little early or late.
 const MAX_CLOCK_ERROR: Duration = Duration::from_secs(600);
 
-const RUN_ANYWAY: &str = "--again runs the job anyway";
+const RUN_ANYWAY: &str = "--again runs the job once more, even if it has succeeded";
 
 /// How far this host's clock is from the median of the nodes' clocks.
 #[derive(Clone, Copy)]

@@ -60,8 +60,7 @@ pub enum Event {
     ToolKilled,
     /// A killed process has not ended.
     Hanging,
-    /// The command has ended after a signal, or under --signal-main-only. The lock is held until
-    /// the processes that it started have ended too.
+    /// The command has ended. The lock is held until the processes that it started have ended too.
     Draining { processes: Vec<Process> },
     /// Processes that the command has left behind are asked to stop.
     StoppingLeftovers { signal: &'static str, processes: Vec<Process> },

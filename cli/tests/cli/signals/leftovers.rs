@@ -77,18 +77,18 @@ impl Deploy {
 }
 
 #[test]
-fn services_outlive_a_crashed_step_but_workers_are_stopped_and_named() {
+fn services_outlive_a_failure_but_no_crash_and_each_stop_is_named() {
     use Fate::{GoesOn, Stopped};
 
     for (flags, last_step, commands_code, worker, daemon) in [
-        // A script fails in an ordinary way.
-        ("", "false", 1, GoesOn, GoesOn),
-        ("", "exit 255", 255, GoesOn, GoesOn),
-        // A script's step crashes, or the script loses its reader.
-        ("", KILLED_STEP, 137, Stopped, GoesOn),
-        ("", "sh -c 'kill -ABRT $$'", 134, Stopped, GoesOn),
-        ("", "sh -c 'kill -SEGV $$'", 139, Stopped, GoesOn),
+        // A script fails in an ordinary way, or loses its reader.
+        ("", "false", 1, Stopped, GoesOn),
+        ("", "exit 255", 255, Stopped, GoesOn),
         ("", "kill -PIPE $$", 141, Stopped, GoesOn),
+        // A script's step crashes.
+        ("", KILLED_STEP, 137, Stopped, Stopped),
+        ("", "sh -c 'kill -ABRT $$'", 134, Stopped, Stopped),
+        ("", "sh -c 'kill -SEGV $$'", 139, Stopped, Stopped),
         // A server crashes or ends. Its workers may have left the group, as PostgreSQL's do.
         ("", "kill -KILL $$", 137, Stopped, Stopped),
         ("", "kill -SEGV $$", 139, Stopped, Stopped),
@@ -102,12 +102,8 @@ fn services_outlive_a_crashed_step_but_workers_are_stopped_and_named() {
         let case = format!("{flags} {last_step}: {output:?}");
         assert_eq!((deploy.fate("worker"), deploy.fate("daemon")), (worker, daemon), "{case}");
         assert!(code(&output) == commands_code && !deploy.cluster[0].exists("job"), "{case}");
-        let messages = err(&output);
-        let (stops, survivors) = messages.split_once("without the lock").unwrap_or((&messages, ""));
         for (process, fate) in [("worker", worker), ("daemon", daemon)] {
-            let goes_on_after_a_crash = fate == GoesOn && worker == Stopped;
-            assert_eq!(stops.contains(&deploy.name(process)), fate == Stopped, "{case}");
-            assert_eq!(survivors.contains(&deploy.name(process)), goes_on_after_a_crash, "{case}");
+            assert_eq!(err(&output).contains(&deploy.name(process)), fate == Stopped, "{case}");
         }
         assert_eq!(err(&output).contains("`setsid`"), worker != daemon, "{case}");
     }
@@ -126,7 +122,7 @@ fn a_command_that_leaves_nothing_behind_ends_without_a_message() {
 #[test]
 fn only_the_processes_that_keep_the_lock_are_named_even_with_quiet() {
     let deploy = Deploy::new();
-    let mut running = deploy.run_with_both("", ":", KILLED_STEP);
+    let mut running = deploy.run_with_both("", ":", "false");
     let worker = deploy.name("worker");
 
     running.wait_for_stderr("keeping the lock");
@@ -134,7 +130,6 @@ fn only_the_processes_that_keep_the_lock_are_named_even_with_quiet() {
     deploy.finish("worker");
 
     let messages = err(&running.end());
-    let (messages, _) = messages.split_once("without the lock").expect("the last message");
     let (_, wait) = messages.split_once("keeping the lock").expect("the message");
     assert!(wait.contains(&worker) && !messages.contains(&deploy.name("daemon")), "{messages}");
     assert_eq!(deploy.fate("daemon"), Fate::GoesOn);
@@ -164,11 +159,38 @@ fn the_wait_ends_when_the_last_worker_leaves_the_group() {
     let deploy = Deploy::new();
     let script =
         "(sh process worker : & trap '' TERM; : > up; wait; exec setsid sh process daemon) &
-        until [ -s worker ] && [ -e up ]; do sleep 0.02; done; exit 137";
+        until [ -s worker ] && [ -e up ]; do sleep 0.02; done; exit 1";
     let mut running = deploy.run("--ttl 10m", script);
     running.wait_for_stderr("keeping the lock");
 
     deploy.finish("worker");
 
     assert!(running.ends_within(TIMEOUT));
+}
+
+#[test]
+fn a_success_whose_background_jobs_are_interrupted_is_none() {
+    for flags in ["", "--once 1 --allow-volatile-records --trust-exit-code"] {
+        let deploy = Deploy::new();
+        let mut running = deploy.run_with_both(flags, "exit", "true");
+        running.wait_for_stderr("keeping the lock");
+
+        let output = stop(running);
+
+        assert_eq!(code(&output), exit::TERMINATED, "{output:?}");
+        assert_eq!(deploy.fate("worker"), Fate::Stopped);
+        assert_eq!(err(&output).contains("is not recorded as done"), !flags.is_empty());
+    }
+}
+
+#[test]
+fn a_lost_lock_ends_the_wait_for_background_jobs_and_stops_services() {
+    let deploy = Deploy::new();
+    let mut running = deploy.run_with_both("", "exit", "true");
+    running.wait_for_stderr("keeping the lock");
+
+    deploy.cluster.command(&["SET", "job", "thief"]);
+
+    assert_eq!(code(&running.end()), exit::LOST);
+    assert_eq!([deploy.fate("worker"), deploy.fate("daemon")], [Fate::Stopped; 2]);
 }

@@ -5,7 +5,7 @@
 //! | Under `run` | Reason |
 //! | --- | --- |
 //! | The command's children get its signals too, unless you give `--signal-main-only`. So `TSTP` suspends them even if the command handles it | A shell passes no signals on |
-//! | `run` can outlive the command, and stop its children | They still need the lock |
+//! | `run` can outlive the command, and wait for its children or stop them. It then ignores `TSTP` | They still need the lock |
 //! | All of the command's processes get `CONT` after `--signal`, and after a suspension | A suspended process could not finish |
 //! | `STOP` suspends only `run`. `KILL` and unlisted signals, such as `ALRM`, act on `run` itself. The watchdog then stops the command in time | `STOP` and `KILL` cannot be caught, and a timer may be meant for `run` |
 //! | A signal that was ignored when `run` started is not forwarded. Inside `$(…)`, these are `TSTP`, `TTIN` and `TTOU` | The caller has asked for that, as `nohup` does |
@@ -29,9 +29,9 @@
 //! | Ctrl-Z under `--wait-for-all`, after the main process has ended | The remaining processes are suspended, but `run` is not. The lock stays held, and the shell does not return | Send `CONT` to `run` from another terminal |
 #![cfg(target_os = "linux")]
 
-mod crashed_steps;
 mod leftovers;
 mod orphans;
+mod programs;
 mod prompts;
 mod servers;
 mod support;

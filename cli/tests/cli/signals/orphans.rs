@@ -35,13 +35,10 @@ fn the_workers_of_a_killed_server_are_asked_to_stop_and_keep_the_lock() {
     }
 }
 
-/// The shell reports its server's death only by its exit code. Other high codes, such as ssh's 255,
-/// are ordinary exits.
+/// The shell reports its server's death only by its exit code, and may hide it behind another.
 #[test]
 fn the_workers_of_a_server_that_is_killed_behind_a_shell_are_stopped_too() {
-    for (end, expected_code, expected_end) in
-        [("kill -KILL $$", 137, "stopped\n"), ("exit 255", 255, "")]
-    {
+    for (end, expected_code) in [("kill -KILL $$", 137), ("exit 255", 255)] {
         let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
         let worker = "trap 'sleep 0.2; echo stopped > end; exit' TERM; : > up; while [ -e up ]; do sleep 0.02; done";
         let server = format!("({worker}) > log 2>&1 & until [ -e up ]; do sleep 0.02; done; {end}");
@@ -53,7 +50,7 @@ fn the_workers_of_a_server_that_is_killed_behind_a_shell_are_stopped_too() {
 
         assert_eq!(
             (code(&output), scratch.read("end").as_str()),
-            (expected_code, expected_end),
+            (expected_code, "stopped\n"),
             "{output:?}"
         );
     }

@@ -28,14 +28,19 @@ const MIN_MARGIN: Duration = Duration::from_millis(50);
 /// for extensions.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
+/// The default time for a cleanup after `--max-hold`. It is as long as Kubernetes gives a pod.
+const MAX_HOLD_GRACE: Duration = Duration::from_secs(30);
+
 /// The lead times, before the lock expires, at which the command is signalled and killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
     /// How long before the lock's expiry the stop signal is sent. Never less than `margin`.
     pub grace: Duration,
-    /// The time between the stop signal and SIGKILL when `--max-hold` is reached. The lock is still
-    /// held then, so `margin` is not subtracted.
-    max_hold_grace: Duration,
+    /// Whether `grace` was derived from the TTL.
+    pub is_default_grace: bool,
+    /// The time between the stop signal and SIGKILL when `--max-hold` is reached, for as long as
+    /// the lock is renewed.
+    pub max_hold_grace: Duration,
     /// How long before the lock's expiry SIGKILL is sent. A busy kernel needs milliseconds to
     /// terminate a process, and longer for a large one.
     pub margin: Duration,
@@ -67,8 +72,23 @@ impl Deadlines {
             )));
         }
         let margin = (ttl / 10).clamp(MIN_MARGIN, Duration::from_millis(500));
-        let max_hold_grace = grace.unwrap_or(ttl / 4);
-        Ok(Self { grace: max_hold_grace.max(margin), max_hold_grace, margin })
+        Ok(Self {
+            grace: grace.unwrap_or(ttl / 4).max(margin),
+            is_default_grace: grace.is_none(),
+            max_hold_grace: grace.unwrap_or(MAX_HOLD_GRACE),
+            margin,
+        })
+    }
+
+    /// Like [`Self::new`], but a `grace` that is too long for a lost lock applies only after
+    /// `--max-hold`.
+    pub fn with_max_hold(ttl: Duration, grace: Option<Duration>) -> Result<Self, Failure> {
+        match grace {
+            Some(long) if long > ttl / 2 => {
+                Ok(Self { max_hold_grace: long, ..Self::new(ttl, None)? })
+            }
+            _ => Self::new(ttl, grace),
+        }
     }
 
     /// When to send the stop signal if the lock is valid until `valid_until`.
@@ -84,13 +104,12 @@ impl Deadlines {
     /// When to send SIGKILL after a stop signal at `signalled_at`: at the end of the grace period,
     /// but at least `margin` before expiry.
     pub fn kill_at(&self, signalled_at: Moment, valid_until: Moment) -> Moment {
-        (signalled_at + self.time_to_kill()).min(valid_until.saturating_sub(self.margin))
+        (signalled_at + self.time_to_kill()).min(self.latest_kill_at(valid_until))
     }
 
-    /// Like [`Self::kill_at`], for a command that reached `--max-hold` while the lock is still
-    /// held.
-    pub fn kill_after_max_hold_at(&self, signalled_at: Moment, valid_until: Moment) -> Moment {
-        (signalled_at + self.max_hold_grace).min(valid_until.saturating_sub(self.margin))
+    /// When SIGKILL is due at the latest, unless the lock is extended first.
+    pub fn latest_kill_at(&self, valid_until: Moment) -> Moment {
+        valid_until.saturating_sub(self.margin)
     }
 
     /// When the watchdog kills the command if `run` has not.
@@ -117,10 +136,8 @@ mod tests {
                 let signalled_at = deadlines.stop_at(valid_until);
                 let killed = deadlines.kill_at(signalled_at, valid_until);
                 assert!(signalled_at <= killed, "{ttl} {grace:?}");
-                assert!(
-                    deadlines.kill_after_max_hold_at(signalled_at, valid_until)
-                        <= valid_until - deadlines.margin
-                );
+                let latest = deadlines.latest_kill_at(valid_until);
+                assert!(killed <= latest && latest < deadlines.watchdog_deadline(valid_until));
                 assert!(
                     killed < deadlines.watchdog_deadline(valid_until)
                         && deadlines.watchdog_deadline(valid_until) < valid_until
@@ -148,6 +165,13 @@ mod tests {
         let deadlines = Deadlines::new(ms(10_000), Some(ms(2_000))).unwrap();
         assert_eq!(deadlines.kill_at(ms(1_000), ms(9_000)), ms(2_500));
         assert_eq!(deadlines.kill_at(ms(8_900), ms(9_000)), ms(8_500));
+    }
+
+    /// A stop signal that came half a TTL early would stop the command in each planned failover.
+    #[test]
+    fn a_long_grace_for_max_hold_leaves_the_default_for_a_lost_lock() {
+        let deadlines = Deadlines::with_max_hold(ms(10_000), Some(ms(60_000))).unwrap();
+        assert_eq!((deadlines.grace, deadlines.max_hold_grace), (ms(2_500), ms(60_000)));
     }
 
     /// The error quotes the values that the user gave, and no derived ones.

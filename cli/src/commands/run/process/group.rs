@@ -5,8 +5,7 @@
 //!
 //! Not every child of `run` belongs to the command: a shell that `exec`s it passes on its own
 //! children, and PID 1 of a container inherits every orphan. The command's processes are then
-//! identified by a marker in their environment or, if they have overwritten their environment, by
-//! their start time.
+//! identified by their start time. A marker in their environment would not do: `sudo` clears it.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -22,7 +21,6 @@ use super::exit_status::Ended;
 use super::launch::Launch;
 use super::policy::{asks_for_terminal, demands_exit};
 use super::procfs::{self, children, is_pid_reused, parent, processes, start_time};
-use crate::config::RUN_MARKER;
 use crate::exit::Failure;
 use crate::signals::startup::signal_set;
 
@@ -49,9 +47,8 @@ pub struct ProcessGroup {
     /// Set permanently once the group has no processes left, because its ID may be reused from then
     /// on.
     is_empty: Cell<bool>,
-    /// The marker in the environment of the command's processes. It is set only if `run` may also
-    /// have unrelated children, and distinguishes the two.
-    mark: Option<String>,
+    /// Whether `run` may have children that are not the command's.
+    has_strangers: bool,
     /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
     /// The daemons that were asked to stop, until they are reaped.
@@ -77,7 +74,6 @@ impl ProcessGroup {
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
-        mark: &str,
         watchdog: Option<Pid>,
     ) -> Result<(Self, Launch), Failure> {
         let is_subreaper = become_subreaper();
@@ -86,7 +82,6 @@ impl ProcessGroup {
 
         let (child, launch) = Launch::start(command, environment)?;
         let leader = Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX));
-        let mark = (has_other_children || own.as_raw() == 1).then(|| mark.to_owned());
         let command_start = start_time(leader);
         let is_empty = Cell::new(false);
         Ok((
@@ -95,7 +90,7 @@ impl ProcessGroup {
                 leader_start: command_start,
                 command_start,
                 is_empty,
-                mark,
+                has_strangers: has_other_children || own.as_raw() == 1,
                 watchdog,
                 stopping_daemons: HashSet::new(),
                 is_subreaper,
@@ -272,12 +267,6 @@ impl ProcessGroup {
     /// This blocks the thread on purpose: nothing else is more urgent.
     pub fn kill(&mut self) -> bool {
         let started = Instant::now();
-        self.signal(Signal::SIGKILL);
-        // A process without the marker could not be told from a stranger once its parent is dead.
-        if let Some(mark) = &self.mark {
-            Marked::find(mark, self.leader).kill(&mut Vec::new());
-        }
-
         loop {
             self.signal(Signal::SIGKILL);
             // Orphans are reparented to this process and only it can reap them, so none of these
@@ -305,15 +294,9 @@ impl ProcessGroup {
         if !self.is_subreaper {
             return Vec::new();
         }
-        let belongs_to_command = |pid: &Pid| match &self.mark {
-            Some(mark) => {
-                *pid == self.leader && self.ended.is_none()
-                    // A dying process loses its environment before its children are adopted.
-                    || self.stopping_daemons.contains(pid)
-                    || has_mark(*pid, mark)
-                    || has_overwritten_environment(*pid) && start_time(*pid) >= self.command_start
-            }
-            None => true,
+        // PIDs order the starts within one clock tick.
+        let belongs_to_command = |pid: &Pid| {
+            !self.has_strangers || (start_time(*pid), *pid) >= (self.command_start, self.leader)
         };
         children(Pid::this())
             .into_iter()
@@ -324,24 +307,15 @@ impl ProcessGroup {
 
 /// Whether `mark` is in the environment of the process. Always false for a zombie, whose
 /// environment is empty.
+#[cfg(target_os = "linux")]
 fn has_mark(pid: Pid, mark: &str) -> bool {
-    let environment = environment(pid);
+    use crate::config::RUN_MARKER;
+
+    let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let marks = environment
         .split(|byte| *byte == 0)
         .filter_map(|entry| entry.strip_prefix(RUN_MARKER.as_bytes())?.strip_prefix(b"="));
     marks.flat_map(|marks| marks.split(|byte| *byte == b',')).any(|found| found == mark.as_bytes())
-}
-
-/// Whether the process has overwritten its whole environment, as some programs do to set their
-/// title.
-fn has_overwritten_environment(pid: Pid) -> bool {
-    let environment = environment(pid);
-    !environment.is_empty() && !environment.contains(&b'=')
-}
-
-/// The raw contents of `/proc/<pid>/environ`, or nothing if it cannot be read.
-fn environment(pid: Pid) -> Vec<u8> {
-    std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default()
 }
 
 /// Processes that have left the command's group, and have its marker or an ancestor with it. sudo,
@@ -448,6 +422,7 @@ mod tests {
     use std::process::Command;
 
     use super::*;
+    use crate::config::RUN_MARKER;
 
     /// Spawns a process in its own group. It exits after a minute if the test fails to kill it.
     fn unrelated() -> std::process::Child {
@@ -465,9 +440,8 @@ mod tests {
         let mut unrelated = unrelated();
         let leader = id(&unrelated);
         let leader_start = Some(1);
-        let mark = Some("none".to_owned());
         let watchdog = None;
-        let command_start = leader_start;
+        let command_start = Some(u64::MAX);
         let is_empty = Cell::new(false);
         let ended = Some(Ended::Code(0));
         let group = ProcessGroup {
@@ -475,7 +449,7 @@ mod tests {
             leader_start,
             command_start,
             is_empty,
-            mark,
+            has_strangers: true,
             watchdog,
             stopping_daemons: HashSet::new(),
             is_subreaper: true,

@@ -12,8 +12,8 @@ use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use nix::errno::Errno;
@@ -24,6 +24,7 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
+use super::exit_status::Ended;
 use crate::exit::{Failure, Kind, NOT_FOUND, NOT_RUN, SYSTEM};
 use crate::signals::startup;
 
@@ -109,24 +110,40 @@ fn not_run(program: &OsStr, error: &io::Error) -> Failure {
     .next(next)
 }
 
-/// The launcher's main function. Returns only if no go-ahead arrives or `exec` fails.
+/// The launcher's main function. Returns only if it has not replaced itself with the command.
 pub fn launch() -> u8 {
     // The command must inherit the signal mask that `run` was started with.
     startup::unblock();
     let _ = job_control_signals().thread_unblock();
-    let _ = exec_command();
-    NOT_RUN
+    exec_command().unwrap_or(NOT_RUN)
 }
 
-fn exec_command() -> io::Result<()> {
+fn exec_command() -> io::Result<u8> {
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // If `run` has died, nothing renews the lock, so the command must not start.
-    let Some(input) = receive_stdin(&socket)? else { return Ok(()) };
+    let Some(input) = receive_stdin(&socket)? else { return Ok(NOT_RUN) };
     rustix::stdio::dup2_stdin(&input)?;
     drop(input);
+
     let mut argv = std::env::args_os().skip(2);
-    let error = Command::new(argv.next().unwrap_or_default()).args(argv).exec();
-    socket.write_all(&error.raw_os_error().unwrap_or_default().to_ne_bytes())
+    let program = argv.next().unwrap_or_default();
+    let mut command = Command::new(&program);
+    command.args(argv);
+
+    // As the leader of a group, setsid would fork and exit at once, and leave its work unlocked.
+    let error = if Path::new(&program).ends_with("setsid") {
+        match command.status() {
+            Ok(status) => {
+                let exited = Ended::Code(status.code().unwrap_or(NOT_RUN.into()));
+                return Ok(status.signal().map_or(exited, Ended::Signal).code());
+            }
+            Err(error) => error,
+        }
+    } else {
+        command.exec()
+    };
+    socket.write_all(&error.raw_os_error().unwrap_or_default().to_ne_bytes())?;
+    Ok(NOT_RUN)
 }
 
 /// Receives the command's stdin. Returns `None` if the socket was closed instead.

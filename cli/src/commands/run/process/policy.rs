@@ -4,10 +4,16 @@
 //! make no system calls, so the tests can try every case. The manual lists the differences that
 //! remain, under "Signals and terminals".
 
+use std::time::Duration;
+
 use nix::sys::signal::Signal;
 
 use super::exit_status::Ended;
 use crate::signals::startup::TERMINATION_SIGNALS;
+
+/// How long a script's processes may take to end by themselves, as a log's filter or a mail does,
+/// or to leave the session, as `setsid ./service &` in its last line does.
+pub const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// How far the command has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +24,7 @@ pub enum Stage {
     Running(Recipients),
     /// That process has ended, and `run` waits for those that it started.
     Outlived,
-    /// The same while those are expected to stop.
+    /// The same without `--wait-for-all`: those are expected to end.
     Draining,
 }
 
@@ -93,14 +99,22 @@ pub struct MainExit {
 }
 
 impl MainExit {
-    /// Whether the rest of the group needs SIGTERM, because nobody else has asked it to stop, or
-    /// will.
-    pub fn abandons_group(self) -> bool {
-        match self.recipients {
-            Recipients::Main => self.is_demanded || !self.waits_for_all,
-            // A termination signal has probably reached the whole group, and a second one aborts
-            // many a cleanup.
-            Recipients::Group => self.ended.is_crash() && !self.is_demanded && !self.waits_for_all,
+    /// How soon the rest of the group needs SIGTERM. `None` if it may finish its work, or has
+    /// already been asked to stop.
+    pub fn stop_delay(self) -> Option<Duration> {
+        if self.recipients == Recipients::Main {
+            return (self.is_demanded || !self.waits_for_all).then_some(Duration::ZERO);
+        }
+        // A termination signal has probably reached the whole group, and a second one aborts many a
+        // cleanup.
+        if self.is_demanded || self.waits_for_all {
+            return None;
+        }
+        match self.ended {
+            Ended::Code(0) => None,
+            Ended::Code(_) => Some(SETTLE_TIME),
+            Ended::Signal(_) if self.has_lost_its_reader() => Some(SETTLE_TIME),
+            Ended::Signal(_) => self.ended.is_crash().then_some(Duration::ZERO),
         }
     }
 
@@ -111,23 +125,27 @@ impl MainExit {
             return Drain::All;
         }
         match self.ended {
-            // A script has reported a step's crash, or lost its reader. What has left the session
-            // is a service.
-            Ended::Code(_) if self.ended.is_crash() => Drain::Session,
-            Ended::Signal(_) if self.ended.signal() == Some(Signal::SIGPIPE) => Drain::Session,
-            Ended::Signal(_) => Drain::All,
-            Ended::Code(_) => Drain::Nothing,
+            Ended::Code(0) => Drain::Jobs,
+            Ended::Code(_) if !self.ended.is_crash() => Drain::Session,
+            Ended::Signal(_) if self.has_lost_its_reader() => Drain::Session,
+            // A service cannot be told from a worker under `su -c`.
+            Ended::Code(_) | Ended::Signal(_) => Drain::All,
         }
+    }
+
+    /// As after `| head`, which is an ordinary failure.
+    fn has_lost_its_reader(self) -> bool {
+        self.ended.signal() == Some(Signal::SIGPIPE)
     }
 }
 
-/// The processes that are expected to stop after the command's own, and keep the lock until then.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The processes that keep the lock after the command's own has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drain {
-    #[default]
-    Nothing,
-    /// Those that are still in `run`'s session. A process group would be too narrow: `timeout`,
-    /// GNU parallel and ninja make new ones for their work.
+    /// After a success: those that are still in `run`'s session. A process group would be too
+    /// narrow: `timeout`, GNU parallel and ninja make new ones for their work.
+    Jobs,
+    /// The same after a failure, when they are asked to stop.
     Session,
     /// Those too that have left the session.
     All,
@@ -151,6 +169,9 @@ pub fn on_signal(signal: Signal, stage: Stage, setting: Setting) -> Action {
         // Forwarding would not do: daemons have left the group, and a shell's background processes
         // ignore SIGINT.
         Stage::Draining if demands_exit(signal) => Action::StopRemaining,
+        // `run` follows only a suspension of the command's own process, so the shell would not
+        // return.
+        Stage::Draining if signal == Signal::SIGTSTP => Action::Ignore,
         Stage::Outlived | Stage::Draining => Action::Forward(Recipients::Group),
     }
 }
@@ -321,7 +342,9 @@ mod tests {
                 let reaches_all =
                     matches!(action, Action::Forward(Recipients::Group) | Action::StopRemaining);
                 assert_ne!(action, Action::Forward(Recipients::Main), "{stage:?} {case:?}");
-                assert_eq!(reaches_all, !asks_for_terminal(signal), "{stage:?} {case:?}");
+                let is_ignored =
+                    asks_for_terminal(signal) || (stage, signal) == (Stage::Draining, SIGTSTP);
+                assert_eq!(reaches_all, !is_ignored, "{stage:?} {case:?}");
             }
         }
     }

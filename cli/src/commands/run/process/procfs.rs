@@ -52,7 +52,9 @@ pub fn ancestors(pid: Pid) -> impl Iterator<Item = Pid> {
 /// Returns a field of `/proc/<pid>/stat`, counting from the one after the process name. The name
 /// may itself contain spaces and parentheses, so parsing starts at the last `)`.
 fn stat(pid: Pid, index: usize) -> Option<String> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The kernel cuts the name after 15 bytes, even within a character.
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
     let (_, rest) = stat.rsplit_once(')')?;
     rest.split_whitespace().nth(index).map(str::to_owned)
 }

@@ -1,8 +1,8 @@
 //! Stops and awaits the processes that the command has left behind, and says which they are.
 //!
-//! A shell dies of a termination signal at once, and a server can crash, while the programs that
-//! they started are still at work. One of those may be a service that was meant to go on, so even
-//! `--quiet` shows a stop.
+//! A script can lack `wait`, die of a signal or crash, while the programs that it started are still
+//! at work. One of those may be a service that was meant to go on, so even `--quiet` shows a stop
+//! or a long wait.
 
 use std::time::Duration;
 
@@ -14,13 +14,19 @@ use crate::commands::run::job::Job;
 use crate::commands::run::process::deadlines::{Moment, now};
 use crate::commands::run::process::exit_status::Ended;
 use crate::commands::run::process::group::ProcessGroup;
-use crate::commands::run::process::policy::{Drain, MainExit};
+use crate::commands::run::process::policy::{Drain, MainExit, Recipients, SETTLE_TIME};
 use crate::commands::run::process::procfs;
 use crate::commands::run::process::signals::Signals;
 use crate::output::json::{Event, Process};
 
 /// How long the processes may take to follow a stop signal before the wait for them is reported.
 const ANNOUNCE_DRAINING_AFTER: Duration = Duration::from_secs(1);
+
+/// How often the command's descendants are checked if their end may cause no SIGCHLD.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The same for a long wait, since a check reads all of `/proc`.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The most processes that a message names. Its JSON event has all of them.
 const MAX_NAMED_PROCESSES: usize = 8;
@@ -31,9 +37,16 @@ const START_ELSEWHERE: &str = ". A service that must go on has to be started out
 /// What the supervisor remembers of the processes that outlive the command's own.
 #[derive(Default)]
 pub(super) struct Leftovers {
-    pub drain: Drain,
+    /// `None` while the command's own process runs, and under `--wait-for-all`.
+    pub drain: Option<Drain>,
     /// When to name those that still keep the lock held.
     pub announce_at: Option<Moment>,
+    /// The signal that has interrupted the wait for a successful command's background jobs.
+    pub interrupted_by: Option<Signal>,
+    /// When to ask the group to stop, if that is still to come.
+    stop_at: Option<Moment>,
+    /// Whether that has happened, and the rest of the session must follow.
+    stops_session: bool,
     /// Whether `run` has itself asked any of them to stop.
     were_signalled: bool,
 }
@@ -47,14 +60,32 @@ impl Supervisor<'_> {
         if self.awaits_all() {
             return !self.group.has_survivors();
         }
-        if self.leftovers.drain == Drain::Nothing {
-            return true;
-        }
         self.group.is_empty() && self.group.session_daemons().is_empty()
     }
 
     fn awaits_all(&self) -> bool {
-        self.job.args.wait_for_all || self.stopping.is_some() || self.leftovers.drain == Drain::All
+        self.job.args.wait_for_all
+            || self.stopping.is_some()
+            || self.leftovers.drain == Some(Drain::All)
+    }
+
+    /// When the remaining processes next need attention.
+    pub(super) fn next_leftover_deadline(&self) -> Option<Moment> {
+        self.group.ended?;
+        let Leftovers { announce_at, stop_at, .. } = self.leftovers;
+
+        // The wait also ends if the last process leaves the session, or is reaped by a daemon.
+        let interval = if !self.group.is_subreaper {
+            Some(POLL_INTERVAL)
+        } else if self.awaits_all() {
+            None
+        } else if announce_at.is_some() {
+            Some(POLL_INTERVAL)
+        } else {
+            Some(SLOW_POLL_INTERVAL)
+        };
+        let poll_at = interval.map(|interval| now() + interval);
+        [announce_at, stop_at, poll_at].into_iter().flatten().min()
     }
 
     fn main_exit(&self, ended: Ended) -> MainExit {
@@ -74,42 +105,50 @@ impl Supervisor<'_> {
             Some(_) => Drain::All,
             None => self.main_exit(ended).unfinished_work(),
         };
-        if self.awaits_all() || drain == self.leftovers.drain {
+        if self.awaits_all() || self.leftovers.drain == Some(drain) {
             return;
         }
 
-        self.leftovers.drain = drain;
-        self.leftovers.announce_at = Some(now() + ANNOUNCE_DRAINING_AFTER);
+        if self.leftovers.drain == Some(Drain::Jobs) {
+            self.leftovers.interrupted_by = signals.stop_requested();
+        }
+        self.leftovers.drain = Some(drain);
+        let delay = if drain == Drain::Jobs { SETTLE_TIME } else { ANNOUNCE_DRAINING_AFTER };
+        self.leftovers.announce_at = Some(self.leftovers.stop_at.unwrap_or_else(now) + delay);
         // The next Ctrl-C must reach this process.
         self.take_terminal_back();
     }
 
-    /// Stops the rest of the group after the command's exit, if nobody else will.
-    pub(super) fn stop_abandoned_group(&mut self, ended: Ended) {
-        let exit = self.main_exit(ended);
-        if self.stopping.is_none() && exit.abandons_group() {
-            let spares_services = exit.unfinished_work() == Drain::Session;
-            self.stop_members(Signal::SIGTERM, if spares_services { USE_SETSID } else { "" });
+    /// Schedules a stop for the rest of the group after the command's exit, if it needs one.
+    pub(super) fn schedule_group_stop(&mut self, ended: Ended) {
+        if self.stopping.is_none() {
+            self.leftovers.stop_at = self.main_exit(ended).stop_delay().map(|delay| now() + delay);
         }
     }
 
-    /// Passes a stop on to the processes that missed it outside the group.
-    pub(super) fn stop_daemons_if_due(&mut self) {
-        if self.group.ended.is_none() {
+    /// Stops the group when that is due, and passes a stop on to those that missed it outside.
+    pub(super) fn stop_leftovers_if_due(&mut self) {
+        let advice = if self.leftovers.drain == Some(Drain::Session) { USE_SETSID } else { "" };
+        if self.leftovers.stop_at.take_if(|at| *at <= now()).is_some() {
+            self.stop_members(Signal::SIGTERM, advice);
+            self.leftovers.stops_session = self.recipients() == Recipients::Group;
+        }
+        if self.group.ended.is_none() || self.leftovers.stop_at.is_some() {
             return;
         }
 
-        // After a step's crash, the whole session is work. It does not wait for the group, where a
+        // After a failure, the whole session is work. It does not wait for the group, where a
         // filter may in turn be waiting for the end of its output.
-        if self.leftovers.drain == Drain::Session {
+        if self.leftovers.stops_session {
             let due = self.group.not_stopping(self.group.session_daemons());
-            self.stop_daemons(&due, Signal::SIGTERM, USE_SETSID);
+            self.stop_daemons(&due, Signal::SIGTERM, advice);
         }
 
         // Services come last, because the group may need them to finish its work, as ssh needs its
         // agent.
-        let stops_services =
-            self.stopping.is_some() || self.leftovers.drain == Drain::All || self.is_exit_demanded;
+        let stops_services = self.stopping.is_some()
+            || self.leftovers.drain == Some(Drain::All)
+            || self.is_exit_demanded;
         if stops_services && self.group.is_empty() {
             let signal = if self.stopping.is_some() { self.job.signal } else { Signal::SIGTERM };
             let due = self.group.not_stopping(self.group.daemons());
@@ -119,6 +158,7 @@ impl Supervisor<'_> {
 
     /// Asks the group and every daemon to stop, even those that were asked before.
     pub(super) fn stop_all(&mut self, signal: Signal) {
+        self.leftovers.stop_at = None;
         self.stop_members(signal, "");
         self.stop_daemons(&self.group.daemons(), signal, START_ELSEWHERE);
     }
@@ -168,13 +208,15 @@ impl Supervisor<'_> {
             1 => "killing the container kills them".to_owned(),
             pid => format!("`kill -KILL {pid}` makes the watchdog kill them"),
         };
+        let awaits_jobs = self.leftovers.drain == Some(Drain::Jobs);
+        let advice = if awaits_jobs { USE_SETSID } else { "" };
         let text = format!(
             "keeping the lock until the command's remaining processes have ended{}; Ctrl-C or \
-             SIGTERM sends them SIGTERM, and {last_resort}",
+             SIGTERM sends them SIGTERM, and {last_resort}{advice}",
             list(&processes)
         );
 
-        if self.leftovers.were_signalled {
+        if self.leftovers.were_signalled || awaits_jobs {
             self.job.alert(Event::Draining { processes }, &text);
         } else {
             self.job.event(Event::Draining { processes }, &text);
@@ -194,14 +236,7 @@ pub fn report_survivors(job: &Job<'_>, group: &ProcessGroup) {
          needs the lock, add --wait-for-all",
         list(&processes)
     );
-
-    // After a crash, work under `su -c` looks like a service. After a normal exit, a filter can
-    // outlive its script by a moment, which is worth no mail from cron.
-    if group.ended.is_some_and(Ended::is_crash) {
-        job.alert(Event::Left { processes }, &text);
-    } else {
-        job.event(Event::Left { processes }, &text);
-    }
+    job.event(Event::Left { processes }, &text);
 }
 
 fn identify(pids: &[Pid]) -> Vec<Process> {

@@ -11,6 +11,7 @@ use crate::output::json::Event;
 use std::pin::pin;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use redquorum::Lost;
 
 use self::leftovers::Leftovers;
@@ -22,7 +23,7 @@ use super::process::deadlines::{Moment, now};
 use super::process::exit_status::Ended;
 use super::process::group::{Change, ProcessGroup};
 use super::process::launch::Launch;
-use super::process::policy::{Drain, demands_exit};
+use super::process::policy::demands_exit;
 use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
@@ -34,9 +35,6 @@ use crate::signals::ctrl_c;
 /// Minimum interval between watchdog starts, so that one that keeps dying does not cause a busy
 /// loop.
 const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
-
-/// How often the command's descendants are checked if their end may cause no SIGCHLD.
-const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The upper limit of the default grace period after the nodes have lost the key. Another client
 /// with the default restart delay may acquire the lock one default TTL after such a loss, however
@@ -77,6 +75,8 @@ const NO_TERMINAL_ADVICE: &str = "run it in the foreground, or give it its input
 pub enum End {
     /// The command exited while the lock was held.
     Finished,
+    /// The command succeeded, but this signal interrupted its background jobs.
+    Interrupted(Signal),
     /// The command was stopped. If the lock was still held, `result` is the text for a scheduled
     /// job's history.
     Stopped { failure: Failure, result: Option<&'static str> },
@@ -205,7 +205,7 @@ impl<'a> Supervisor<'a> {
         let mut loss_handled = false;
         loop {
             self.drain_if_due(signals);
-            self.stop_daemons_if_due();
+            self.stop_leftovers_if_due();
             if self.has_exited() {
                 return self.handle_exit();
             }
@@ -259,18 +259,22 @@ impl<'a> Supervisor<'a> {
     }
 
     fn next_deadline(&self) -> Moment {
+        let stop_at = self.job.deadlines.stop_at(self.valid_until);
         let next = match &self.stopping {
-            Some(stopping) => stopping.kill_at,
-            None => self.job.deadlines.stop_at(self.valid_until).min(self.max_hold_at),
+            // Pick up extensions well before the watchdog's deadline.
+            Some(stopping) if now() < stop_at => self.kill_at(stopping).min(stop_at),
+            Some(stopping) => self.kill_at(stopping),
+            None => stop_at.min(self.max_hold_at),
         };
-        // The wait also ends if the last process leaves the session, or is reaped by a daemon.
-        let may_miss_end = !self.group.is_subreaper || self.leftovers.drain == Drain::Session;
-        let must_poll = self.group.ended.is_some() && may_miss_end;
-        let poll_at = must_poll.then(|| now() + SURVIVOR_POLL_INTERVAL);
-        [self.restart_watchdog_at, self.leftovers.announce_at, poll_at]
+        [self.restart_watchdog_at, self.next_leftover_deadline()]
             .into_iter()
             .flatten()
             .fold(next, Ord::min)
+    }
+
+    /// When SIGKILL is due. A grace period can outlast the validity only if the lock is renewed.
+    fn kill_at(&self, stopping: &Stopping) -> Moment {
+        stopping.kill_at.min(self.job.deadlines.latest_kill_at(self.valid_until))
     }
 
     fn handle_deadline(&mut self) -> Option<End> {
@@ -290,7 +294,7 @@ impl<'a> Supervisor<'a> {
         }
 
         if let Some(stopping) = &self.stopping {
-            return (stopping.kill_at <= now).then(|| self.kill());
+            return (self.kill_at(stopping) <= now).then(|| self.kill());
         }
         if self.job.deadlines.stop_at(self.valid_until) <= now {
             let reason = self.lock.with_cause("it cannot be extended");
@@ -340,7 +344,8 @@ impl<'a> Supervisor<'a> {
                         _ => outage_advice(&cause),
                     };
 
-                    let is_urgent = reason == Lost::Forgotten && self.job.args.grace.is_none();
+                    let is_urgent =
+                        reason == Lost::Forgotten && self.job.deadlines.is_default_grace;
                     let why = StopReason::Lock { reason: cause, next, is_already_lost: true };
                     self.request_stop_within(
                         why,
@@ -361,10 +366,11 @@ impl<'a> Supervisor<'a> {
     fn request_stop_within(&mut self, cause: StopReason, limit: Duration) {
         let signal = self.job.signal;
         let now = now();
-        let kill_at = if cause.keeps_lock() {
-            self.job.deadlines.kill_after_max_hold_at(now, self.valid_until)
-        } else {
-            self.job.deadlines.kill_at(now, self.valid_until)
+        let deadlines = &self.job.deadlines;
+        let kill_at = match cause {
+            StopReason::MaxHold => now.saturating_add(deadlines.max_hold_grace),
+            StopReason::NoTerminal => now.saturating_add(deadlines.grace),
+            _ => deadlines.kill_at(now, self.valid_until),
         };
         let kill_at = kill_at.min(now.saturating_add(limit));
         // A second request must not postpone a SIGKILL that is already scheduled.
@@ -474,7 +480,9 @@ impl<'a> Supervisor<'a> {
         if let Some(watchdog) = self.watchdog {
             watchdog.disarm();
         }
-        let Some(Stopping { cause, .. }) = self.stopping.take() else { return End::Finished };
+        let Some(Stopping { cause, .. }) = self.stopping.take() else {
+            return self.leftovers.interrupted_by.map_or(End::Finished, End::Interrupted);
+        };
 
         let now = now();
         // After a pause, only the watchdog knows when the command was killed.
@@ -568,7 +576,7 @@ impl<'a> Supervisor<'a> {
     /// reused once the group is empty.
     fn handle_leader_exit(&mut self, ended: Ended) {
         self.is_exit_demanded |= ended.signal().is_some_and(demands_exit);
-        self.stop_abandoned_group(ended);
+        self.schedule_group_stop(ended);
 
         self.target.leader_start = None;
         self.target.signals_leader_only = false;

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use super::{StopReason, Supervisor};
 use crate::commands::run::process::deadlines::{Moment, now};
 use crate::commands::run::process::policy::{
-    self, Action, Drain, Reaction, Recipients, Stage, demands_exit,
+    self, Action, Reaction, Recipients, Stage, demands_exit,
 };
 use crate::commands::run::process::terminal::{Terminal, resume_peers, setting, suspend_self};
 use crate::signals::startup::TERMINATION_SIGNALS;
@@ -57,7 +57,7 @@ impl Supervisor<'_> {
     }
 
     fn stage(&self) -> Stage {
-        if self.leftovers.drain != Drain::Nothing {
+        if self.leftovers.drain.is_some() {
             Stage::Draining
         } else if self.group.ended.is_some() {
             Stage::Outlived
