@@ -190,7 +190,8 @@ fn the_modules_of_the_run_command_import_only_from_lower_ones() {
         "process calendar",
         "args",
         "job",
-        "lock scheduled period_checks messages",
+        "period_checks",
+        "lock scheduled messages",
         "supervisor",
         "lifecycle",
     ];
