@@ -27,6 +27,7 @@ pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct PartsFile {
     /// The lock's name, without the prefix.
     pub key: String,
+    /// The TTL with which it was acquired.
     pub ttl_ms: u64,
     pub parts: LockParts,
 }
@@ -87,7 +88,7 @@ pub fn print_result(
 pub fn lost_error(key: &str, why: &str) -> Failure {
     Failure::new(Kind::Lost, format!("lock \"{}\" was lost: {why}", sanitize(key))).next(format!(
         "the work since the last `extend` may not have been under the lock; extend more often, or \
-         use a longer --ttl; {RAISE_TTL}"
+         give `acquire` a longer --ttl; {RAISE_TTL}"
     ))
 }
 

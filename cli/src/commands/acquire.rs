@@ -9,9 +9,9 @@ use crate::client::nested::{Access, refuse_nested};
 use crate::client::nodes::warn_about_rejected_connections;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
 use crate::client::prefixed_name::note_prefixed_name;
+use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::{WaitArgs, parse_duration};
-use crate::config::{Config, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::file::{AtomicFile, MODE_PRIVATE};
@@ -38,7 +38,8 @@ pub struct Args {
     #[arg(short, long, value_name = "FILE")]
     pub parts: PathBuf,
 
-    /// How long the lock is held unless it is extended [default: 10s]
+    /// How long the lock is held unless it is extended. It is required, unless the configuration
+    /// has a `ttl`
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 
@@ -62,7 +63,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let began = Instant::now();
     let config = Config::find(global)?;
     note_prefixed_name(&config, &args.key, output);
-    let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
+    let ttl = args.ttl.or(config.ttl).ok_or_else(|| {
+        Failure::usage("no TTL is given, and nothing renews the lock of `acquire`").next(
+            "give a --ttl that lasts until the next `extend` or `release`, or use `redquorum run`",
+        )
+    })?;
     let wait = config.wait(args.wait);
 
     // Check that the file can be written before acquiring, since nobody could release the lock

@@ -11,7 +11,9 @@ use crate::config::args::GlobalArgs;
 use crate::config::duration::{Wait, parse_duration};
 use crate::exit::{self, Failure};
 use crate::output::Output;
+use crate::output::advice::RAISE_TTL;
 use crate::output::file::{AtomicFile, MODE_PRIVATE};
+use crate::output::format::time;
 
 /// Extends a lock taken with `acquire`.
 ///
@@ -24,23 +26,34 @@ pub struct Args {
     #[arg(short, long, value_name = "FILE")]
     pub parts: PathBuf,
 
-    /// How long the lock is held from now on [default: as before]
+    /// How long the lock is held from now on [default, and the most: the TTL of `acquire`]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 }
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let saved = read_parts(&args.parts)?;
-    let ttl = args.ttl.unwrap_or(Duration::from_millis(saved.ttl_ms));
+    let acquired_ttl = Duration::from_millis(saved.ttl_ms);
+    let ttl = args.ttl.unwrap_or(acquired_ttl);
+    if ttl.as_millis() > acquired_ttl.as_millis() {
+        let what = format!(
+            "--ttl is longer than the {} of `acquire`. If the nodes restart empty, the next \
+             `acquire` waits only that long, so both could hold the lock",
+            time(acquired_ttl)
+        );
+        return Err(Failure::usage(what)
+            .next(format!("give `acquire` the longest TTL that a step needs; {RAISE_TTL}")));
+    }
+
     let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
     let extended =
         match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().keep_metadata().await {
             // If saving fails, the old parts file is unchanged and still usable, so the lock is not
             // released.
-            Ok(guard) => {
-                save_parts(guard, draft, &saved.key, ttl).await.map_err(|(failure, _)| failure)
-            }
+            Ok(guard) => save_parts(guard, draft, &saved.key, acquired_ttl)
+                .await
+                .map_err(|(failure, _)| failure),
             Err(error) => Err(resume_error(&saved.key, error)),
         };
     redlock.close(CLOSE_TIMEOUT).await;

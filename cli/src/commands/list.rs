@@ -11,7 +11,7 @@ use crate::client::permits::Permits;
 use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
-use crate::exit::{self, Failure};
+use crate::exit::{self, Failure, Kind};
 use crate::output::Output;
 use crate::output::format::{escape_controls, shell_quote, strip_errno};
 use crate::output::json::{self, Event};
@@ -26,8 +26,8 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 /// It scans every node, which needs the SCAN permission and takes longer on a large database. Locks
 /// of other libraries are not listed; `status` shows them by name.
 ///
-/// While too few nodes vote, as after a restart, held locks may be missing. It then warns, and
-/// still exits with 0.
+/// While too few nodes vote, as after a restart, held locks may be missing. It then shows what it
+/// has found, and exits with 69.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// The most locks to show
@@ -104,11 +104,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             &strip_errno(&format!("some nodes were not scanned: {nodes}")),
         );
     }
-    if let Some(nodes) = listing.non_voting {
-        let text = match listing.may_miss_locks {
-            true => format!("held locks may be missing, because these nodes do not vote: {nodes}"),
-            false => format!("some nodes do not vote, so a held lock may show no holder: {nodes}"),
-        };
+    if let Some(nodes) = listing.non_voting.as_ref().filter(|_| !listing.may_miss_locks) {
+        let text = format!("some nodes do not vote, so a held lock may show no holder: {nodes}");
         output.remark(&Event::WARNING, None, &text);
     }
     for (number, node) in (1..).zip(&nodes) {
@@ -133,6 +130,12 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         );
     }
 
+    if listing.may_miss_locks {
+        let nodes = listing.non_voting.map(|nodes| format!(": {nodes}")).unwrap_or_default();
+        let what = format!("held locks may be missing, because too few nodes vote{nodes}");
+        return Err(Failure::new(Kind::Unknown, what)
+            .next("try again after the restart delay; `redquorum doctor` checks each node"));
+    }
     Ok(exit::OK)
 }
 

@@ -24,10 +24,10 @@ use crate::output::{Output, json};
 /// It also prints redis-cli commands that delete the lock at once. Run those only if the holder is
 /// dead, or the lock gets a second holder.
 ///
-/// Check the name: a mistyped one can overwrite your application's data. `revoke` cannot tell a
-/// lock from another random value, such as a session token. If `revoke` overwrites a value that
-/// redquorum did not write, it prints commands that restore it. A value that does not look random,
-/// such as a counter, is refused with exit code 64 unless --holder names it.
+/// A value that redquorum did not write is refused with exit code 64, because another library's
+/// lock looks just like your application's data, such as a session token. To revoke such a lock,
+/// read its value with GET, and give it as --holder. `revoke` then overwrites it, and prints
+/// commands that restore it.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 \
@@ -105,8 +105,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     Ok(exit::OK)
 }
 
-/// The value to revoke, as the library shows it. Fails if the user named none, and the key looks
-/// like no lock.
+/// The value to revoke, as the library shows it. Fails if the user named none, and redquorum
+/// did not write the key.
 fn holder_to_revoke<'a>(
     args: &'a Args,
     stored_key: &str,
@@ -116,19 +116,20 @@ fn holder_to_revoke<'a>(
         // The library puts quotes around a foreign value, which the user need not repeat.
         (Some(named), Some(value)) if value == format!("\"{named}\"") => Ok(value),
         (Some(named), _) => Ok(named),
-        // The library itself refuses a key without an expiry, or of another type.
+        // The library itself refuses a read lock, and a key without an expiry or of another type.
         (None, Some(value))
-            if !found.looks_like_lock()
-                && value.starts_with('"')
+            if value.starts_with('"')
+                && found.details().readers.is_none()
                 && found.remaining() != Some(Expiry::Never) =>
         {
             let what = format!(
-                "\"{stored_key}\" was left alone: its value {value} looks like no lock's owner"
+                "\"{stored_key}\" was left alone: redquorum did not write its value, so it may be \
+                 an application's data"
             );
-            Err(Failure::new(Kind::NotRevocable, what).next(format!(
-                "check --prefix and the name; if it is a lock, add --holder {}",
-                shell_quote(value)
-            )))
+            Err(Failure::new(Kind::NotRevocable, what).next(
+                "check --prefix and the name; if it is another library's lock, read its value \
+                 with GET, and give that as --holder",
+            ))
         }
         // An empty value matches nothing, and the library's error then explains the lock's state.
         (None, value) => Ok(value.unwrap_or_default()),

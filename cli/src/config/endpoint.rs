@@ -96,6 +96,20 @@ impl Endpoint {
         settings.password().and(settings.username()).unwrap_or("default")
     }
 
+    /// Advice for a refused login, if the password has what an editor or a paste may have added. It
+    /// is sent as it is, since a real password can have that too.
+    pub fn password_advice(&self) -> Option<&'static str> {
+        let password = self.info.redis_settings().password()?;
+        let is_quoted = |quote| password.starts_with(quote) && password.ends_with(quote);
+        if password.trim() != password {
+            Some("the password begins or ends with a space: remove that, unless it is part of it")
+        } else if is_quoted('"') || is_quoted('\'') {
+            Some("the password has quotes around it: remove them, unless they are part of it")
+        } else {
+            None
+        }
+    }
+
     /// A command that deletes `key`, which may contain arbitrary bytes.
     pub fn delete(&self, key: &[u8]) -> String {
         let cli = self.cli() + &self.database();

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::{Spanned, Value};
 
 use super::input::{read_text, unusable};
+use super::path::exists;
 use crate::exit::Failure;
 #[cfg(unix)]
 use crate::output::format::shell_quote;
@@ -85,15 +86,6 @@ fn check_home() -> Result<(), Failure> {
         return Err(Failure::config(what).next(next));
     }
     Ok(())
-}
-
-/// Whether anything exists at `path`. An unreadable file counts, because falling back to the next
-/// candidate could select other nodes.
-fn exists(path: &Path) -> bool {
-    use std::io::ErrorKind::{NotADirectory, NotFound};
-
-    !std::fs::symlink_metadata(path)
-        .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory))
 }
 
 fn read(path: &Path) -> Result<Entries, Failure> {

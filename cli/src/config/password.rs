@@ -50,11 +50,12 @@ impl PasswordFile {
                 "it must be a regular file, because it is read for each connection",
             ));
         }
-        match read_text(&self.path)?.trim_end_matches(['\r', '\n']) {
-            line if line.is_empty() || line.contains('\n') => {
-                Err(io::Error::other("expected one line with the password"))
-            }
-            line => Ok(line.to_owned()),
+        let text = read_text(&self.path)?;
+        let (line, rest) = text.split_once('\n').unwrap_or((&text, ""));
+        let password = line.trim_end_matches('\r');
+        if password.is_empty() || !rest.trim().is_empty() {
+            return Err(io::Error::other("expected one line with the password"));
         }
+        Ok(password.to_owned())
     }
 }

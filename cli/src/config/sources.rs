@@ -11,6 +11,7 @@ use toml::Value;
 
 use super::duration::{Wait, parse_duration, parse_wait};
 use super::file::ConfigFile;
+use super::path::locate;
 use crate::exit::Failure;
 
 /// Where a setting comes from, in order of precedence.
@@ -51,11 +52,11 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    pub fn new(named: Option<PathBuf>) -> Result<Self, Failure> {
-        let file = ConfigFile::find(named.or_else(|| variable("config").map(PathBuf::from)))?;
-        let origins =
-            Origins { file: file.as_ref().map(|file| file.path.clone()), ..Origins::default() };
-        Ok(Self { file, origins })
+    pub fn new(flag: Option<PathBuf>) -> Result<Self, Failure> {
+        let mut resolver = Self { file: None, origins: Origins::default() };
+        resolver.file = ConfigFile::find(resolver.path("config", flag)?)?;
+        resolver.origins.file = resolver.file.as_ref().map(|file| file.path.clone());
+        Ok(resolver)
     }
 
     pub fn ignore_in_file(&mut self, key: &str) {
@@ -93,6 +94,21 @@ impl Resolver {
 
         self.origins.sources.insert(key, source);
         Ok(Some(value))
+    }
+
+    /// Like [`Self::get`], for the path of a file. A relative path in the configuration file counts
+    /// from that file's folder first.
+    pub fn path(
+        &mut self,
+        key: &'static str,
+        flag: Option<PathBuf>,
+    ) -> Result<Option<PathBuf>, Failure> {
+        let Some(written) = self.get(key, flag)? else { return Ok(None) };
+        let (place, folder) = match (self.origins.of(key), self.origins.file.as_deref()) {
+            (Source::File, Some(file)) => (format!("{}: {key}", file.display()), file.parent()),
+            _ => (self.origins.describe(key), None),
+        };
+        locate(&written, folder).map(Some).map_err(|why| invalid(place, why))
     }
 
     /// Resolves a node list whose flag may be repeated. It is parsed here because clap's errors

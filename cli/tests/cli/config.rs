@@ -204,6 +204,8 @@ fn bad_settings_are_refused_with_their_source_and_cause() {
         ("tls-cert = ''", None, "line 1: tls-cert: expected the path of a file"),
         ("tls-key = 'client.key'", None, "without tls-cert"),
         ("password-file = 'Zebra'", None, "password file"),
+        ("password-file = '$HOME/Zebra'", None, "password-file: there is no such file"),
+        ("tls-roots = '~Zebra/ca.pem'", None, "only ~/ is expanded"),
         ("nodes = redis://:Zebra@a", None, "line 1"),
         ("", Some(("REDQUORUM_TTL", "soon")), "REDQUORUM_TTL: expected a duration"),
         ("", Some(("REDQUORUM_NODES", "redis://:Zebra,Zebra@a")), "%2C"),
@@ -240,4 +242,48 @@ fn oversized_input_files_are_refused() {
             "{flag}: {output:?}"
         );
     }
+}
+
+#[test]
+fn a_relative_path_counts_from_the_files_folder_and_then_from_the_working_directory() {
+    let (folder, working) = (Scratch::new(), Scratch::new());
+    std::fs::write(folder.path("config.toml"), "password-file = 'secret'").expect("a file");
+    let found = || {
+        let mut command = cli_without_nodes(&["--json", "config"]);
+        command.env("REDQUORUM_CONFIG", folder.path("config.toml")).current_dir(working.dir());
+        setting(&run_to_end(command), "password-file")
+    };
+
+    std::fs::write(working.path("secret"), "Zebra").expect("a file");
+    assert_eq!(found(), "secret");
+
+    std::fs::write(folder.path("secret"), "Yak").expect("a file");
+    assert_eq!(found(), folder.path("secret").display().to_string());
+}
+
+#[test]
+fn a_path_may_have_a_tilde_quotes_or_stray_spaces() {
+    let home = Scratch::new();
+    let [dir, path] = [home.dir(), &home.path("secret")].map(|path| path.display().to_string());
+    std::fs::write(&path, "Zebra").expect("a file");
+    std::fs::write(home.path("file"), "ttl = 7").expect("a file");
+    let home_variable = ("HOME", dir.as_str());
+
+    for written in ["~/secret", "\"~/secret\"", &format!("{path} "), &format!(" \"{path}\"")] {
+        let flag = format!("--password-file={written}");
+        for output in [
+            config(format!("password-file = '{written}'"), &[home_variable], &[]),
+            config("", &[home_variable, ("REDQUORUM_PASSWORD_FILE", written)], &[]),
+            config("", &[home_variable], &[&flag]),
+        ] {
+            assert_eq!(setting(&output, "password-file"), path, "{written}");
+        }
+    }
+    let named = config("", &[home_variable, ("REDQUORUM_CONFIG", "'~/file'\r")], &[]);
+    assert_eq!(setting(&named, "ttl"), "7s");
+
+    // A file that really has such a name comes first.
+    let padded = format!("{path} ");
+    std::fs::write(&padded, "Yak").expect("a file");
+    assert_eq!(setting(&config("", &[], &["--password-file", &padded]), "password-file"), padded);
 }

@@ -58,7 +58,7 @@ fn defaults_work_on_new_servers_and_after_a_reconnect() {
     // On a busy machine, several commands in a row outlast the TTL.
     let extend = "extend --parts p";
     for line in [
-        "acquire job --parts p",
+        "acquire job --ttl 10s --parts p",
         extend,
         "status job",
         extend,

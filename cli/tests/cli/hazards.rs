@@ -153,7 +153,10 @@ fn a_proxy_that_demands_a_tls_name_draws_that_advice() {
 #[test]
 fn a_warning_in_json_has_the_name_of_its_hazard() {
     let server = good().args(["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]).start();
-    let args = ["--json", "--prefix", "${APP}:", "run", "job", "--", "true"];
+    let scratch = Scratch::new();
+    let file = scratch.path("config.toml").display().to_string();
+    std::fs::write(&file, "prefix = '${APP}:'").expect("a file");
+    let args = ["--json", "--config", &file, "run", "job", "--", "true"];
 
     let output = run_to_end(cli_with(&[server.url()], &args));
 

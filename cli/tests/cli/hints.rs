@@ -45,14 +45,17 @@ fn an_emptied_node_gets_no_advice_to_skip_the_restart_delay() {
 fn list_does_not_know_the_locks_of_an_emptied_node() {
     let cluster = emptied_node();
 
-    let listed = call(&cluster, "list --restart-delay 10m", 0);
+    let listed = call(&cluster, "list --restart-delay 10m", exit::NO_QUORUM);
 
     assert!(out(&listed).starts_with("not known"), "{listed:?}");
     assert!(
         err(&listed).contains("held locks may be missing") && err(&listed).contains("n1 "),
         "{listed:?}"
     );
-    assert_eq!(json(&cluster, "list --restart-delay 10m")["may_miss_locks"], true);
+    let listed = call(&cluster, "--json list --restart-delay 10m", exit::NO_QUORUM);
+    let result: serde_json::Value = serde_json::from_str(&out(&listed)).expect("JSON");
+    assert_eq!(result["may_miss_locks"], true);
+    assert_eq!(event(&listed, "error")["error"], "unknown");
 }
 
 /// The client needs `INFO` for the server's uptime, and `TIME` for the age of its marker.
@@ -62,7 +65,7 @@ fn list_names_the_permission_that_keeps_a_node_from_voting() {
         let cluster = ServerSet::start(1);
         cluster.command(&["ACL", "SETUSER", "default", &format!("-{command}")]);
 
-        let listed = call(&cluster, "list --restart-delay 10m", 0);
+        let listed = call(&cluster, "list --restart-delay 10m", exit::NO_QUORUM);
 
         let advice = format!("ACL +{command}");
         let names_it = |line: &str| {
@@ -73,7 +76,8 @@ fn list_names_the_permission_that_keeps_a_node_from_voting() {
             "{listed:?}"
         );
     }
-    assert!(!err(&call(&emptied_node(), "list --restart-delay 10m", 0)).contains("ACL"));
+    let listed = call(&emptied_node(), "list --restart-delay 10m", exit::NO_QUORUM);
+    assert!(!err(&listed).contains("ACL"));
 }
 
 #[test]
@@ -137,8 +141,8 @@ fn list_names_a_young_node_that_the_quorum_does_not_need() {
 }
 
 #[test]
-fn a_prefix_with_the_syntax_of_an_env_file_is_used_with_one_warning() {
-    let cluster = ServerSet::start(1);
+fn a_prefix_with_stray_text_is_used_only_from_the_file_and_with_one_warning() {
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let warnings = |command| {
         let output = run_to_end(command);
         assert_eq!(code(&output), 0, "{output:?}");
@@ -155,15 +159,18 @@ fn a_prefix_with_the_syntax_of_an_env_file_is_used_with_one_warning() {
             [&["run", "-q", "job", "--", "true"][..], &["status", "job"], &["nodes"], &["config"]]
         {
             let mut command = cli(&cluster, words);
-            command.env("REDQUORUM_PREFIX", prefix);
+            std::fs::write(scratch.path("file"), format!("prefix = '{prefix}'")).expect("a file");
+            command.env("REDQUORUM_CONFIG", scratch.path("file"));
             assert_eq!(warnings(command), expected, "{prefix}: {words:?}");
+
+            let mut command = cli(&cluster, words);
+            command.env("REDQUORUM_PREFIX", prefix);
+            let expected = if expected == 0 { 0 } else { exit::CONFIG };
+            assert_eq!(code(&run_to_end(command)), expected, "{prefix}: {words:?}");
         }
         assert!(cluster[0].exists(&format!("{prefix}redquorum:node")), "{prefix}");
     }
-    assert_eq!(
-        warnings(cli(&cluster, &["--prefix", "\"shop:\"", "run", "-q", "job", "--", "true"])),
-        1
-    );
+    call(&cluster, "--prefix \"shop:\" run -q job -- true", exit::CONFIG);
 }
 
 #[test]

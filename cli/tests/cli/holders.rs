@@ -25,7 +25,7 @@ pub fn paste(printed: &str) {
 fn holder_metadata_survives_extensions() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let parts = scratch.path("parts").display().to_string();
-    call(&cluster, &format!("acquire --ttl 1m --reason नमस्ते deploy --parts {parts}"), 0);
+    call(&cluster, &format!("acquire --ttl 1h --reason नमस्ते deploy --parts {parts}"), 0);
     let before = json(&cluster, "status deploy");
     call(&cluster, &format!("extend --ttl 1h --parts {parts}"), 0);
 

@@ -149,3 +149,47 @@ fn pem_files_may_have_byte_order_marks_and_a_damaged_one_is_named() {
         );
     }
 }
+
+#[test]
+fn only_run_refuses_a_password_in_a_flag() {
+    let server = good().start();
+    server.command(&["ACL", "SETUSER", "app", "on", ">Zebra", "~*", "&*", "+@all"]);
+    let url = server.url_with(Some("app"), Some("Zebra"), 0);
+    let sentinel = format!("redis+sentinel://127.0.0.1:{}/a?sentinel_pass=Zebra", server.port());
+    let job = ["run", "--nonblock", "job", "--", "echo", "ran"];
+
+    for flags in [["--nodes", &url], ["--next-nodes", &url], ["--nodes", &sentinel]] {
+        let output = run_to_end(cli_with(&[server.url()], &[&flags[..], &job].concat()));
+        let said = err(&output);
+        assert!(code(&output) == exit::USAGE && out(&output).is_empty(), "{output:?}");
+        assert!(said.contains("REDQUORUM_NODES") && !said.contains("Zebra"), "{said}");
+    }
+
+    assert_eq!(code(&run_to_end(cli_without_nodes(&["--nodes", &url, "status", "job"]))), 0);
+    assert_eq!(out(&run_to_end(cli_with(&[url], &job))), "ran\n");
+}
+
+#[test]
+fn a_password_is_sent_as_it_is_and_a_refusal_names_its_space_or_quotes() {
+    let (server, scratch) = (good().start(), Scratch::new());
+    server.command(&["ACL", "SETUSER", "app", "on", ">Zebra", ">Yak ", "~*", "&*", "+@all"]);
+    let call = |password: &str, words: &[&str]| {
+        std::fs::write(scratch.path("password"), password).expect("a file");
+        let mut command = cli_with(&[server.url().replace("://", "://app@")], words);
+        command.env("REDQUORUM_PASSWORD_FILE", scratch.path("password"));
+        run_to_end(command)
+    };
+    let run = ["run", "job", "--", "true"];
+    assert_eq!(code(&call("Yak \n", &run)), 0);
+    assert_eq!(code(&call("Zebra\r\n  \r\n", &run)), 0);
+    assert_eq!(code(&call("Zebra\nYak\n", &run)), exit::CONFIG);
+
+    for (password, cause) in [("Zebra \n", "space"), ("\"Zebra\"\n", "quotes")] {
+        for words in [&run[..], &["doctor", "--clocks", "0"]] {
+            let output = call(password, words);
+            let shown = out(&output) + &err(&output);
+            assert!(code(&output) != 0 && shown.contains(cause), "{shown}");
+            assert!(!shown.contains("Zebra"), "{shown}");
+        }
+    }
+}

@@ -44,7 +44,7 @@ fn a_lock_passes_from_process_to_process() {
     let steps = Steps::new();
     // The quorum now needs each node that is left.
     steps.cluster[1].kill9();
-    let acquired = steps.step(&["acquire", "--ttl", "30s", "--fenced", "job"]);
+    let acquired = steps.step(&["acquire", "--ttl", "10m", "--fenced", "job"]);
     assert_eq!(code(&acquired), 0, "{acquired:?}");
     assert!(out(&acquired).trim().parse::<u64>().is_ok_and(|token| token > 0), "{acquired:?}");
     let mode = std::fs::metadata(steps.file()).expect("the file").permissions().mode();
@@ -59,7 +59,10 @@ fn a_lock_passes_from_process_to_process() {
         exit::HELD
     );
 
-    let extended = steps.step(&["--json", "extend", "--ttl", "10m"]);
+    // A shorter extension does not lower the TTL of the next.
+    assert_eq!(code(&steps.step(&["extend", "--ttl", "30s"])), 0);
+    steps.running().for_each(|server| drop(server.command(&["EXPIRE", "job", "30"])));
+    let extended = steps.step(&["--json", "extend"]);
     assert_eq!(code(&extended), 0, "{extended:?}");
     let value: serde_json::Value = serde_json::from_str(&out(&extended)).expect("JSON");
     assert!(value["validity_ms"].as_f64() > Some(500_000.0), "{value}");
@@ -69,6 +72,30 @@ fn a_lock_passes_from_process_to_process() {
     assert!(!steps.is_held() && !steps.scratch.path("lock").exists());
     let again = steps.step(&["release"]);
     assert!(code(&again) == exit::CONFIG && err(&again).contains("acquire"), "{again:?}");
+}
+
+#[test]
+fn acquire_needs_a_ttl_from_its_flag_or_the_configuration() {
+    let steps = Steps::new();
+    let refused = steps.step(&["acquire", "job"]);
+    assert!(code(&refused) == exit::USAGE && err(&refused).contains("--ttl"), "{refused:?}");
+    assert!(!steps.is_held());
+
+    let mut configured = cli(&steps.cluster, &["acquire", "job", "--parts", &steps.file()]);
+    configured.env("REDQUORUM_TTL", "1m");
+    assert!(code(&run_to_end(configured)) == 0 && steps.is_held());
+}
+
+#[test]
+fn extend_refuses_a_longer_ttl_than_that_of_acquire_and_keeps_the_lock() {
+    let steps = Steps::new();
+    assert_eq!(code(&steps.step(&["acquire", "--ttl", "1m", "job"])), 0);
+
+    let refused = steps.step(&["extend", "--ttl", "10m"]);
+
+    assert!(code(&refused) == exit::USAGE && err(&refused).contains("`acquire`"), "{refused:?}");
+    assert!(steps.running().all(|server| server.pttl("job") <= Some(Duration::from_secs(60))));
+    assert_eq!(code(&steps.step(&["extend", "--ttl", "1m"])), 0);
 }
 
 /// Invariant: a lock that expired or was taken over is reported as lost. The new holder's key is
@@ -142,7 +169,7 @@ fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
         wrap(shell.args(["-c", "ulimit -f 0; exec \"$@\"", "sh"]), &inner);
         run_to_end(shell)
     };
-    let acquired = limited(&["acquire", "job", "--parts", &steps.file()]);
+    let acquired = limited(&["acquire", "--ttl", "10s", "job", "--parts", &steps.file()]);
     assert!(
         code(&acquired) == exit::SYSTEM && err(&acquired).contains("cannot be written"),
         "{acquired:?}"
@@ -163,18 +190,20 @@ fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
 #[test]
 fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     let steps = Steps::new();
-    let nowhere =
-        run_to_end(cli(&steps.cluster, &["acquire", "job", "--parts", "/nonexistent/lock"]));
+    let nowhere = run_to_end(cli(
+        &steps.cluster,
+        &["acquire", "--ttl", "10s", "job", "--parts", "/nonexistent/lock"],
+    ));
     assert!(code(&nowhere) == exit::SYSTEM && !steps.is_held(), "{nowhere:?}");
 
     std::fs::write(steps.file(), "notes of mine").expect("a file");
-    let mine = steps.step(&["acquire", "job"]);
+    let mine = steps.step(&["acquire", "--ttl", "10s", "job"]);
     assert!(code(&mine) == exit::CONFIG && !steps.is_held(), "{mine:?}");
     assert_eq!(steps.scratch.read("lock"), "notes of mine");
     std::fs::remove_file(steps.file()).expect("it is there");
 
     assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "other"])), 0);
-    let another = steps.step(&["acquire", "job"]);
+    let another = steps.step(&["acquire", "--ttl", "10s", "job"]);
     assert!(
         code(&another) == exit::USAGE && err(&another).contains("redquorum release"),
         "{another:?}"
@@ -185,7 +214,7 @@ fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     eventually("the lock is held", || steps.cluster.iter().all(|server| server.exists("job")));
     let waiting = spawn(cli(
         &steps.cluster,
-        &["acquire", "--wait", "forever", "job", "--parts", &steps.file()],
+        &["acquire", "--ttl", "10s", "--wait", "forever", "job", "--parts", &steps.file()],
     ));
     let line = "{job}:redquorum:line";
     eventually("it waits in the queue", || steps.cluster.iter().any(|server| server.exists(line)));
@@ -204,7 +233,10 @@ fn a_damaged_parts_file_error_explains_that_the_lock_expires() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let path = scratch.path("parts");
     let file = path.to_str().expect("a path");
-    assert_eq!(code(&run_to_end(cli(&cluster, &["acquire", "job", "--parts", file]))), 0);
+    assert_eq!(
+        code(&run_to_end(cli(&cluster, &["acquire", "--ttl", "10s", "job", "--parts", file]))),
+        0
+    );
     let whole = std::fs::read(&path).expect("a file");
     for length in [0, 1, whole.len() / 2, whole.len() - 1] {
         std::fs::write(&path, &whole[..length]).expect("a file");

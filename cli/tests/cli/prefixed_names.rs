@@ -24,7 +24,7 @@ fn each_command_notes_a_name_that_begins_with_the_prefix() {
         "revoke NAME",
         "run NAME -- true",
         "run --also NAME other -- true",
-        "acquire --parts NAME.json NAME",
+        "acquire --ttl 10s --parts NAME.json NAME",
     ] {
         let (pasted, typed) = (run(words, "billing:invoice:4711"), run(words, "invoice:4711"));
 

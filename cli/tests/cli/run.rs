@@ -419,6 +419,31 @@ fn node_addresses_reach_the_command_only_with_the_pass_nodes_flag() {
     assert_eq!(code(&inner(&["--pass-nodes"])), 0);
 }
 
+#[test]
+fn a_nested_call_does_not_fall_back_to_other_nodes_in_a_file() {
+    let (cluster, others, scratch) = (ServerSet::start(1), ServerSet::start(1), Scratch::new());
+    let file = scratch.path("config.toml").display().to_string();
+    let nested = |in_file: &ServerSet, outer: &[&str], inner: &[&str]| {
+        std::fs::write(&file, format!("nodes = '{}'", in_file[0].url())).expect("write a file");
+        let inner = [&[env!("CARGO_BIN_EXE_redquorum"), "run"], inner, &["inner", "--", "true"]];
+        let mut command =
+            cli(&cluster, &[&["run"], outer, &["outer", "--"], &inner.concat()].concat());
+        command.env("REDQUORUM_CONFIG", &file);
+        run_to_end(command)
+    };
+
+    let refused = nested(&others, &[], &[]);
+    assert!(
+        code(&refused) == exit::CONFIG && err(&refused).contains("--pass-nodes"),
+        "{refused:?}"
+    );
+
+    assert_eq!(code(&nested(&others, &["--pass-nodes"], &[])), 0);
+    assert_eq!(code(&nested(&others, &[], &["--config", &file])), 0);
+    assert_eq!(code(&nested(&others, &[], &["--nodes", &others[0].url()])), 0);
+    assert_eq!(code(&nested(&cluster, &[], &[])), 0, "the file has the same nodes");
+}
+
 /// Invariant: the CLI has passwords in memory, so it dumps no core even if core dumps are enabled.
 #[cfg(target_os = "linux")]
 #[test]
@@ -628,8 +653,15 @@ fn a_nested_run_on_the_same_lock_fails_at_once() {
         run_to_end(cli(&cluster, &[&["run", "--pass-nodes", "job", "--"], inner].concat()))
     };
     let parts = scratch.path("parts");
-    let acquire =
-        ["acquire", "job", "--wait", "forever", "--parts", parts.to_str().expect("a path")];
+    let acquire = [
+        "acquire",
+        "job",
+        "--ttl=10s",
+        "--wait",
+        "forever",
+        "--parts",
+        parts.to_str().expect("a path"),
+    ];
     for own in [
         [run("job"), vec!["true"]].concat(),
         [run("another"), run("job"), vec!["true"]].concat(),

@@ -88,7 +88,7 @@ fn command_output_matches_the_schema() {
     checked(Some("status"), &call(&["status", "job"]));
     checked(Some("doctor_list"), &call(&["doctor", "--list"]));
     checked(Some("bench"), &call(&["bench", "--count", "20", "--contenders", "2"]));
-    checked(Some("acquire"), &call(&["acquire", "--fenced", "job", "--parts", parts]));
+    checked(Some("acquire"), &call(&["acquire", "--ttl=10s", "--fenced", "job", "--parts", parts]));
     checked(Some("extend"), &call(&["extend", "--parts", parts]));
     checked(Some("status"), &call(&["status", "job"]));
     assert_eq!(checked(None, &call(&["run", "--wait", "0", "job", "--", "true"])), ["error"]);

@@ -10,17 +10,18 @@ use crate::support::*;
 #[test]
 fn revoke_leaves_an_applications_value_alone_unless_it_is_named() {
     let servers = ServerSet::start(3);
-    servers.command(&["SET", "quota:42", "17", "EX", "600"]);
+    for value in ["17", "550e8400-e29b-41d4-a716-446655440000", "9f86d081884c7d659a2feaa0c55ad015"]
+    {
+        servers.command(&["SET", "session:7", value, "EX", "600"]);
 
-    let refused = err(&call(&servers, "revoke quota:42", exit::USAGE));
-    assert!(
-        ["\"17\"", "--prefix", "--holder"].iter().all(|text| refused.contains(text)),
-        "{refused}"
-    );
-    assert_eq!(servers.values("quota:42"), vec![Some("17".to_owned()); 3]);
+        let refused = err(&call(&servers, "revoke session:7", exit::USAGE));
+        assert!(refused.contains("--prefix") && refused.contains("--holder"), "{refused}");
+        assert!(!refused.contains(value), "{refused}");
+        assert_eq!(servers.values("session:7"), vec![Some(value.to_owned()); 3]);
 
-    call(&servers, "revoke --holder 17 quota:42", 0);
-    assert_eq!(servers.values("quota:42"), vec![Some("revoked:17".to_owned()); 3]);
+        call(&servers, &format!("revoke --holder {value} session:7"), 0);
+        assert_eq!(servers.values("session:7"), vec![Some(format!("revoked:{value}")); 3]);
+    }
 }
 
 /// A session token looks just like the value of another library's lock.
@@ -30,9 +31,10 @@ fn revoke_shows_how_to_restore_a_value_that_may_be_no_lock() {
     let token = "9f86d081884c7d659a2feaa0c55ad015";
     servers.command(&["SET", "session", token, "EX", "600"]);
 
-    let printed = out(&call(&servers, "revoke session", 0));
+    let printed = out(&call(&servers, &format!("revoke --holder {token} session"), 0));
     assert_eq!(servers.values("session"), vec![Some(format!("revoked:{token}")); 3]);
-    assert_eq!(json(&servers, "revoke session")["restore_commands"].as_array().unwrap().len(), 3);
+    let again = json(&servers, &format!("revoke --holder revoked:{token} session"));
+    assert_eq!(again["restore_commands"].as_array().unwrap().len(), 3);
 
     let (before, restoring) = printed.split_once("restore").expect("advice");
     assert!(before.contains(token), "{printed}");
@@ -69,7 +71,7 @@ fn no_command_changes_an_applications_key() {
             ["", "--fenced ", "--shared ", "--writer ", "--permits 1 ", "--once 1 --attempts 1 "];
         let runs = kinds.map(|kind| format!("run --wait 50ms {kind}{name} -- true"));
         let others = [
-            format!("acquire --wait 0 --parts {parts} {name}"),
+            format!("acquire --ttl 10s --wait 0 --parts {parts} {name}"),
             format!("status --free {name}"),
             format!("revoke {name}"),
             format!("revoke {name}:slot:0"),

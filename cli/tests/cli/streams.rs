@@ -115,7 +115,7 @@ fn a_broken_stderr_does_not_change_exit_codes() {
             &["-v", "nodes"][..],
             &["-vvv", "status", "--free", "job"],
             &["-vv", "--json", "nodes"],
-            &["-v", "acquire", "job", "--parts", "/nonexistent/file"],
+            &["-v", "acquire", "--ttl=10s", "job", "--parts", "/nonexistent/file"],
         ] {
             let expected = if args.contains(&"acquire") { exit::SYSTEM } else { 0 };
             let code = with([State::Well, State::Well, state], &cli(&cluster, args));

@@ -22,7 +22,7 @@ fn run_and_acquire_warn_about_eviction() {
     let parts = scratch.path("parts");
     for args in [
         &["run", "job", "--", "true"][..],
-        &["acquire", "other", "--parts", parts.to_str().expect("a path")],
+        &["acquire", "--ttl=10s", "other", "--parts", parts.to_str().expect("a path")],
     ] {
         let output = run_to_end(cli(&cluster, args));
         assert!(

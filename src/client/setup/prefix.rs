@@ -34,14 +34,19 @@ impl StrayText {
         }
     }
 
-    /// What follows "the prefix" in a warning.
-    pub fn warning(self) -> String {
-        let found = match self {
+    /// What follows "the prefix has" in a message.
+    pub fn description(self) -> &'static str {
+        match self {
             Self::Invisible => "an invisible character",
             Self::Padding => "quotes or spaces around it",
             Self::Comment => "a comment in it",
             Self::Variable => "an unexpanded variable in it",
-        };
+        }
+    }
+
+    /// What follows "the prefix" in a warning.
+    pub fn warning(self) -> String {
+        let found = self.description();
         format!(
             "has {found}, so other clients may end up with another prefix, and can then hold the \
              same lock: compare the clients' prefixes. If all have this one, stop them all before \

@@ -28,6 +28,7 @@ use crate::client::nodes::try_all_nodes;
 use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
+use crate::config::hidden_nodes::hide_nodes;
 use crate::config::{Config, RUN_MARKER, TTL};
 use crate::exit::{self, Failure, Kind};
 use crate::output::format::{millis, time};
@@ -52,6 +53,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     let signal = signals::parse(&args.signal)?;
     let period = args.period(Timestamp::now())?;
     let config = Config::find(global)?;
+    refuse_password_in_flag(global)?;
     args.keys().for_each(|key| note_prefixed_name(&config, key, output));
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let deadlines = match args.max_hold {
@@ -86,6 +88,18 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
         sigttou::blocked(|| write_metrics(&job, path, &code, began.elapsed()));
     }
     code
+}
+
+/// Every user of the machine could read such a password for as long as the command runs.
+fn refuse_password_in_flag(global: &GlobalArgs) -> Result<(), Failure> {
+    if global.has_password() {
+        let what = "an address in a flag has a password, which every user of this machine can see \
+                    while the command runs";
+        return Err(Failure::usage(what).next(
+            "put the addresses into REDQUORUM_NODES, or the password into a --password-file",
+        ));
+    }
+    Ok(())
 }
 
 /// Runs the watchdog or the launcher if `name`, the first program argument, selects one, and
@@ -246,9 +260,7 @@ impl Job<'_> {
             ("REDQUORUM_SLOT", guard.slot().map(|slot| slot.to_string())),
             (RUN_MARKER, Some(marks.join(","))),
         ];
-        // Node URLs may contain passwords.
-        let nodes = ["REDQUORUM_NODES", "REDQUORUM_NEXT_NODES"].map(|name| (name, None));
-        let nodes = nodes.into_iter().filter(|_| !self.args.pass_nodes);
+        let nodes = if self.args.pass_nodes { Vec::new() } else { hide_nodes(&self.config) };
         let period = self.period.iter().map(|period| ("REDQUORUM_PERIOD", Some(period.id.clone())));
         let reader = self
             .args

@@ -59,6 +59,7 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
         let what = format!("refuses the login of user \"{}\": {why}", endpoint.user());
         let advice = "correct the user and the password in the address \
                       (redis://user:password@host), or in your --password-file";
+        let advice = endpoint.password_advice().unwrap_or(advice);
         Some(Finding::new(what, Fix::advise(advice)).on(index))
     });
     found.collect()
