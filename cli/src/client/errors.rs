@@ -209,6 +209,7 @@ impl From<ListError> for Failure {
         let what = with_source(&error);
         match error {
             ListError::Invalid(_) => Self::usage(what),
+            ListError::WouldDisturbCache { .. } => Self::config(what),
             ListError::Forbidden { .. } => {
                 Self::new(Kind::Forbidden, what).next("use an ACL user with +scan")
             }

@@ -26,6 +26,9 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 /// It scans every node, which needs the SCAN permission and takes longer on a large database. Locks
 /// of other libraries are not listed; `status` shows them by name.
 ///
+/// On a full cache, a scan of all keys can get the hot ones evicted. It is then refused with 78,
+/// unless you give a prefix or the start of the names.
+///
 /// While too few nodes vote, as after a restart, held locks may be missing. It then shows what it
 /// has found, and exits with 69.
 #[derive(clap::Args, Clone, Debug)]
@@ -112,15 +115,6 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         if let Some(cause) = lasting_cause_of_delay(node) {
             output.remark(&Event::WARNING, None, &format!("n{number} {cause}"));
         }
-    }
-    if listing.marked_keys_as_used
-        && config.prefix.is_empty()
-        && args.pattern.starts_with(['*', '?'])
-    {
-        let text = "this scan read every string key, which counts as a use for LRU and LFU \
-                    eviction, so a full cache may evict the wrong keys. Next time, give --prefix \
-                    or the start of the names, or allow CLIENT NO-TOUCH (Redis 7.2, Valkey)";
-        output.remark(&Event::WARNING, None, text);
     }
     if truncated {
         output.remark(

@@ -159,27 +159,48 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
 }
 
 #[test]
-fn list_leaves_the_eviction_order_alone_or_advises_a_prefix() {
+fn list_leaves_the_eviction_order_of_a_full_cache_alone_or_is_refused() {
     let Some(program) = server_where(|version| version.at_least((7, 2), (7, 2))) else {
         return skip("needs Redis 7.2 or Valkey");
     };
     let servers = ServerSet::start_with(1, |_| Server::builder().binary(&program));
     let server = &servers[0];
-    server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lfu"]);
+    let set = |name, value| drop(server.command(&["CONFIG", "SET", name, value]));
+    let list = |more: &str, code| call(&servers, &format!("list --no-restart-delay{more}"), code);
+    let allow_no_touch = |rule| drop(server.command(&["ACL", "SETUSER", "default", rule]));
+
+    // A cache with room loses nothing.
+    set("maxmemory-policy", "allkeys-lfu");
+    allow_no_touch("-client|no-touch");
+    list("", 0);
+
+    server.command(&["SET", "evicted", "value"]);
+    set("maxmemory", "1");
+    eventually("it evicts", || server.info("stats", "evicted_keys").as_deref() != Some("0"));
+    set("maxmemory", "1gb");
     // Every access then raises a key's count.
-    server.command(&["CONFIG", "SET", "lfu-log-factor", "0"]);
-    server.command(&["CONFIG", "SET", "lfu-decay-time", "0"]);
+    set("lfu-log-factor", "0");
+    set("lfu-decay-time", "0");
     server.command(&["SET", "cold", "value"]);
     let uses = || server.command(&["OBJECT", "FREQ", "cold"]);
     let before = uses();
 
-    assert!(!err(&call(&servers, "list", 0)).contains("--prefix"));
+    for pattern in ["", " ?old"] {
+        let said = err(&list(pattern, exit::CONFIG));
+        assert!(said.contains("allkeys-lfu") && said.contains("eviction=allow"), "{said}");
+    }
+    list(" job*", 0);
+    list(" --prefix app:", 0);
+    allow_no_touch("+client|no-touch");
+    list("", 0);
     assert_eq!(uses(), before);
 
-    server.command(&["ACL", "SETUSER", "default", "-client|no-touch"]);
-    assert!(!err(&call(&servers, "list job*", 0)).contains("--prefix"));
-    assert!(err(&call(&servers, "list", 0)).contains("--prefix"));
+    allow_no_touch("-client|no-touch");
+    list(&format!(" --nodes {}?eviction=allow", server.url()), 0);
     assert_ne!(uses(), before);
+
+    set("maxmemory-policy", "allkeys-random");
+    list("", 0);
     assert_eq!(server.command(&["ACL", "LOG"]), redis::Value::Array(Vec::new()));
 }
 

@@ -57,6 +57,14 @@ pub enum ListError {
         #[source]
         nodes: NodeTroubles,
     },
+    /// The scan would read every string of a full cache, which would then evict hot keys in place
+    /// of cold ones. Nothing was scanned.
+    #[error(fmt = would_disturb_cache)]
+    #[non_exhaustive]
+    WouldDisturbCache {
+        /// The nodes that are such a cache.
+        nodes: NodeTroubles,
+    },
     /// The client was closed, or its runtime has ended.
     #[error("the client is closed")]
     Closed,
@@ -168,6 +176,16 @@ fn may_not_list(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
         f,
         format_args!("this user may not list locks: allow SCAN, GETRANGE and scripts"),
         nodes,
+    )
+}
+
+fn would_disturb_cache(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    write!(
+        f,
+        "this listing would mark every string of a full cache as used, so that hot keys are \
+         evicted ({nodes}): give a prefix or the start of the names, or allow CLIENT NO-TOUCH \
+         (Redis 7.2, Valkey). With ?eviction=allow in the address it scans anyway, but an evicted \
+         lock can then get a second holder"
     )
 }
 

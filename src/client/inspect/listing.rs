@@ -53,8 +53,10 @@ impl Redlock {
     /// After nodes have lost data, a held lock can be missing. Check [`Listing::may_miss_locks`]
     /// before you rely on its absence.
     ///
-    /// It reads the start of every string that matches. See [`Listing::marked_keys_as_used`] for
-    /// the effect on a cache.
+    /// It reads the start of every string that matches. Without `CLIENT NO-TOUCH` (Redis 7.2,
+    /// Valkey), a cache counts that as a use. So if a node evicts by use and has been full, a
+    /// pattern that begins with a wildcard needs a prefix, or `eviction=allow` in that node's
+    /// address. Otherwise the request fails with [`ListError::WouldDisturbCache`].
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -150,6 +152,8 @@ impl ListRequest {
             return Err(ListError::Closed);
         }
 
+        self.check_caches(epoch)?;
+
         let started = epoch.clock.now();
         let results = Mutex::default();
         let ends =
@@ -218,6 +222,26 @@ impl ListRequest {
         let objections: Vec<_> = objections.collect();
         let non_voting = (!objections.is_empty()).then(|| NodeTroubles::new(objections.join("; ")));
         Ok(Listing { locks, truncated, unscanned, non_voting, may_miss_locks, marked_keys_as_used })
+    }
+
+    /// Fails if the scan would read every string of a full cache.
+    fn check_caches(&self, epoch: &Epoch) -> Result<(), ListError> {
+        let begins_with_wildcard = matches!(self.pattern.first(), Some(b'*' | b'?'));
+        if !begins_with_wildcard || !epoch.config.prefix.is_empty() {
+            return Ok(());
+        }
+
+        let describe = |node: NodeId| {
+            let info = epoch.node_table.server_info(node);
+            let policy = info.eviction.as_ref().filter(|_| info.is_harmed_by_full_scans())?;
+            let address = epoch.nodes[node.index()].address();
+            Some(format!("{node} {address} has evicted keys under {policy}"))
+        };
+        let caches: Vec<_> = epoch.quorum.all().filter_map(describe).collect();
+        if caches.is_empty() {
+            return Ok(());
+        }
+        Err(ListError::WouldDisturbCache { nodes: NodeTroubles::new(caches.join("; ")) })
     }
 
     /// Scans one node, and returns its last reply.

@@ -33,6 +33,10 @@ pub(crate) struct ServerInfo {
     pub(crate) scripts: Option<Scripts>,
     /// Whether this user may send `CLIENT NO-TOUCH`.
     pub(crate) has_no_touch: bool,
+    /// Whether `evicted_keys` was above 0 when it was last read.
+    pub(crate) has_evicted: bool,
+    /// Whether the node's address has `eviction=allow`.
+    pub(crate) allows_eviction: bool,
     /// The reason for its most recent restart delay.
     pub(crate) delayed_by: Option<Evidence>,
 }
@@ -50,6 +54,11 @@ impl ServerInfo {
     pub(crate) fn is_disturbed_by_scans(&self) -> bool {
         let evicts_by_use = |policy: &str| policy.ends_with("-lru") || policy.ends_with("-lfu");
         !self.has_no_touch && self.eviction.as_deref().is_some_and(evicts_by_use)
+    }
+
+    /// Whether a scan of all keys would cost this cache its hot keys, and nobody has accepted that.
+    pub(crate) fn is_harmed_by_full_scans(&self) -> bool {
+        self.is_disturbed_by_scans() && self.has_evicted && !self.allows_eviction
     }
 }
 

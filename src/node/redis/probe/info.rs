@@ -39,6 +39,7 @@ pub(crate) struct Info {
     pub(crate) append_only: Option<bool>,
     pub(crate) eviction: Option<Arc<str>>,
     pub(crate) max_memory: Option<u64>,
+    pub(crate) evicted_keys: Option<u64>,
     pub(crate) fsync: Option<Arc<str>>,
     /// Whether the append-only file is also synced during a rewrite.
     syncs_in_rewrite: bool,
@@ -103,6 +104,7 @@ impl Info {
                 "master_replid" => self.replication = Some(word(value)),
                 "master_replid2" if is_id(value) => self.former = Some(word(value)),
                 "aof_enabled" => self.append_only = Some(value == "1"),
+                "evicted_keys" => self.evicted_keys = value.parse().ok(),
                 "maxmemory" => self.max_memory = value.parse().ok(),
                 "maxmemory_policy" => self.eviction = Some(word(value)),
                 "unexpected_error_replies" => self.replay_errors = value.parse().ok(),

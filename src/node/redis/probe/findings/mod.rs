@@ -93,6 +93,7 @@ impl Findings {
         if topology.required_acks().is_some() {
             self.node_table.set_confirmation(self.node, Confirmation::default());
         }
+        self.server_info.allows_eviction = topology.allows_eviction;
     }
 
     /// Chooses the commands for the next probe.

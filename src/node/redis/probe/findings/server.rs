@@ -48,6 +48,7 @@ impl Findings {
         known.role = info.role.or(known.role);
         known.replication = info.replication.clone().or(known.replication.take());
         known.former = info.former.clone();
+        known.has_evicted = info.evicted_keys.map_or(known.has_evicted, |count| count > 0);
         (known.marker, known.marker_date) = match &probe.marker {
             MarkerValue::Found(marker) => (Some(marker.clone()), Some(marker::since(marker))),
             // The next marker will be no older than the present.
