@@ -12,7 +12,7 @@ use crate::support::*;
 pub const PROCESS: &str = r#"exec > /dev/null 2>&1
 trap "echo TERM >> $1.signals; $2" TERM
 echo $$ > $1
-while [ -e $1 ]; do sleep 0.02; done"#;
+while [ -e $1 ]; do sleep 0.1; done"#;
 
 const KILLED_STEP: &str = "timeout -s KILL 0.01 sleep 60";
 

@@ -192,7 +192,7 @@ fn check_table(end: End) {
     };
 
     // Most of a row's time is spent waiting.
-    for rows in TABLE.chunks(6) {
+    for rows in TABLE.chunks(4) {
         std::thread::scope(|scope| {
             for (program, kind, script) in rows {
                 if !is_installed(program) {

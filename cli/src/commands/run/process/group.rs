@@ -20,7 +20,7 @@ use rustix::process::{WaitOptions, wait};
 use super::exit_status::Ended;
 use super::launch::Launch;
 use super::policy::{asks_for_terminal, demands_exit};
-use super::procfs::{self, children, is_pid_reused, parent, processes, start_time};
+use super::procfs::{self, is_pid_reused, own_children, parent, processes, start_time};
 use crate::exit::Failure;
 use crate::signals::startup::signal_set;
 
@@ -78,7 +78,7 @@ impl ProcessGroup {
     ) -> Result<(Self, Launch), Failure> {
         let is_subreaper = become_subreaper();
         let own = Pid::this();
-        let has_other_children = children(own).into_iter().any(|pid| Some(pid) != watchdog);
+        let has_other_children = own_children().into_iter().any(|pid| Some(pid) != watchdog);
 
         let (child, launch) = Launch::start(command, environment)?;
         let leader = Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX));
@@ -298,7 +298,7 @@ impl ProcessGroup {
         let belongs_to_command = |pid: &Pid| {
             !self.has_strangers || (start_time(*pid), *pid) >= (self.command_start, self.leader)
         };
-        children(Pid::this())
+        own_children()
             .into_iter()
             .filter(|pid| Some(*pid) != self.watchdog && belongs_to_command(pid))
             .collect()

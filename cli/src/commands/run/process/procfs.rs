@@ -30,8 +30,21 @@ pub fn is_suspended(pid: Pid) -> bool {
     stat(pid, 0).as_deref() == Some("T")
 }
 
-pub fn children(of: Pid) -> Vec<Pid> {
-    processes().filter(|pid| parent(*pid) == Some(of)).collect()
+/// The children of this process.
+///
+/// A scan of all processes can take seconds on an overloaded machine, and holds up the renewal. So
+/// it is left to kernels that do not list each thread's children. Those lists are complete, since
+/// only the caller reaps.
+pub fn own_children() -> Vec<Pid> {
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let lists: Vec<_> = threads
+        .filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok())
+        .collect();
+    if lists.is_empty() {
+        return processes().filter(|pid| parent(*pid) == Some(Pid::this())).collect();
+    }
+    let pids = lists.iter().flat_map(|list| list.split_whitespace());
+    pids.filter_map(|pid| pid.parse().ok()).map(Pid::from_raw).collect()
 }
 
 /// All PIDs listed in `/proc`.

@@ -25,7 +25,7 @@ const ANNOUNCE_DRAINING_AFTER: Duration = Duration::from_secs(1);
 /// How often the command's descendants are checked if their end may cause no SIGCHLD.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The same for a long wait, since a check reads all of `/proc`.
+/// The same for a long wait, since a check may read all of `/proc`.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The most processes that a message names. Its JSON event has all of them.
