@@ -74,9 +74,8 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = common::builder().ttl(TTL).build().await?;
     let storage = Storage::open()?;
 
-    // A guard without renewal stands in for a paused process. `run` would keep the lock for as long
-    // as this program runs.
-    let slow = redlock.lock("report").fenced().await?;
+    // A guard without renewal stands in for a paused process.
+    let slow = redlock.lock("report").fenced().without_keep_alive().await?;
     let first = slow.fencing_token().ok_or("a fenced lock has a token")?;
     println!(
         "the first holder has token {first}, looks at its lock ({:?} left), and is paused",

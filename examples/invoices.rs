@@ -90,21 +90,21 @@ async fn work(
             // A real worker uses `try_run_to_completion`. Here a guard without renewal acts out a
             // crash and a pause. If it is refused, it takes the next invoice, and tries this one
             // again in the next round.
-            let guard =
-                match redlock.lock(format!("invoice:{number}")).fenced().without_waiting().await {
-                    Ok(guard) => guard,
-                    Err(error) if error.is_contention() => continue,
-                    // Waiting does not help.
-                    Err(error @ (AcquireError::Invalid(_) | AcquireError::Closed)) => {
-                        return Err(error.into());
-                    }
-                    // Mostly too few nodes: the invoice stays open, and is booked later.
-                    Err(error) => {
-                        println!("{name} cannot work at present: {error}");
-                        sleep(TTL).await;
-                        continue;
-                    }
-                };
+            let request = redlock.lock(format!("invoice:{number}")).fenced().without_keep_alive();
+            let guard = match request.without_waiting().await {
+                Ok(guard) => guard,
+                Err(error) if error.is_contention() => continue,
+                // Waiting does not help.
+                Err(error @ (AcquireError::Invalid(_) | AcquireError::Closed)) => {
+                    return Err(error.into());
+                }
+                // Mostly too few nodes: the invoice stays open, and is booked later.
+                Err(error) => {
+                    println!("{name} cannot work at present: {error}");
+                    sleep(TTL).await;
+                    continue;
+                }
+            };
             let token = guard.fencing_token().ok_or("a fenced lock has a token")?;
 
             // The list is older than the lock. Only a read under the lock says whether there is

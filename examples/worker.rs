@@ -1,5 +1,5 @@
-//! Work under a lock that lasts as long as the work. It is kept alive in the background. If it is
-//! lost, `run` drops the work, and `run_to_completion` lets it choose where to stop.
+//! Work under a lock that lasts as long as the work. It is renewed in the background. If it is
+//! lost, `run` drops the work at once, and `run_to_completion` when its last validity ends.
 //!
 //! ```text
 //! cargo run --features testing --example worker
@@ -15,6 +15,9 @@ use tokio::time::sleep;
 
 /// If this process dies, others wait for this time.
 const TTL: Duration = Duration::from_secs(1);
+
+/// Under two thirds of the TTL, which a healthy lock always has left.
+const STEP: Duration = Duration::from_millis(300);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -48,16 +51,16 @@ async fn example() -> Result<(), Error> {
         other => other?,
     }
 
-    // Work that must not be dropped half-way runs in a task of its own, and checks its guard
-    // between its steps.
+    // Work that must not be dropped half-way runs in a task of its own. It begins a step only
+    // if the lock will outlast it, even in an outage.
     redlock
         .lock("nightly-report")
         .run_to_completion(async move |guard| -> Result<(), Error> {
             for _step in 1..=4 {
-                if !guard.is_valid() {
-                    return Err(guard.lost().await.into());
+                if guard.remaining() < STEP {
+                    return Err(Lost::Expired.into());
                 }
-                sleep(TTL / 2).await;
+                sleep(STEP).await;
             }
             Ok(())
         })

@@ -22,7 +22,7 @@ async fn two_instances() -> (Redlock, Redlock) {
 #[tokio::test]
 async fn a_held_lock_is_skipped() -> Result<(), Error> {
     let (first, second) = two_instances().await;
-    let _guard = first.lock("order:1").without_waiting().keep_alive().await?;
+    let _guard = first.lock("order:1").without_waiting().await?;
 
     let placed = second.lock("order:1").try_run(async |_guard| Ok::<_, Error>(())).await?;
 

@@ -33,8 +33,8 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         cluster[0].info("memory", "used_memory").and_then(|it| it.parse().ok()).unwrap_or(f64::NAN)
     };
     let (before, stored_before) = (resident(), stored());
-    let renewed = stream::iter(0..2 * many)
-        .map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
+    let renewed =
+        stream::iter(0..2 * many).map(|key| redlock.lock(format!("k{key}")).into_future());
     let guards: Vec<_> = renewed.buffer_unordered(64).try_collect().await?;
     tokio::time::sleep(Duration::from_secs(if settings.quick { 1 } else { 10 })).await;
     row(
@@ -90,7 +90,7 @@ fn take_turn(
 
 /// Queues this many waiters behind a holder. Also returns the bytes that each takes.
 async fn queue(redlock: &Redlock, key: &str, waiters: usize) -> Fallible<(f64, Turns)> {
-    let (holder, before) = (redlock.lock(key).keep_alive().await?, resident());
+    let (holder, before) = (redlock.lock(key).await?, resident());
     let tasks = (0..waiters).map(|_| take_turn(redlock, key)).collect();
     while (redlock.inspect(key).await?.waiting() as usize) < waiters {
         tokio::time::sleep(Duration::from_millis(10)).await;

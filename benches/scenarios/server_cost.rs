@@ -84,7 +84,7 @@ async fn measure(
     let redlock = start().await?;
     sleep(settle).await;
     let idle = daily().await;
-    let _guard = redlock.lock("k").keep_alive().await?;
+    let _guard = redlock.lock("k").await?;
     Ok([started, idle, daily().await])
 }
 

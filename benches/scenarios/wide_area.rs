@@ -28,8 +28,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     for trip in [1, 10, 30, 70, 150, 300].map(ms) {
         let ttl = (10 * trip).max(ms(100));
         let (redlock, _proxies) = connect(&cluster, [Mode::Jitter(trip); 5], ttl).await?;
-        let renewed =
-            (0..20).map(|key| redlock.lock(format!("{trip:?}:{key}")).keep_alive().into_future());
+        let renewed = (0..20).map(|key| redlock.lock(format!("{trip:?}:{key}")).into_future());
         let renewed = futures::future::try_join_all(renewed).await?;
         let refused = attempts - acquire_times(&redlock, 50, rounds).await.len();
         tokio::time::sleep(2 * ttl).await;

@@ -94,7 +94,7 @@ impl Redlock {
     /// | | Wait for the lock | Skip it if held |
     /// | --- | --- | --- |
     /// | Work, which nothing cancels | [`run`](LockRequest::run) | [`try_run`](LockRequest::try_run) |
-    /// | A guard that you keep | [`keep_alive().acquire()`](LockRequest::keep_alive) | [`without_waiting().keep_alive().acquire()`](LockRequest::without_waiting) |
+    /// | A guard that you keep | [`acquire()`](LockRequest::acquire) | [`without_waiting().acquire()`](LockRequest::without_waiting) |
     ///
     /// ```no_run
     /// # fn publish() -> std::io::Result<()> { Ok(()) }
@@ -197,10 +197,10 @@ impl Redlock {
     }
 }
 
-/// # Guards without renewal
+/// # Guards
 impl Redlock {
-    /// Waits for the lock `key`, and returns a guard that by default is **not renewed**: it expires
-    /// after one TTL, and does not cancel your work. See [which call to use](crate#which-call).
+    /// Waits for the lock `key`, and returns a guard that renews it until it is dropped. See
+    /// [which call to use](crate#which-call).
     ///
     /// # Errors
     ///
@@ -214,9 +214,7 @@ impl Redlock {
         self.lock(key).acquire()
     }
 
-    /// Takes the lock `key` without waiting, and returns a guard that by default is **not
-    /// renewed**: it expires after one TTL, and does not cancel your work. See
-    /// [which call to use](crate#which-call).
+    /// Like [`acquire`](Self::acquire), but does not wait.
     ///
     /// # Errors
     ///

@@ -29,7 +29,7 @@ use crate::runtime::epoch::watched::Lost;
 ///
 /// ```no_run
 /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-/// let guard = redlock.lock("report").keep_alive().acquire()?;
+/// let guard = redlock.lock("report").acquire()?;
 /// for page in 1..=100 {
 ///     if !guard.is_valid() {
 ///         return Err("lost half-way".into());
@@ -87,7 +87,7 @@ impl<G: Guard> LockGuard<G> {
     /// use std::time::Duration;
     ///
     /// let (guard, stop) =
-    ///     (redlock.lock("report").keep_alive().acquire()?, AtomicBool::new(false));
+    ///     (redlock.lock("report").acquire()?, AtomicBool::new(false));
     /// std::thread::scope(|scope| {
     ///     let work = scope.spawn(|| {
     ///         while !stop.load(Ordering::Relaxed) {

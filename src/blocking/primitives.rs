@@ -76,13 +76,13 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// Waits for a permit, which by default is **not renewed**. To run work under one, use
+    /// Waits for a permit. To run work under one, use
     /// [`request`](Self::request).
     pub fn acquire(&self) -> Result<SemaphorePermit, AcquireError> {
         self.request().acquire()
     }
 
-    /// Takes a permit without waiting, which by default is **not renewed**.
+    /// Takes a permit without waiting.
     pub fn try_acquire(&self) -> Result<SemaphorePermit, AcquireError> {
         self.request().without_waiting().acquire()
     }

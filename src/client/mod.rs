@@ -273,17 +273,17 @@ impl Redlock {
     /// Drop long-lived guards first, such as one in `main` or in a WebSocket's task. After 5 s, or
     /// at an earlier deadline, the client logs a warning that names the locks that it waits for.
     ///
-    /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves, and
+    /// Locks are renewed until the deadline. Then [`LockGuard::lost`] resolves, and
     /// the client waits up to 500 ms more for those guards to be dropped. The keys of a guard that
     /// lives longer stay until they expire, since its holder may work until any deadline that
-    /// [`LockGuard::remaining`] has shown. Other guards stay valid for their remaining time but can
-    /// no longer be extended or released.
+    /// [`LockGuard::remaining`] has shown. Guards without renewal stay valid for their remaining
+    /// time, but can no longer be extended or released.
     ///
     /// Returns `true` if no key of this client remains on any node. If the client's runtime has
     /// ended, it returns immediately, with `false` if a lock was left to expire.
     ///
-    /// **`true` does not mean that all work has finished.** Work that was dropped with its runtime
-    /// leaves no key either.
+    /// The result is also `false` while a lock is left to expire because a runtime has dropped
+    /// the work of `run_to_completion`.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

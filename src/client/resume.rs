@@ -82,7 +82,7 @@ impl Redlock {
     /// let guard = here.acquire("invoice:4711").await?;
     /// let parts = guard.into_parts().await?;
     /// // … to another process …
-    /// let guard = there.resume(parts).keep_alive().await?;
+    /// let guard = there.resume(parts).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -137,7 +137,7 @@ impl ResumeRequest {
         self
     }
 
-    /// Renews the lock in the background, as
+    /// Undoes `without_keep_alive`, as
     /// [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) does.
     pub fn keep_alive(mut self) -> Self {
         self.options.keep_alive();
@@ -150,8 +150,8 @@ impl ResumeRequest {
         self
     }
 
-    /// Turns renewal off for this lock, on a client built with
-    /// [`keep_alive`](crate::RedlockBuilder::keep_alive).
+    /// Lets the lock expire after one TTL. See
+    /// [`LockRequest::without_keep_alive`](crate::LockRequest::without_keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.options.do_not_keep();
         self

@@ -5,7 +5,7 @@ use crate::client::{LockGuard, Redlock};
 
 /// # Shortcuts
 ///
-/// Each of these either cancels its work or does not renew its lock, so none suits a handler that
+/// Each of these frees the lock at once if its caller is dropped, so none suits a handler that
 /// writes. Prefer [`lock`](Self::lock).
 impl Redlock {
     /// Short for `lock(key).run(work)`, which **cancels** the work if the lock is lost or this
@@ -34,8 +34,7 @@ impl Redlock {
         self.lock(key).try_run(work).await
     }
 
-    /// Short for `lock(key).await`, whose guard by default is **not renewed**: it expires after one
-    /// TTL, and does not cancel your work.
+    /// Short for `lock(key).await`. The guard renews the lock until it is dropped.
     ///
     /// See [`LockRequest`](crate::LockRequest#errors) for the errors, cancellation safety and
     /// fairness.
@@ -43,8 +42,7 @@ impl Redlock {
         self.lock(key).await
     }
 
-    /// Short for `lock(key).without_waiting().await`, whose guard by default is **not renewed**: it
-    /// expires after one TTL, and does not cancel your work.
+    /// Short for `lock(key).without_waiting().await`.
     ///
     /// See [`LockRequest::without_waiting`](crate::LockRequest::without_waiting) for the errors and
     /// fairness. Dropping the future abandons the request and deletes its keys.

@@ -70,7 +70,7 @@ pub enum InvalidRequest {
     /// The TTL is longer than the client allows.
     #[error(
         "the TTL {ttl:?} is above the maximum {maximum:?}: long work needs no long TTL, because \
-         `run` and `keep_alive` renew the lock. If you do need one, raise the builder's `ttl` or \
+         the client renews the lock. If you do need one, raise the builder's `ttl` or \
          `max_ttl`, which also lengthens the restart delay; all clients of the lock need that \
          delay first. In tests only, `without_restart_delay` lifts the default maximum: a lock can \
          then have two holders"
@@ -117,11 +117,9 @@ pub enum InvalidRequest {
         /// The name of the setting.
         name: &'static str,
     },
-    /// The reply timeout is so long that a failed renewal could not be retried before the lock
-    /// expires.
+    /// The TTL is so short that the lock would expire before its first renewal.
     #[error(
-        "with a TTL of {ttl:?} the reply timeout of a renewed lock may be {most:?} at most, not \
-         {reply_timeout:?}: a failed extension could not be repeated"
+        "a TTL of {ttl:?} leaves no time to renew the lock: raise it, or use `without_keep_alive`"
     )]
     NoRoomToExtend {
         /// The reply timeout.

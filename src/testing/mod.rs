@@ -435,7 +435,7 @@ impl MemoryNode {
     /// # use redquorum::testing::MemoryCluster;
     /// # let cluster = MemoryCluster::new(3);
     /// # let redlock = cluster.builder().build().await?;
-    /// let guard = redlock.lock("order:1").keep_alive().await?;
+    /// let guard = redlock.lock("order:1").await?;
     /// cluster.majority().iter().for_each(|node| assert!(node.forget("order:1")));
     /// assert_eq!(guard.lost().await, redquorum::Lost::Forgotten);
     /// # Ok(())

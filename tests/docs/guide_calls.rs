@@ -15,8 +15,8 @@ async fn grid(redlock: Redlock, key: &str) -> Result<()> {
     let _output: bool = redlock.lock(key).run(work).await?;
     let _output: Option<bool> = redlock.lock(key).try_run(work).await?;
 
-    let _guard: LockGuard = redlock.lock(key).keep_alive().await?;
-    let _guard: LockGuard = redlock.lock(key).without_waiting().keep_alive().await?;
+    let _guard: LockGuard = redlock.lock(key).await?;
+    let _guard: LockGuard = redlock.lock(key).without_waiting().await?;
     Ok(())
 }
 
@@ -43,7 +43,7 @@ async fn other_calls(key: &str, duration: Duration) -> Result<()> {
     let _request = redlock.lock(key).wait(duration);
     let guard = redlock.lock(key).fenced().await?;
     let parts = guard.into_parts().await?;
-    let _guard: LockGuard = redlock.resume(parts).keep_alive().await?;
+    let _guard: LockGuard = redlock.resume(parts).await?;
     if let Some(holder) = redlock.inspect(key).await?.value() {
         redlock.revoke(key, holder).await?;
     }

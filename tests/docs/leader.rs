@@ -1,16 +1,22 @@
 use std::time::Duration;
 
+use anyhow::Context;
 use redquorum::{Leadership, Redlock};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+
+const LONGEST_STEP: Duration = Duration::from_secs(5);
 
 async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: CancellationToken) {
     while !shutdown.is_cancelled() {
         let stop = shutdown.clone();
         let request = redlock.election("outbox").campaign(&host);
         let leading = request.run_to_completion(async move |leadership| {
-            // The task turns a panic into an error. Otherwise the panic would end this loop.
-            tokio::spawn(async move { lead(&leadership, &stop).await }).await?
+            // The task turns a panic into an error. Unlike `tokio::spawn`, it ends with this work.
+            let mut task = JoinSet::new();
+            task.spawn(async move { lead(&leadership, &stop).await });
+            task.join_next().await.context("no task")??
         });
 
         // Shutdown ends only this wait. If `lead` has started, it goes on in its own task.
@@ -22,7 +28,7 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
 }
 
 async fn lead(leadership: &Leadership, shutdown: &CancellationToken) -> anyhow::Result<()> {
-    while leadership.is_valid() && !shutdown.is_cancelled() {
+    while leadership.remaining() > LONGEST_STEP && !shutdown.is_cancelled() {
         relay_next_message().await?;
     }
     Ok(())

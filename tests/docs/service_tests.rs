@@ -68,7 +68,7 @@ async fn the_settings_for_a_process_give_the_same_client() {
     let builder = crate::settings::sample_of(PAGE).builder().nodes(servers.urls());
     let redlock = builder.build().await.expect("connected");
 
-    let _guard = redlock.lock("order").without_waiting().keep_alive().await.expect("no delay");
+    let _guard = redlock.lock("order").without_waiting().await.expect("no delay");
 
     assert!(servers[0].exists("test-4711:order"));
     assert!(refuses_a_long_ttl(&redlock).await);

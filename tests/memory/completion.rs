@@ -1,5 +1,5 @@
-//! Work that `run_to_completion` has started runs to its end under its lock, whatever its caller
-//! does.
+//! Work that `run_to_completion` has started runs for as long as its lock lasts, whatever its
+//! caller does.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -169,7 +169,7 @@ async fn the_work_runs_in_the_callers_span() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_is_reported_with_its_cause_after_the_work_has_ended() {
+async fn a_loss_is_reported_with_its_cause_and_ends_the_work() {
     let (cluster, [redlock]) = start(3).await;
     let work = Work::default();
     let call = tokio::spawn(work.under(redlock.lock(KEY)));
@@ -182,7 +182,7 @@ async fn a_loss_is_reported_with_its_cause_after_the_work_has_ended() {
         matches!(result, Err(Error::Lost { reason: Lost::Expired, cause: Some(_), .. })),
         "{result:?}"
     );
-    assert_eq!(work.stage(), Stage::EndedAfterLoss);
+    assert_eq!(work.stage(), Stage::Started);
 }
 
 #[tokio::test]
@@ -209,7 +209,7 @@ async fn work_does_not_start_if_its_lock_ends_before_its_task_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn max_hold_ends_the_lock_but_not_the_work() {
+async fn max_hold_ends_the_lock_and_the_work() {
     let (_cluster, [redlock, rival]) = start(3).await;
     let work = Work::default();
     let call = tokio::spawn(work.under(redlock.lock(KEY).max_hold(5 * SECOND)));
@@ -217,9 +217,9 @@ async fn max_hold_ends_the_lock_but_not_the_work() {
 
     let _next = rival.acquire(KEY).await.unwrap();
 
-    assert_eq!(work.stage(), Stage::Started);
+    assert!(call.is_finished());
     assert!(matches!(call.await.unwrap(), Err(Error::Lost { reason: Lost::MaxHoldReached, .. })));
-    assert_eq!(work.stage(), Stage::EndedAfterLoss);
+    assert_eq!(work.stage(), Stage::Started);
 }
 
 #[tokio::test(start_paused = true)]
@@ -234,7 +234,7 @@ async fn close_waits_for_work_whose_caller_has_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_deadline_of_close_ends_the_lock_but_not_the_work() {
+async fn the_deadline_of_close_ends_the_lock_and_then_the_work() {
     let (cluster, [redlock]) = start(3).await;
     let work = Work::default();
     let call = tokio::spawn(work.under(redlock.lock(KEY)));
@@ -244,7 +244,7 @@ async fn the_deadline_of_close_ends_the_lock_but_not_the_work() {
 
     assert_eq!(holders(&cluster), 3);
     assert!(matches!(call.await.unwrap(), Err(Error::Lost { reason: Lost::Closed, .. })));
-    assert_eq!(work.stage(), Stage::EndedAfterLoss);
+    assert_eq!(work.stage(), Stage::Started);
 }
 
 #[tokio::test(start_paused = true)]
@@ -332,9 +332,9 @@ async fn a_failure_that_no_caller_takes_is_logged_without_its_text() {
     let failures: Vec<_> =
         text.lines().filter_map(|line| Some(line.split_once(CALLER_LEFT)?.1.trim())).collect();
     let expected = [
+        "key=loses why=lock \"loses\" was lost: the lock was held for its longest time (max_hold)",
         "key=fails why=it returned an error",
         "key=panics why=it panicked, or its runtime shut down",
-        "key=loses why=lock \"loses\" was lost: the lock was held for its longest time (max_hold)",
         "key=unread why=it returned an error",
     ];
     assert_eq!(failures, expected);

@@ -50,7 +50,7 @@ async fn a_computed_ttl_is_rounded_down() -> Result<(), Error> {
         advice.contains("long work needs no long TTL") && advice.contains("builder's `ttl`"),
         "{advice}"
     );
-    assert!(advice.find("keep_alive").unwrap() < advice.find("max_ttl").unwrap(), "{advice}");
+    assert!(advice.find("renews").unwrap() < advice.find("max_ttl").unwrap(), "{advice}");
     Ok(guard.release().await?)
 }
 
@@ -92,6 +92,9 @@ fn settings_accept_numbers_and_switches_as_text() {
         format!("{expected:?}")
     );
     assert_eq!(builder(json!({ "max_in_flight": null, "wait": null })), builder(json!({})));
+    assert_eq!(builder(json!({})), format!("{:?}", Redlock::builder()));
+    assert_eq!(builder(json!({})), format!("{:?}", Settings::default().builder()));
+
     let all_on = builder(switches(json!(true)));
     let eager = format!("{:?}", Redlock::builder().keep_alive().without_restart_delay());
     assert_eq!(all_on, eager.replace("is_lazy: false", "is_lazy: true"));
@@ -108,7 +111,10 @@ fn settings_accept_numbers_and_switches_as_text() {
         assert_eq!(builder(switches(on)), all_on);
     }
     for off in [json!(false), json!("false"), json!("NO"), json!("off"), json!("0"), json!(0)] {
-        assert_eq!(builder(switches(off)), builder(json!({})));
+        assert_eq!(
+            builder(switches(off)),
+            format!("{:?}", Redlock::builder().without_keep_alive())
+        );
     }
 
     for (wrong, expected) in [

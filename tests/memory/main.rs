@@ -5,6 +5,7 @@ mod addresses;
 mod completion;
 mod data_keys;
 mod ergonomics;
+mod guard_defaults;
 mod holder_names;
 mod interface;
 mod metric_units;

@@ -33,7 +33,7 @@ async fn metrics_are_recorded_under_their_documented_names() {
     let metrics = recorder.handle();
     let cluster = MemoryCluster::new(3);
     let ttl = Duration::from_secs(5);
-    let redlock = cluster.builder().ttl(ttl).build().await.expect("nodes");
+    let redlock = cluster.builder().ttl(ttl).without_keep_alive().build().await.expect("nodes");
 
     let mut guard = redlock.acquire("k").await.expect("free");
     guard.extend(ttl).await.expect("held");

@@ -12,7 +12,7 @@ async fn a_client_of_a_node_subset_shares_the_cluster_clock() {
     let redlock = Redlock::builder().nodes(&cluster.nodes()[..3]).without_restart_delay();
     let redlock = redlock.ttl(Duration::from_secs(5)).build().await.expect("nodes");
 
-    let guard = redlock.acquire("k").await.expect("free");
+    let guard = redlock.lock("k").without_keep_alive().await.expect("free");
     tokio::time::sleep(Duration::from_millis(4_960)).await;
     assert!(!guard.is_valid() && cluster.node(0).holder("k").is_some());
     tokio::time::sleep(Duration::from_secs(1)).await;

@@ -28,15 +28,16 @@ async fn guards_that_are_dropped_after_their_expiry_warn_once_a_minute() {
     assert_eq!(warnings(&logs, ""), 0, "{}", logs.text());
 
     let pool = redlock.semaphore("pool", 3);
-    let permits = tokio::try_join!(pool.acquire(), pool.acquire(), pool.acquire()).unwrap();
-    let reader = redlock.rw_lock("data").read().await.unwrap();
+    let permit = || pool.acquire().without_keep_alive();
+    let permits = tokio::try_join!(permit(), permit(), permit()).unwrap();
+    let reader = redlock.rw_lock("data").read().without_keep_alive().await.unwrap();
     sleep(TTL).await;
     drop(permits);
-    assert_eq!(warnings(&logs, "`run` or `keep_alive`"), 1, "{}", logs.text());
+    assert_eq!(warnings(&logs, "remove `without_keep_alive`"), 1, "{}", logs.text());
     sleep(7 * TTL).await;
     assert_eq!(warnings(&logs, "count=2"), 1, "{}", logs.text());
     drop(reader);
-    assert_eq!(warnings(&logs, "`run` or `keep_alive`"), 2, "{}", logs.text());
+    assert_eq!(warnings(&logs, "remove `without_keep_alive`"), 2, "{}", logs.text());
 }
 
 #[tokio::test(start_paused = true)]

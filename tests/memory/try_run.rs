@@ -59,7 +59,7 @@ async fn every_held_primitive_is_skipped_whatever_the_clients_wait() -> anyhow::
 async fn the_requests_own_wait_applies() -> anyhow::Result<()> {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await?;
-    let _expiring = redlock.lock("k").ttl(3 * SECOND).await?;
+    let _expiring = redlock.lock("k").ttl(3 * SECOND).without_keep_alive().await?;
     let request = redlock.lock("k").wait(2 * SECOND);
 
     let started = Instant::now();

@@ -25,8 +25,7 @@ const MIGRATIONS: [&[&str]; 5] = [
 impl Shop {
     pub async fn migrate(&self) -> Result<(), Error> {
         // Another instance's migration may outlast the default wait.
-        let request =
-            self.redlock.lock("migration").metrics_kind("migration").wait_forever().keep_alive();
+        let request = self.redlock.lock("migration").metrics_kind("migration").wait_forever();
         let guard = self.unless_shutting_down(request).await??;
         for (version, statements) in (1..).zip(MIGRATIONS) {
             if !guard.is_valid() {

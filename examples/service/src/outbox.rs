@@ -3,7 +3,7 @@
 use redquorum::Leadership;
 
 use crate::error::Error;
-use crate::shop::{Shop, with_timeout};
+use crate::shop::{STEP_LIMIT, Shop, with_timeout};
 
 /// The term is a fencing token: once a leader has claimed a message, no earlier leader can change
 /// it.
@@ -31,7 +31,7 @@ impl Shop {
     }
 
     async fn lead(&self, leadership: &Leadership) -> Result<(), Error> {
-        while leadership.is_valid() && !self.shutdown.is_cancelled() {
+        while leadership.remaining() > STEP_LIMIT && !self.shutdown.is_cancelled() {
             with_timeout(self.relay_next(leadership.term().cast_signed())).await?;
         }
         Ok(())

@@ -15,6 +15,10 @@ use crate::provider::Provider;
 /// hung holder.
 pub const STEP_LIMIT: Duration = Duration::from_secs(20);
 
+/// A healthy lock has two thirds of this left at any time. That covers a whole step, so an outage
+/// of the nodes cannot end work between a charge and its booking.
+const TTL: Duration = Duration::from_secs(33);
+
 /// How long a background task rests after an error, or when it has nothing to do.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -49,8 +53,8 @@ impl Shop {
         let provider =
             Provider::new(&required("PROVIDER_URL")?).context("PROVIDER_URL is invalid")?;
         let nodes = required("REDQUORUM_NODES")?;
-        let builder = Redlock::builder().node_list(nodes).prefix("shop:");
-        let redlock = builder.holder_name(this_process()).keep_alive().build().await?;
+        let builder = Redlock::builder().node_list(nodes).prefix("shop:").ttl(TTL);
+        let redlock = builder.holder_name(this_process()).build().await?;
         Ok(Self { redlock, pool, provider, shutdown: CancellationToken::new() })
     }
 

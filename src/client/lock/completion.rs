@@ -1,8 +1,10 @@
-//! Work under a lock that runs in a task of its own, so that neither its caller nor a loss can cut
-//! it off.
+//! Work under a lock that runs in a task of its own, so that its caller cannot cut it off.
 
+use std::future::poll_fn;
 use std::panic::resume_unwind;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use futures::FutureExt;
 use tokio::runtime::Handle;
@@ -10,9 +12,9 @@ use tokio::task::JoinError;
 use tracing::Instrument;
 
 use super::guard_trait::Guard;
-use super::work::{judge, loss_cause, release_after_work, released, unless_held};
-use crate::client::LockRequest;
+use super::work::{loss, release_after_work, released, unless_held, within_last_validity};
 use crate::client::error::Error;
+use crate::client::{LockGuard, LockRequest};
 use crate::protocol::lock::message::Key;
 use crate::runtime::executor::thread::applications_runtime;
 use crate::sync::Mutex;
@@ -64,9 +66,17 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # If the lock is lost
     ///
-    /// The work goes on, possibly beside the next holder. Let it check
-    /// [`is_valid`](Guard::is_valid) wherever it can stop safely, and use a
-    /// [fencing token](Self::fenced) if a late write would do harm.
+    /// The work goes on until the last validity that its guard has shown ends, since nobody else
+    /// gets the lock before then. So short work still finishes. Longer work is then **dropped at
+    /// its current `await`.** To keep a step whole, begin it only if
+    /// [`remaining`](Guard::remaining) exceeds its length. A healthy lock has about two thirds of
+    /// its TTL left at least, so choose a TTL of twice your longest step.
+    ///
+    /// Tasks and threads that the work has spawned go on, and so does a statement that it has
+    /// sent. Use a [fencing token](Self::fenced) if such a late write would do harm.
+    ///
+    /// If the work should outlast its lock, [await the request](LockGuard) in a task of your own,
+    /// and keep the guard there.
     ///
     /// The call then returns the loss, and discards the work's result. So record a receipt, such
     /// as a payment's ID, inside the work.
@@ -74,16 +84,18 @@ impl<G: Guard> LockRequest<G> {
     /// # If the work hangs
     ///
     /// It keeps its lock. **Stop the work where it runs:** for PostgreSQL, set `statement_timeout`,
-    /// as [time limits](Self#time-limits) shows. A Tokio timeout inside the work would free the
-    /// lock while the statement goes on. [`max_hold`](Self::max_hold) ends the lock, but neither
-    /// the work nor this call.
+    /// as [time limits](Self#time-limits) shows. A Tokio timeout inside the work, or
+    /// [`max_hold`](Self::max_hold), would free the lock while the statement goes on.
     ///
     /// # Shutdown
     ///
     /// Call [`close`](crate::Redlock::close) before the runtime ends. It waits for work whose
     /// caller has left, which a web server's graceful shutdown does not. Work that outlasts the
-    /// deadline of `close` loses its lock, and goes on for as long as the runtime does. A closing
-    /// client grants no more locks, so take all that the work needs before it starts.
+    /// deadline of `close` loses its lock. A closing client grants no more locks, so take all that
+    /// the work needs before it starts.
+    ///
+    /// A runtime that ends drops the work. A write may still be on its way, so the lock is left to
+    /// expire, as after a crash, and `close` returns `false`.
     ///
     /// actix-web ends its workers' runtimes, and the work on them, before you can call `close`. So
     /// take `Handle::current()` in `main`, and let handlers spawn the call there:
@@ -175,7 +187,7 @@ impl<G: Guard> LockRequest<G> {
     /// # Cancellation safety
     ///
     /// As with [`run_to_completion`](Self::run_to_completion): the work either never starts, or
-    /// runs to its end.
+    /// goes on without its caller.
     pub async fn try_run_to_completion<T, E, F>(
         self,
         work: impl FnOnce(Arc<G>) -> F + Send + 'static,
@@ -227,7 +239,7 @@ where
     })
 }
 
-/// Runs the work whatever becomes of the lock meanwhile. The error is a loss.
+/// Runs the work for as long as nobody else can get the lock. The error is a loss.
 ///
 /// The work gets an `Arc`, because stable Rust cannot require a future that borrows its argument to
 /// be `Send`. An owned guard would be dropped at once by a closure that ignores it.
@@ -238,7 +250,11 @@ async fn complete_and_release<G: Guard, F: Future>(
     // A busy runtime may start the task after the lock has ended.
     check_held(&guard)?;
     let guard = Arc::new(guard);
-    let output = work(guard.clone()).await;
+    let output = {
+        let work = pin!(work(guard.clone()));
+        leaving_lock_if_dropped(&*guard, pin!(within_last_validity(&*guard, work))).await
+    };
+    let Some(output) = output else { return Err(loss(&*guard)) };
     check_held(&*guard)?;
 
     // Otherwise the last clone releases the lock when it is dropped.
@@ -247,7 +263,39 @@ async fn complete_and_release<G: Guard, F: Future>(
 }
 
 fn check_held(guard: &impl Guard) -> Result<(), Error> {
-    judge(guard, ()).map_err(|loss| Error::from(loss).caused_by(loss_cause(guard)))
+    if guard.is_valid() { Ok(()) } else { Err(loss(guard)) }
+}
+
+/// Polls the work. If its runtime drops it, it may have a write on its way, so its lock is left to
+/// expire, as after a crash. Work that panics is dropped within its poll, and frees the lock.
+fn leaving_lock_if_dropped<F: Future>(
+    guard: &impl Guard,
+    mut work: Pin<&mut F>,
+) -> impl Future<Output = F::Output> {
+    let mut watch = CutOffWatch { locks: guard.locks(), is_suspended: false };
+    poll_fn(move |cx| watch.poll(work.as_mut(), cx))
+}
+
+struct CutOffWatch<'a> {
+    locks: &'a [LockGuard],
+    is_suspended: bool,
+}
+
+impl CutOffWatch<'_> {
+    fn poll<F: Future>(&mut self, work: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        self.is_suspended = false;
+        let poll = work.poll(cx);
+        self.is_suspended = poll.is_pending();
+        poll
+    }
+}
+
+impl Drop for CutOffWatch<'_> {
+    fn drop(&mut self) {
+        if self.is_suspended {
+            self.locks.iter().for_each(|lock| lock.watched().note_cut_off());
+        }
+    }
 }
 
 /// Passes the result from the task to its caller, and logs a failure that the caller never took.

@@ -30,19 +30,18 @@ use crate::runtime::lease::release::follow_up;
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the
 /// same lock.
 ///
-/// Ask for it with [`keep_alive`](crate::LockRequest::keep_alive), or it expires after one TTL.
+/// The client [renews](crate::LockRequest#renewal) the lock for as long as the guard exists.
 ///
 /// The guard cannot stop your code when the lock ends. Check [`LockGuard::is_valid`] before each
 /// step that matters, or race the work against [`LockGuard::lost`].
 ///
 /// Dropping the guard releases the lock in the background, from any thread and also while
 /// unwinding. [`LockGuard::release`] does the same and reports the outcome. After
-/// [`std::mem::forget`], the lock expires with its TTL or, if it is auto-renewed, lasts until
-/// `max_hold` or the end of the client.
+/// [`std::mem::forget`], the lock lasts until `max_hold` or the end of the client.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-/// let guard = redlock.lock("report").keep_alive().await?;
+/// let guard = redlock.lock("report").await?;
 /// for page in 1..=10 {
 ///     if !guard.is_valid() {
 ///         return Err(guard.lost().await.into());
@@ -157,7 +156,7 @@ impl LockGuard {
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # async fn render() {}
-    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let guard = redlock.lock("report").await?;
     /// tokio::select! {
     ///     lost = guard.lost() => return Err(lost.into()),
     ///     () = render() => guard.release().await?,
@@ -178,7 +177,7 @@ impl LockGuard {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let guard = redlock.lock("report").await?;
     /// let request =
     ///     tokio::time::timeout(guard.remaining(), async { "a read from another service" });
     /// let answer = request.await?;
@@ -201,7 +200,7 @@ impl LockGuard {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").fenced().keep_alive().await?;
+    /// let guard = redlock.lock("report").fenced().await?;
     /// if let Some(token) = guard.fencing_token() {
     ///     println!(
     ///         "UPDATE reports SET body = $1, token = {token} WHERE name = $2 AND token <= {token}"
@@ -224,7 +223,7 @@ impl LockGuard {
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// use redquorum::ReleaseError;
     ///
-    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let guard = redlock.lock("report").await?;
     /// match guard.release().await {
     ///     Ok(()) | Err(ReleaseError::Unconfirmed { .. } | ReleaseError::Closed { .. }) => {}
     ///     Err(loss) => return Err(loss.into()),
@@ -294,8 +293,8 @@ impl LockGuard {
 
 /// # Extending by hand
 impl LockGuard {
-    /// Extends the lock to `ttl` from now. Prefer [`keep_alive`](crate::LockRequest::keep_alive),
-    /// unless only progress should keep the lock. The validity never becomes shorter.
+    /// Extends the lock to `ttl` from now. Only a guard
+    /// [`without_keep_alive`](crate::LockRequest::without_keep_alive) needs that. The validity never becomes shorter.
     ///
     /// A quorum of nodes must have this holder's key, which the client restores on nodes that lack
     /// it. On an auto-renewed lock, the next renewal uses the original TTL again.
@@ -305,7 +304,7 @@ impl LockGuard {
     /// # use std::time::Duration;
     /// use redquorum::ExtendError;
     ///
-    /// let mut guard = redlock.acquire("report").await?;
+    /// let mut guard = redlock.lock("report").without_keep_alive().await?;
     /// match guard.extend(Duration::from_secs(10)).await {
     ///     Ok(()) => println!("for another {:?}", guard.remaining()),
     ///     Err(ExtendError::Unconfirmed { remaining, .. }) => {
@@ -388,7 +387,7 @@ impl LockGuard {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let guard = redlock.lock("report").await?;
     /// let seen = redlock.inspect("report").await?;
     /// let carries = |node: &&redquorum::NodeInspection| {
     ///     node.state.as_ref().is_ok_and(|state| state.value == guard.value())
@@ -415,7 +414,7 @@ impl LockGuard {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let guard = redlock.lock("report").await?;
     /// let lost = guard.lost().await;
     /// println!("{lost}: {}", guard.extension_failure().unwrap_or_default());
     /// # Ok(())

@@ -43,7 +43,7 @@ impl Options {
 
     /// Turns renewal on, ignoring the client's `max_hold`.
     pub(crate) fn keep_forever(&mut self) {
-        self.keeping = KeepAlive { alive: true, max_hold: None };
+        self.keeping = KeepAlive::UNLIMITED;
     }
 
     /// Turns renewal on, with this `max_hold`.

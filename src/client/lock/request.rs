@@ -25,7 +25,7 @@ impl Redlock {
     /// | --- | --- | --- |
     /// | Work that must finish, as in a handler | [`run_to_completion`](LockRequest::run_to_completion) | [`try_run_to_completion`](LockRequest::try_run_to_completion) |
     /// | Work that may stop at any `await` | [`run`](LockRequest::run) | [`try_run`](LockRequest::try_run) |
-    /// | A guard that you keep | [`keep_alive().await`](LockRequest::keep_alive) | [`without_waiting().keep_alive().await`](LockRequest::without_waiting) |
+    /// | A guard that you keep | [`.await`](LockGuard) | [`without_waiting().await`](LockRequest::without_waiting) |
     ///
     /// A request waits for up to 30 s, unless you set its [`wait`](LockRequest::wait). This is a
     /// handler:
@@ -46,18 +46,32 @@ impl Redlock {
     ///   repetition.
     /// - Work that hangs keeps its lock. Give it a [time limit](LockRequest#time-limits) that stops
     ///   it where it runs.
-    /// - **If you await a request without `keep_alive`, its lock expires after one TTL,** 10 s by
-    ///   default.
     pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
         LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
     }
 }
 
-/// A request for a lock, from [`Redlock::lock`], which says how to end it. If you only await it,
-/// its guard is **not renewed** by default.
+/// A request for a lock, from [`Redlock::lock`], which says how to end it.
 ///
 /// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the
 /// guard that it yields.
+///
+/// # Renewal
+///
+/// The client renews the lock in the background, about every third of its TTL, until the guard is
+/// released or dropped, the lock is lost, or the client is closed. With the default TTL, the
+/// interval is 2.2 to 3.3 s. So the TTL only says how soon a dead holder's lock is free.
+///
+/// A failed renewal is tried again after a 30th of the TTL, while the lock is valid. If renewal
+/// keeps failing, `lost()` resolves 4 ms before the end of validity.
+///
+/// A client whose only node is a group with `confirm` renews more often, so that a lock has
+/// most of its TTL left when a failover begins. Its interval is a fortieth of the TTL, but at
+/// least 250 ms. The interval grows if the client renews many locks.
+///
+/// A client sends at most 2,000 renewals at a time. If all of those wait for a hung node,
+/// further renewals start late. So if you hold thousands of locks, use a separate client for
+/// any whose TTL is only a few seconds.
 ///
 /// # Time limits
 ///
@@ -124,7 +138,7 @@ impl Redlock {
 /// ```no_run
 /// # async fn tick() {}
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
-/// let mut acquire = std::pin::pin!(redlock.lock("orders").keep_alive().into_future());
+/// let mut acquire = std::pin::pin!(redlock.lock("orders").into_future());
 /// let guard = loop {
 ///     tokio::select! {
 ///         guard = &mut acquire => break guard?,
@@ -209,7 +223,7 @@ impl<G> LockRequest<G> {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// match redlock.lock("report").without_waiting().keep_alive().await {
+    /// match redlock.lock("report").without_waiting().await {
     ///     Ok(guard) => println!("my turn, for {:?}", guard.remaining()),
     ///     Err(error) if error.is_contention() => {
     ///         println!("held by another client, which may yet fail")
@@ -256,62 +270,21 @@ impl<G> LockRequest<G> {
 
 /// # Holding
 impl<G> LockRequest<G> {
-    /// Renews the lock in the background, about every third of its TTL, until the guard is released
-    /// or dropped, the lock is lost, or the client is closed. With the default TTL, the interval is
-    /// 2.2 to 3.3 s.
-    ///
-    /// A failed renewal is tried again after a 30th of the TTL, while the lock is valid. If renewal
-    /// keeps failing, `lost()` resolves 4 ms before the end of validity.
-    ///
-    /// A client whose only node is a group with `confirm` renews more often, so that a lock has
-    /// most of its TTL left when a failover begins. Its interval is a fortieth of the TTL, but at
-    /// least 250 ms. The interval grows if the client renews many locks.
-    ///
-    /// A client sends at most 2,000 renewals at a time. If all of those wait for a hung node,
-    /// further renewals start late. So if you hold thousands of locks, use a separate client for
-    /// any whose TTL is only a few seconds.
-    ///
-    /// Work that hangs keeps its lock until the process ends, so give it a
-    /// [time limit](Self#time-limits).
-    ///
-    /// ```no_run
-    /// use redquorum::{Error, LockGuard, Redlock};
-    ///
-    /// struct Importer {
-    ///     redlock: Redlock,
-    /// }
-    ///
-    /// impl Importer {
-    ///     async fn lock(&self) -> Result<LockGuard, Error> {
-    ///         // `?` converts the request's `AcquireError`.
-    ///         Ok(self.redlock.lock("import").keep_alive().await?)
-    ///     }
-    ///
-    ///     async fn import(&self) -> Result<(), Error> {
-    ///         let guard = self.lock().await?;
-    ///         for batch in 1..=100 {
-    ///             if !guard.is_valid() {
-    ///                 return Err(guard.lost().await.into());
-    ///             }
-    ///             println!("importing batch {batch}");
-    ///         }
-    ///         Ok(guard.release().await?)
-    ///     }
-    /// }
-    /// ```
+    /// Undoes `without_keep_alive`, of this request or of its client. By default, each lock is
+    /// [renewed](Self#renewal).
     pub fn keep_alive(mut self) -> Self {
         self.target.options.keep_alive();
         self
     }
 
-    /// Renews the lock as [`keep_alive`](Self::keep_alive) does, but for at most this long, counted
-    /// from the start of the successful attempt. Then the lock is released, and the guard reports
+    /// [Renews](Self#renewal) the lock for at most this long, counted from the start of the
+    /// successful attempt. Then the lock is released, and the guard reports
     /// [`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached). If you have set the client's
     /// [`min_validity`](crate::RedlockBuilder::min_validity), the limit must exceed it.
     ///
-    /// At the limit, [`run`](Self::run) drops its work, but that of
-    /// [`run_to_completion`](Self::run_to_completion) goes on. With either, a statement or thread
-    /// that the work has started goes on without the lock: see [time limits](Self#time-limits).
+    /// At the limit, [`run`](Self::run) and [`run_to_completion`](Self::run_to_completion) drop
+    /// their work. A statement or thread that the work has started goes on without the lock: see
+    /// [time limits](Self#time-limits).
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.target.options.keep_at_most(max_hold);
         self
@@ -393,8 +366,9 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Turns renewal off for this lock, on a client built with
-    /// [`keep_alive`](crate::RedlockBuilder::keep_alive).
+    /// Lets the guard's lock expire after one TTL, unless you [extend](LockGuard::extend) it.
+    /// **Work that takes longer then runs beside the next holder.** Use it if only progress should
+    /// keep the lock. Calls that run work, such as [`run`](Self::run), still renew it.
     pub fn without_keep_alive(mut self) -> Self {
         self.target.options.do_not_keep();
         self
@@ -423,7 +397,7 @@ impl<G> LockRequest<G> {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").fenced().keep_alive().await?;
+    /// let guard = redlock.lock("report").fenced().await?;
     /// let token = guard.fencing_token(); // goes with every write
     /// # Ok(())
     /// # }

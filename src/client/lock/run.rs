@@ -47,7 +47,7 @@ impl<G: Guard> LockRequest<G> {
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # use std::time::{Duration, Instant};
     /// # fn render(_page: u32) {}
-    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let guard = redlock.lock("report").await?;
     /// let deadline = Instant::now() + Duration::from_secs(600);
     /// let is_complete = tokio::task::spawn_blocking(move || {
     ///     for page in 1..=100 {

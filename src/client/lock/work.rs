@@ -1,7 +1,7 @@
 //! Watching work under a guard, and judging its result by the lock's fate.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 
 use super::guard_trait::{Guard, any_lost, first_loss};
@@ -9,7 +9,7 @@ use crate::client::error::{AcquireError, Error};
 use crate::client::{LockGuard, ReleaseError, WithLockError};
 use crate::clock::Process;
 use crate::protocol::lock::Instant;
-use crate::runtime::epoch::watched::Lost;
+use crate::runtime::epoch::watched::{LOSS_LEAD_TIME, Lost};
 
 /// The guard for work that may be skipped; `None` if somebody else has the lock.
 pub(crate) fn unless_held<G>(acquired: Result<G, AcquireError>) -> Result<Option<G>, Error> {
@@ -54,6 +54,50 @@ pub(crate) async fn watched<T>(
     .await
 }
 
+/// Polls the work until the last validity that its guard has shown ends. Nobody else gets the lock
+/// before then, so short work still finishes after a loss. Returns `None` if the work has not, and
+/// the guard is then lost.
+pub(super) async fn within_last_validity<T>(
+    guard: &impl Guard,
+    mut work: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
+    let clock = &guard.locks()[0].epoch().clock;
+    let mut deadline = last_deadline(guard);
+    let mut process = Process::HasClientTasks;
+    loop {
+        let stop_at = deadline.before(LOSS_LEAD_TIME);
+        let mut timer = pin!(clock.wake_at(stop_at, process));
+        let output = poll_fn(|cx| {
+            // After a pause, this task may be polled before any timer has fired.
+            if clock.now() >= stop_at {
+                return Poll::Ready(None);
+            }
+            if let Poll::Ready(output) = work.as_mut().poll(cx) {
+                return Poll::Ready(Some(output));
+            }
+            timer.as_mut().poll(cx).map(|()| None)
+        });
+        if let Some(output) = output.await {
+            return Some(output);
+        }
+
+        // Make the expiry final before reading the deadline again, so that no renewal undoes it.
+        for lock in guard.locks() {
+            lock.watched().expire_by(deadline);
+        }
+        let renewed = last_deadline(guard);
+        if renewed <= deadline {
+            return None;
+        }
+        deadline = renewed;
+        process = Process::MayHaveForked;
+    }
+}
+
+fn last_deadline(guard: &impl Guard) -> Instant {
+    guard.locks().iter().map(|lock| lock.watched().last_deadline()).min().unwrap_or_default()
+}
+
 /// Checks the lock once more after the work has finished. Its last step may have outlasted the lock
 /// while blocking the renewal and all timers.
 pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError<T>> {
@@ -61,6 +105,12 @@ pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError
         Some((_, reason)) => Err(lost_to(guard, reason, Some(output))),
         None => Ok(output),
     }
+}
+
+/// The error for a guard that is lost, with the cause.
+pub(super) fn loss(guard: &impl Guard) -> Error {
+    let reason = first_loss(guard).map_or(Lost::Expired, |(_, reason)| reason);
+    Error::from(lost_to::<()>(guard, reason, None)).caused_by(loss_cause(guard))
 }
 
 /// Why a lost key of this guard was not renewed.

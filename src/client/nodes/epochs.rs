@@ -20,6 +20,7 @@ use crate::hazard::Hazard;
 use crate::node::Node;
 use crate::node::redis::LINGER;
 use crate::protocol::lock::Instant;
+use crate::protocol::lock::message::Key;
 use crate::protocol::nodes::restart::PROBE_INTERVAL;
 use crate::registry::NodeTable;
 use crate::runtime::epoch::Epoch;
@@ -50,7 +51,7 @@ const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 /// shutdown has ended by then.
 const NAME_GUARDS_AFTER: Duration = Duration::from_secs(5);
 
-/// The most locks that this warning names.
+/// The most locks that those messages name.
 const MAX_NAMED_LOCKS: usize = 8;
 
 /// An [`Epoch`], with what the client needs to take new locks in it.
@@ -132,6 +133,14 @@ impl RunningEpoch {
         epoch.shut_down();
         idle && !epoch.open_work.leaves_keys_to_expire(epoch.clock.now())
     }
+}
+
+/// The first few of these keys, for a log message.
+fn lock_names(keys: &[Key]) -> String {
+    let mut keys: Vec<_> = keys.iter().collect();
+    keys.sort_unstable_by_key(|key| key.as_bytes());
+    let names: Vec<_> = keys.iter().take(MAX_NAMED_LOCKS).map(ToString::to_string).collect();
+    names.join(", ")
 }
 
 /// The connection name, with digests of the lists and the prefix.
@@ -217,15 +226,13 @@ impl Epochs {
     }
 
     fn name_open_guards(&self) {
-        let mut keys = self.present().epoch.open_work.guarded_keys();
+        let keys = self.present().epoch.open_work.guarded_keys();
         if keys.is_empty() {
             return;
         }
 
-        keys.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
-        let names: Vec<_> = keys.iter().take(MAX_NAMED_LOCKS).map(ToString::to_string).collect();
         tracing::warn!(
-            locks = %names.join(", "),
+            locks = %lock_names(&keys),
             count = keys.len(),
             "`close` is waiting for locks that are still in use: unless their work is about to \
              end, drop their guards before you call it"
@@ -271,7 +278,14 @@ impl Epochs {
 
         // On failure or cancellation the new epoch is dropped, which shuts it down.
         let next = RunningEpoch::start(&self.settings, lists.clone(), Some(&present));
-        if let Err(error) = connected(&next.epoch, self.config().connect_timeout()).await {
+        // A runtime that shuts down may never start the new epoch's tasks.
+        let connecting = connected(&next.epoch, self.config().connect_timeout());
+        let Some(connected) = present.epoch.stop_waiting.run_until_cancelled(connecting).await
+        else {
+            still_serves(&present)?;
+            return Err(ChangeError::RuntimeEnded);
+        };
+        if let Err(error) = connected {
             still_serves(&present)?;
             // A runtime that shuts down ends its tasks one by one, so the present epoch's may still
             // exist.
@@ -302,13 +316,26 @@ impl Epochs {
         let mut tell_at = Some(clock.now().after(LOG_WAIT_AFTER));
         while self.has_earlier_locks(&kind)? {
             if tell_at.take_if(|at| *at <= clock.now()).is_some() {
-                tracing::info!(
-                    "a change of nodes waits for locks that this client holds on the earlier nodes"
-                );
+                self.name_earlier_locks(&kind);
             }
             pauses.next(clock).await;
         }
         Ok(())
+    }
+
+    fn name_earlier_locks(&self, kind: impl Fn(&RunningEpoch) -> bool) {
+        let earlier = self.in_use.read().earlier.clone();
+        let keys: Vec<_> = earlier
+            .iter()
+            .filter(|running| kind(running))
+            .flat_map(|running| running.epoch.open_work.valid_keys(self.clock().now()))
+            .collect();
+        tracing::warn!(
+            locks = %lock_names(&keys),
+            count = keys.len(),
+            "a change of nodes waits for locks that this client holds on the earlier nodes: it \
+             goes on once their guards are dropped"
+        );
     }
 
     /// Waits until every node of the next epoch votes, except those that do not vote now either, so

@@ -11,8 +11,7 @@ use crate::protocol::request::MAX_KEYS;
 
 /// # Several keys
 impl Redlock {
-    /// A request for 1 to 256 locks, all or none, which by default are **not renewed** if you only
-    /// await it. See [which call to use](crate#which-call). Duplicates count once.
+    /// A request for 1 to 256 locks, all or none. See [which call to use](crate#which-call). Duplicates count once.
     ///
     /// Free keys take one round trip. Requests cannot deadlock, in whatever order they name their
     /// keys, unless a caller already holds another lock. Each key is an ordinary lock, and others
@@ -27,7 +26,7 @@ impl Redlock {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock_all(["account:2", "account:1"]).fenced().keep_alive().await?;
+    /// let guard = redlock.lock_all(["account:2", "account:1"]).fenced().await?;
     /// println!("{:?}", guard.fencing_token("account:1"));
     /// guard.release().await?;
     /// # Ok(())

@@ -46,7 +46,7 @@ pub struct RwLock {
 }
 
 impl RwLock {
-    /// A request for shared access, which by default is **not renewed** if you only await it. See
+    /// A request for shared access. See
     /// [which call to use](crate#which-call).
     ///
     /// It needs Lua scripts, and takes neither `fenced` nor `metadata`.
@@ -56,7 +56,7 @@ impl RwLock {
         })
     }
 
-    /// A request for exclusive access, which by default is **not renewed** if you only await it.
+    /// A request for exclusive access.
     /// See [which call to use](crate#which-call).
     pub fn write(&self) -> LockRequest {
         LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Write, |acquired| {
@@ -64,14 +64,12 @@ impl RwLock {
         })
     }
 
-    /// A [`read`](Self::read) without waiting, which by default is **not renewed** if you only
-    /// await it.
+    /// A [`read`](Self::read) without waiting.
     pub fn try_read(&self) -> LockRequest<ReadGuard> {
         self.read().without_waiting()
     }
 
-    /// A [`write`](Self::write) without waiting, which by default is **not renewed** if you only
-    /// await it.
+    /// A [`write`](Self::write) without waiting.
     ///
     /// Simultaneous calls can all be refused, because a write lock consists of two keys. If one
     /// caller must win, use [`Redlock::lock`] with the same name, which also excludes readers and

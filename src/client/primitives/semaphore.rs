@@ -45,8 +45,7 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// A request that waits for one permit, which by default is **not renewed** if you only await
-    /// it. See [which call to use](crate#which-call).
+    /// A request that waits for one permit. See [which call to use](crate#which-call).
     pub fn acquire(&self) -> LockRequest<SemaphorePermit> {
         LockRequest::of(
             self.redlock.clone(),
@@ -60,8 +59,7 @@ impl Semaphore {
         )
     }
 
-    /// A request for one permit [without waiting](LockRequest::without_waiting), which by default
-    /// is **not renewed** if you only await it. See [which call to use](crate#which-call).
+    /// A request for one permit [without waiting](LockRequest::without_waiting). See [which call to use](crate#which-call).
     pub fn try_acquire(&self) -> LockRequest<SemaphorePermit> {
         self.acquire().without_waiting()
     }

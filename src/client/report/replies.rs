@@ -663,8 +663,8 @@ impl fmt::Display for Report {
         if self.is_too_young {
             if self.hint.is_none() {
                 f.write_str(
-                    ". Wait; the delay is the longest TTL, so prefer a short TTL with \
-                     `keep_alive`, on all clients alike",
+                    ". Wait; the delay is the longest TTL, so prefer a short TTL, \
+                     on all clients alike",
                 )?;
             }
             f.write_str(

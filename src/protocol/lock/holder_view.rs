@@ -90,7 +90,7 @@ impl HolderView {
         match (lease.validity(), lease.end()) {
             _ if matches!(self, Self::Over(_)) => {}
             (Some(validity), _) => {
-                let is_last = lease.ends_at_limit();
+                let is_last = lease.ends_at_max_hold();
                 *self = Self::Until(
                     validity,
                     if is_last { Lost::MaxHoldReached } else { Lost::Expired },

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::protocol::lock::lease::{Event, Lease, MIN_RESERVATION, NotExtended};
 use crate::protocol::lock::round::Verdict;
-use crate::protocol::lock::{Instant, Ttl};
+use crate::protocol::lock::{Drift, Instant, Ttl};
 
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
@@ -332,6 +332,11 @@ impl Schedule {
 /// The longest time from the start of a confirmed round to the next extension.
 pub fn interval(ttl: Ttl) -> Duration {
     (ttl.duration() / INTERVAL_DIVISOR).max(MIN_PAUSE)
+}
+
+/// The longest timeout of a renewal that leaves time for a second one.
+pub fn longest_timeout(ttl: Ttl, drift: Drift) -> Duration {
+    ttl.duration().saturating_sub(drift.allowance(ttl)).saturating_sub(interval(ttl)) / 2
 }
 
 /// The renewal interval of a client that renews this many `leases` on a single replicated group. It

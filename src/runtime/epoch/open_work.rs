@@ -44,6 +44,8 @@ pub(crate) struct OpenWork {
     /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was
     /// transferred or is in a minimum hold.
     pub(crate) transferred_until: AtomicU64,
+    /// The latest deadline, in nanoseconds, of any lock whose work was cut off by its runtime.
+    pub(crate) cut_off_until: AtomicU64,
     /// When the locks of dropped guards reach the end of their minimum holds. Each stays until its
     /// release has been sent.
     pub(crate) minimum_holds: Mutex<HashMap<Owner, Instant>>,
@@ -56,6 +58,12 @@ impl OpenWork {
     /// Records that a lock outlives its guard until this time.
     pub(crate) fn note_transfer(&self, until: Instant) {
         self.transferred_until.fetch_max(until.as_nanos(), Ordering::SeqCst);
+    }
+
+    /// Records that a lock is left to expire at this time, because its work was cut off.
+    pub(crate) fn note_cut_off(&self, until: Instant) {
+        self.cut_off_until.fetch_max(until.as_nanos(), Ordering::SeqCst);
+        self.note_transfer(until);
     }
 
     /// The latest deadline of a lock that has outlived its guard.
@@ -103,10 +111,12 @@ impl OpenWork {
             && self.balance.borrow().open == 0
     }
 
-    /// Whether keys may exist that nothing will delete: those of minimum holds, and of cleanups
-    /// that did not fit into their queue.
+    /// Whether keys may exist that nothing will delete: those of minimum holds, of work that was
+    /// cut off, and of cleanups that did not fit into their queue.
     pub(crate) fn leaves_keys_to_expire(&self, now: Instant) -> bool {
-        !self.minimum_holds.lock().is_empty() || now < self.balance.borrow().dropped_keys_until
+        !self.minimum_holds.lock().is_empty()
+            || now.as_nanos() < self.cut_off_until.load(Ordering::SeqCst)
+            || now < self.balance.borrow().dropped_keys_until
     }
 
     /// Whether the release of every dropped guard has had its reply, or must wait for a node that
@@ -133,6 +143,15 @@ impl OpenWork {
     pub(crate) fn guarded_keys(&self) -> Vec<Key> {
         let held = self.held.lock();
         held.values().filter(|lock| !lock.is_released()).map(|lock| lock.key.clone()).collect()
+    }
+
+    /// The keys of this epoch's valid guards.
+    pub(crate) fn valid_keys(&self, now: Instant) -> Vec<Key> {
+        let held = self.held.lock();
+        let here = held.values().filter(|lock| lock.epoch == self.id());
+        here.filter(|lock| lock.watched.lost_by(now).is_none())
+            .map(|lock| lock.key.clone())
+            .collect()
     }
 
     /// Whether any guard of this client is valid.

@@ -4,6 +4,7 @@
 //! loss before the first byte of the release is sent (rule 8).
 
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,6 +23,10 @@ pub(crate) const LOSS_LEAD_TIME: Duration = Duration::from_millis(4);
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     view: Mutex<HolderView>,
+    /// The last deadline that the view has shown, in nanoseconds.
+    last_deadline: AtomicU64,
+    /// Whether the holder's work was cut off, so that the lock must not be released.
+    is_cut_off: AtomicBool,
     /// Created for the first watcher, since many leases have none.
     changed: OnceLock<Box<Notify>>,
 }
@@ -54,6 +59,9 @@ impl Watched {
         let before = *view;
         let result = change(&mut view);
         let has_changed = *view != before;
+        if let Some(validity) = view.validity() {
+            self.last_deadline.store(validity.until().as_nanos(), Ordering::Relaxed);
+        }
         // Notify without holding the mutex, because a woken watcher may use the guard immediately.
         drop(view);
         if has_changed && let Some(changed) = self.changed.get() {
@@ -65,6 +73,21 @@ impl Watched {
     /// The current validity; `None` once the lease is over.
     pub(crate) fn validity(&self) -> Option<Validity> {
         self.view().validity()
+    }
+
+    /// Until when nobody else can get the lock, even if it has been reported as lost (rule 8). It
+    /// no longer moves once that loss is final.
+    pub(crate) fn last_deadline(&self) -> Instant {
+        Instant::from_nanos(self.last_deadline.load(Ordering::Relaxed))
+    }
+
+    /// Makes the guard's drop end the renewal, and release nothing.
+    pub(crate) fn note_cut_off(&self) {
+        self.is_cut_off.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::SeqCst)
     }
 
     /// Why the lock is lost at `now`, or `None` if it is valid.

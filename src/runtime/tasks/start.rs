@@ -209,6 +209,7 @@ pub(crate) fn start(
         leases: AtomicUsize::new(0),
         held,
         transferred_until: AtomicU64::new(0),
+        cut_off_until: AtomicU64::new(0),
         minimum_holds: Default::default(),
         nodes: nodes.clone(),
         cleanups,

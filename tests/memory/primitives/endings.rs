@@ -293,7 +293,7 @@ async fn a_jobs_guard_reports_no_loss_if_only_its_record_has_outlasted_the_lock(
 #[tokio::test(start_paused = true)]
 async fn a_valid_guard_of_a_closed_client_is_left_to_its_ttl() {
     let (_cluster, [redlock]) = start().await;
-    let guard = redlock.acquire("k").await.unwrap();
+    let guard = redlock.lock("k").without_keep_alive().await.unwrap();
     redlock.close(Duration::ZERO).await;
 
     assert!(matches!(guard.release().await, Err(ReleaseError::Closed { .. })));

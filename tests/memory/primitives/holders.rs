@@ -33,9 +33,10 @@ async fn extra_commands_are_sent_only_for_metadata() {
 #[tokio::test(start_paused = true)]
 async fn revocation_frees_the_lock_only_after_the_holders_validity() {
     let (_cluster, [a, b]) = start().await;
-    for (request, expected) in
-        [(a.lock("k"), Lost::Expired), (a.lock("k").keep_alive(), Lost::TakenOver)]
-    {
+    for (request, expected) in [
+        (a.lock("k").without_keep_alive(), Lost::Expired),
+        (a.lock("k").keep_alive(), Lost::TakenOver),
+    ] {
         let guard = request.metadata("hung").await.unwrap();
         let value = guard.value().unwrap();
         b.revoke("k", &value).await.unwrap();

@@ -30,7 +30,8 @@ async fn lock_all_gives_each_key_its_own_fencing_token() {
 async fn a_waiting_lock_all_renews_earlier_keys_and_holds_no_later_one() {
     let (cluster, [redlock, other]) = start().await;
     let held = other.lock("b").keep_alive().await.unwrap();
-    let waiter = waiting(redlock.lock_all(["c", "b", "a"]).wait_forever()).await;
+    let waiter =
+        waiting(redlock.lock_all(["c", "b", "a"]).wait_forever().without_keep_alive()).await;
     let first = cluster.node(0).holder("a");
 
     sleep(3 * TTL).await;
@@ -181,9 +182,11 @@ async fn cut_off_after_an_extension(node: MemoryNode, duration: Duration) {
 async fn max_hold_frees_the_first_key_although_its_last_extension_fails() {
     let max_hold = ms(4_000);
     // A brief fault costs the work nothing. One that outlasts the old limit ends the lock there.
-    for (ttl, fault, held_for) in
-        [(TTL, ms(200), max_hold), (6 * TTL, ms(200), max_hold), (TTL, ms(3_000), max_hold / 2)]
-    {
+    for (ttl, fault, held_for, reason) in [
+        (TTL, ms(200), max_hold, redquorum::Lost::MaxHoldReached),
+        (6 * TTL, ms(200), max_hold, redquorum::Lost::MaxHoldReached),
+        (TTL, ms(3_000), max_hold / 2, redquorum::Lost::Expired),
+    ] {
         let cluster = MemoryCluster::new(3);
         let connect = async || cluster.builder().ttl(ttl).build().await.unwrap();
         let (redlock, other) = (connect().await, connect().await);
@@ -200,7 +203,7 @@ async fn max_hold_frees_the_first_key_although_its_last_extension_fails() {
         let guard = waiter.await.unwrap();
         let lost = guard.lost().await;
 
-        assert_eq!(lost, redquorum::Lost::MaxHoldReached, "{ttl:?}, {fault:?}");
+        assert_eq!(lost, reason, "{ttl:?}, {fault:?}");
         assert!(began.elapsed().abs_diff(held_for) < ms(200), "{fault:?}: {:?}", began.elapsed());
         tokio::time::sleep_until(began + max_hold + 2 * SECOND).await;
         assert_eq!(keys(&cluster), [""; 0], "{fault:?}");

@@ -16,7 +16,7 @@ async fn uncontended_access_takes_one_round_trip() {
 async fn the_key_stays_until_the_last_reader_has_left() {
     let (_cluster, [a, b]) = start().await;
     let long = a.rw_lock("k").read().await.unwrap();
-    let _expires = b.rw_lock("k").read().ttl(ms(2_000)).await.unwrap();
+    let _expires = b.rw_lock("k").read().ttl(ms(2_000)).without_keep_alive().await.unwrap();
     let leaves = b.rw_lock("k").read().await.unwrap();
     assert_eq!(a.inspect("k").await.unwrap().readers(), Some(3));
 
@@ -115,7 +115,7 @@ async fn all_readers_ahead_of_the_next_writer_enter_together() {
 async fn a_read_lock_ends_with_its_last_live_reader() {
     let (cluster, [redlock]) = start().await;
     let long = redlock.rw_lock("k").read().await.unwrap();
-    let _hangs = redlock.rw_lock("k").read().ttl(ms(1_000)).await.unwrap();
+    let _hangs = redlock.rw_lock("k").read().ttl(ms(1_000)).without_keep_alive().await.unwrap();
     long.release().await.unwrap();
 
     sleep(ms(900)).await;

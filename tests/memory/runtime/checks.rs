@@ -19,7 +19,7 @@ async fn holding(nodes: usize, is_renewed: bool) -> (MemoryCluster, Redlock, Loc
     cluster.nodes().iter().for_each(|node| node.set_age(10 * TTL));
     let redlock = cluster.builder().ttl(TTL).restart_delay(TTL).build().await.unwrap();
     let request = redlock.lock(KEY);
-    let guard = if is_renewed { request.keep_alive() } else { request }.await.unwrap();
+    let guard = if is_renewed { request } else { request.without_keep_alive() }.await.unwrap();
     sleep(Duration::from_secs(1)).await;
     (cluster, redlock, guard)
 }

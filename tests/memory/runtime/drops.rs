@@ -148,7 +148,7 @@ async fn close_waits_for_guards() {
     worker.await.unwrap().unwrap();
     assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
 
-    let redlock = cluster.builder().build().await.unwrap();
+    let redlock = cluster.builder().without_keep_alive().build().await.unwrap();
     let guard = redlock.acquire(KEY).await.unwrap();
     assert!(!redlock.close(Duration::from_secs(1)).await, "a guard is still held");
     assert!(guard.is_valid(), "its validity stands");

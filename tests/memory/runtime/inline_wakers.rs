@@ -54,7 +54,7 @@ fn an_inline_waker_may_drop_a_write_guard_without_deadlock() {
     does_not_hang(async {
         let (_cluster, [redlock]) = start_with_ttl(3).await;
         let lock = redlock.rw_lock(KEY);
-        let expiring = lock.write().await.unwrap();
+        let expiring = lock.write().without_keep_alive().await.unwrap();
 
         let next = with_inline(lock.write(), expiring, drop).await.unwrap();
 

@@ -31,7 +31,7 @@ async fn loss_is_reported_by_expiry_when_all_nodes_hang() {
 #[tokio::test(start_paused = true)]
 async fn an_extension_postpones_the_lost_signal() {
     let (_cluster, [redlock]) = start(3).await;
-    let mut guard = redlock.acquire(KEY).await.unwrap();
+    let mut guard = redlock.lock(KEY).without_keep_alive().await.unwrap();
     let acquired = tokio::time::Instant::now();
     let lost = tokio::spawn({
         let lost = guard.lost();

@@ -20,7 +20,8 @@ async fn a_lock_is_never_free_during_a_transfer() {
     {
         let (cluster, [here, there, rival]) = start_with_ttl(3).await;
         let request = here.lock(KEY);
-        let guard = if renewed_before { request.keep_alive() } else { request }.await.unwrap();
+        let guard =
+            if renewed_before { request } else { request.without_keep_alive() }.await.unwrap();
         let lost = guard.lost();
         if renewed_before {
             sleep(5 * TTL).await;
@@ -37,7 +38,8 @@ async fn a_lock_is_never_free_during_a_transfer() {
         assert_eq!(cluster.node(0).holder(KEY), owner);
 
         let request = there.resume(parts);
-        let guard = if renewed_after { request.keep_alive() } else { request }.await.unwrap();
+        let guard =
+            if renewed_after { request } else { request.without_keep_alive() }.await.unwrap();
         let alone = Instant::now();
         assert!(guard.remaining() > TTL * 9 / 10);
         assert_eq!(cluster.node(0).holder(KEY), owner);
@@ -123,7 +125,7 @@ async fn a_resume_during_an_outage_returns_the_parts() {
 #[tokio::test(start_paused = true)]
 async fn into_parts_fails_for_a_lost_lock() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
-    let guard = redlock.acquire(KEY).await.unwrap();
+    let guard = redlock.lock(KEY).without_keep_alive().await.unwrap();
     sleep(TTL).await;
     assert_eq!(guard.into_parts().await, Err(Lost::Expired));
 

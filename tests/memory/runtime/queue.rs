@@ -436,7 +436,7 @@ async fn a_lock_held_by_another_library_is_waited_for() {
 #[tokio::test(start_paused = true)]
 async fn idle_waiters_share_one_poll_a_second() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
-    let _holder = redlock.acquire(KEY).await.unwrap();
+    let _holder = redlock.lock(KEY).without_keep_alive().await.unwrap();
     let waiters: Vec<_> = (0..500).map(|_| waiter(&other, ms(60_000))).collect();
     tokio::time::sleep(ms(1_000)).await;
     assert_eq!(waiting(&cluster), 500);

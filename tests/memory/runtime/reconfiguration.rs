@@ -93,8 +93,8 @@ async fn change_nodes_waits_for_a_lock_that_is_being_transferred() {
 #[tokio::test(start_paused = true)]
 async fn change_nodes_does_not_wait_for_an_expired_lock() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
-    let mut expired = redlock.acquire(KEY).await.unwrap();
-    std::mem::forget(redlock.acquire("forgotten").await.unwrap());
+    let mut expired = redlock.lock(KEY).without_keep_alive().await.unwrap();
+    std::mem::forget(redlock.lock("forgotten").without_keep_alive().await.unwrap());
     let began = tokio::time::Instant::now();
 
     let change = redlock.change_nodes(cluster.nodes(), fewer(&cluster));

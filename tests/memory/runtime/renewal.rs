@@ -119,7 +119,7 @@ async fn nothing_is_sent(cluster: &MemoryCluster, what: &str) {
 async fn a_renewed_lock_is_held_across_many_ttls() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let guard = acquire_renewed(&redlock).await;
-    let plain = redlock.lock("plain").await.unwrap();
+    let plain = redlock.lock("plain").without_keep_alive().await.unwrap();
 
     for _ in 0..300 {
         sleep(TTL / 10).await;
@@ -295,7 +295,7 @@ async fn max_hold_ends_a_renewed_lock() {
     for on_builder in [false, true] {
         let cluster = MemoryCluster::new(3);
         let builder = cluster.builder().ttl(TTL);
-        let builder = if on_builder { builder.max_hold(3 * TTL).keep_alive() } else { builder };
+        let builder = if on_builder { builder.max_hold(3 * TTL) } else { builder };
         let redlock = builder.build().await.unwrap();
         let started = Instant::now();
         let request = redlock.lock(KEY);
@@ -331,26 +331,43 @@ async fn the_clients_max_hold_applies_regardless_of_the_order_of_request_options
 #[tokio::test(start_paused = true)]
 async fn settings_that_prevent_renewal_are_refused() {
     let cluster = MemoryCluster::new(3);
-    let builder = cluster.builder().ttl(TTL).min_validity(TTL / 10);
-    let redlock = builder.reply_timeout(TTL / 2).build().await.unwrap();
+    let redlock = cluster.builder().ttl(TTL).build().await.unwrap();
+    let demanding = cluster.builder().ttl(TTL).min_validity(TTL / 10).build().await.unwrap();
     let before = executed(&cluster);
 
-    let error = redlock.lock(KEY).keep_alive().await.unwrap_err();
-    let AcquireError::Invalid(InvalidRequest::NoRoomToExtend { reply_timeout, ttl, most }) = error
-    else {
-        panic!("{error}");
-    };
-    assert!(reply_timeout == TTL / 2 && ttl == TTL && most < TTL / 2, "{most:?}");
-    let error = redlock.lock(KEY).max_hold(TTL / 10).await.unwrap_err();
+    let error = redlock.lock(KEY).ttl(Duration::from_millis(3)).await.unwrap_err();
+    assert!(
+        matches!(error, AcquireError::Invalid(InvalidRequest::NoRoomToExtend { .. })),
+        "{error}"
+    );
+    let error = demanding.lock(KEY).max_hold(TTL / 10).await.unwrap_err();
     assert!(
         matches!(error, AcquireError::Invalid(InvalidRequest::MaxHoldTooShort { .. })),
         "{error}"
     );
 
     assert_eq!(executed(&cluster), before);
-    redlock.lock(KEY).await.expect("it works without renewal").release().await.unwrap();
-    let refused = cluster.builder().ttl(TTL).reply_timeout(TTL / 2).keep_alive().build().await;
-    assert!(refused.is_err(), "a client that keeps all its locks is refused as a whole");
+}
+
+/// The acquire gets the whole timeout. A renewal without a reply gives up in time for another.
+#[tokio::test(start_paused = true)]
+async fn a_long_reply_timeout_leaves_time_to_repeat_a_renewal() {
+    let cluster = MemoryCluster::new(1);
+    let builder = cluster.builder().ttl(TTL).reply_timeout(TTL * 8 / 10);
+    let redlock = builder.build().await.unwrap();
+    cluster.node(0).delay(TTL * 4 / 10);
+    let slow = redlock.lock("slow").without_waiting().await;
+    cluster.node(0).delay(Duration::ZERO);
+    drop(slow.unwrap());
+
+    let guard = redlock.acquire(KEY).await.unwrap();
+    sleep(TTL / 10).await;
+    cluster.node(0).lose_replies();
+    sleep(TTL * 4 / 10).await;
+    cluster.node(0).heal();
+    sleep(5 * TTL).await;
+
+    assert!(guard.is_valid());
 }
 
 /// Nothing is sent for a lock whose guard was dropped. The drop may come at any moment of an
@@ -568,7 +585,7 @@ async fn late_replies_appear_in_the_report() {
     cluster.node(2).delay(Duration::from_millis(5));
     for keeps in [true, false] {
         let request = redlock.lock(if keeps { "kept" } else { "plain" });
-        let guard = if keeps { request.keep_alive() } else { request }.await.unwrap();
+        let guard = if keeps { request } else { request.without_keep_alive() }.await.unwrap();
         assert_eq!(guard.report().granted(), 2);
         sleep(Duration::from_millis(6)).await;
         assert_eq!(guard.report().granted(), 3, "{}", guard.report());

@@ -38,7 +38,7 @@ async fn a_failed_minority_delays_no_call() {
 async fn a_silent_majority_costs_each_call_one_reply_timeout() {
     let (cluster, redlock) = start().await;
     let held = redlock.acquire("held").await.unwrap();
-    let lost = redlock.lock("lost").ttl(ms(500)).await.unwrap();
+    let lost = redlock.lock("lost").ttl(ms(500)).without_keep_alive().await.unwrap();
     lost.lost().await;
     cluster.majority().iter().for_each(MemoryNode::hang);
 

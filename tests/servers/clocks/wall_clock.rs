@@ -97,7 +97,7 @@ async fn child_process_steps_its_wall_clock() {
     let redlock = connected(builder(nodes).ttl(TTL).max_ttl(TTL)).await;
     for step in [HOUR, -HOUR] {
         let started = Instant::now();
-        let plain = redlock.acquire("plain").await.expect("free");
+        let plain = redlock.lock("plain").without_keep_alive().await.expect("free");
         let renewed = redlock.lock("kept").keep_alive().fenced().await.expect("free");
         let (before, left) = (seen(), plain.remaining());
 

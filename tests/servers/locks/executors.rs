@@ -320,8 +320,10 @@ fn a_runtime_without_timers_or_io_is_refused() {
 async fn extend_and_release_fail_at_once_after_close() {
     let server = harness::Server::start();
     let redlock = client(&server).await;
-    let (mut guard, mut renewed) =
-        (redlock.acquire("a").await.unwrap(), redlock.lock("b").keep_alive().await.unwrap());
+    let (mut guard, mut renewed) = (
+        redlock.lock("a").without_keep_alive().await.unwrap(),
+        redlock.lock("b").keep_alive().await.unwrap(),
+    );
 
     assert!(!redlock.close(Duration::from_millis(10)).await);
 

@@ -38,7 +38,7 @@ async fn a_release_in_time_is_confirmed() {
 async fn a_late_release_reports_expired() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
+    let guard = redlock.lock("k").ttl(SHORT).without_keep_alive().await.expect("acquired");
     cluster.no_key("k", SOON).await;
 
     let released = guard.release().await;
@@ -55,7 +55,7 @@ async fn a_late_release_reports_expired() {
 async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
-    let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
+    let guard = redlock.lock("k").ttl(SHORT).without_keep_alive().await.expect("acquired");
     cluster.no_key("k", SOON).await;
     let (theirs, _) = acquired(&rival, "k", SOON).await;
     cluster.key_on_all("k", SOON).await;
@@ -75,8 +75,10 @@ async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
 async fn a_late_release_and_drop_leave_the_next_holder_alone() {
     let cluster = ServerSet::start(5);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
-    let (released, dropped) =
-        tokio::join!(redlock.lock("released").ttl(SHORT), redlock.lock("dropped").ttl(SHORT));
+    let (released, dropped) = tokio::join!(
+        redlock.lock("released").ttl(SHORT).without_keep_alive(),
+        redlock.lock("dropped").ttl(SHORT).without_keep_alive()
+    );
     let (released, dropped) = (released.expect("acquired"), dropped.expect("acquired"));
     let mut theirs = Vec::new();
     for key in ["released", "dropped"] {
@@ -116,7 +118,7 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
 async fn a_failed_release_does_not_block_the_same_client() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let late = redlock.lock("k").ttl(SHORT).await.expect("acquired");
+    let late = redlock.lock("k").ttl(SHORT).without_keep_alive().await.expect("acquired");
     cluster.no_key("k", SOON).await;
     let guard = redlock.try_acquire("k").await.expect("free at the first attempt");
 

@@ -184,7 +184,8 @@ async fn an_expired_lock_is_never_revived() {
     let rival = client(cluster.urls()).await;
     for rival_in_the_gap in [false, true] {
         let redlock = client(cluster.urls()).await;
-        let mut guard = redlock.lock("k").ttl(ms(500)).await.expect("acquired");
+        let mut guard =
+            redlock.lock("k").ttl(ms(500)).without_keep_alive().await.expect("acquired");
         tokio::time::sleep(ms(600)).await;
         assert!(!guard.is_valid());
         if rival_in_the_gap {
@@ -210,7 +211,7 @@ async fn an_expired_lock_is_never_revived() {
 async fn a_late_extension_leaves_the_next_holder_alone() {
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
-    let mut guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");
+    let mut guard = redlock.lock("k").ttl(ms(1_000)).without_keep_alive().await.expect("acquired");
     let (theirs, _) = acquired(&rival, "k", SOON).await;
     let value = quorum_value(&cluster, "k");
 
@@ -229,7 +230,7 @@ async fn a_late_extension_leaves_the_next_holder_alone() {
 async fn releasing_a_lost_lock_takes_one_round() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let guard = redlock.lock("k").ttl(ms(3_000)).await.expect("acquired");
+    let guard = redlock.lock("k").ttl(ms(3_000)).without_keep_alive().await.expect("acquired");
     assert_eq!(guard.lost().await, Lost::Expired);
     cluster.no_key("k", SOON).await;
     let before: Vec<_> = cluster.iter().map(scripts).collect();

@@ -56,11 +56,11 @@ fn a_runtime_that_has_shut_down_fails_the_call_and_frees_the_lock() {
 }
 
 #[test]
-fn a_shutdown_during_the_work_fails_the_call_and_frees_the_lock() {
+fn a_shutdown_during_the_work_fails_the_call_and_leaves_the_lock_to_expire() {
     let (servers, callers) = (ServerSet::start(1), runtime());
     let redlock = callers.block_on(client(servers.urls()));
     let (start, started) = oneshot::channel();
-    let mut call = pin!(redlock.lock("k").run_to_completion(async move |_| {
+    let mut call = pin!(redlock.lock("k").ttl(SOON / 2).run_to_completion(async move |_| {
         start.send(()).expect("the test waits");
         std::future::pending::<Result<(), Error>>().await
     }));
@@ -73,5 +73,7 @@ fn a_shutdown_during_the_work_fails_the_call_and_frees_the_lock() {
         error.to_string(),
         "the work under lock \"k\" may be unfinished, because its Tokio runtime has shut down"
     );
-    eventually_blocking(SOON, "the lock is free", || keys_left(&servers) == 0);
+    assert!(!pollster::block_on(redlock.close(SOON)), "a write may still be on its way");
+    assert_eq!(keys_left(&servers), 1);
+    eventually_blocking(SOON, "the lock expires", || keys_left(&servers) == 0);
 }

@@ -152,7 +152,7 @@ async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
     proxies[2].refuse();
     let redlock = client().build().await.expect("two nodes");
     let rival = client().build().await.expect("two nodes");
-    let guard = redlock.lock("k").wait(SOON).await.expect("two nodes grant");
+    let guard = redlock.lock("k").without_keep_alive().wait(SOON).await.expect("two nodes grant");
 
     proxies[2].accept();
     proxies[1].leads_to(&cluster[3]);

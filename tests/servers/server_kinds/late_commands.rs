@@ -78,7 +78,7 @@ impl Transfer {
     async fn assert_taker_keeps_its_keys(&self, guard: LockGuard) {
         let parts = guard.into_parts().await.expect("held");
         self.barrier.until_reached().await;
-        let resumed = self.taker.resume(parts).await.expect("resumed");
+        let resumed = self.taker.resume(parts).without_keep_alive().await.expect("resumed");
 
         self.barrier.open();
         // This needs the late nodes, which execute the giver's commands in order.
@@ -127,7 +127,7 @@ async fn a_late_heal_before_max_hold_does_not_shorten_a_resumed_lock() {
 async fn a_transfer_that_finds_scripts_forbidden_does_not_shorten_the_resumed_lock() {
     let Some(transfer) = Transfer::start(|_| {}).await else { return };
     transfer.servers[2].command(&["SET", "k", "rival"]);
-    let guard = transfer.giver.acquire("k").await.expect("free on a quorum");
+    let guard = transfer.giver.lock("k").without_keep_alive().await.expect("free on a quorum");
     until_partly_used(&guard).await;
 
     forbid_scripts(&transfer.servers);

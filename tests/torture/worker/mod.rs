@@ -164,7 +164,7 @@ impl Client {
                 let (fenced, renewed) = (rand::random_bool(0.5), rand::random_bool(0.3));
                 let shape = |lock: LockRequest| {
                     let lock = if fenced { lock.fenced() } else { lock };
-                    if renewed { lock.keep_alive() } else { lock }
+                    if renewed { lock } else { lock.without_keep_alive() }
                 };
                 if let Some(guard) = self.take("mixed", |lock| shape(lock).wait(TTL)).await {
                     self.hold(guard, between(1, 300)).await;

@@ -57,7 +57,7 @@ pub async fn contended(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
 
 pub async fn expiry(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("A worker outlives its lock");
-    let stale = a.lock("export").ttl(Duration::from_secs(1)).await?;
+    let stale = a.lock("export").ttl(Duration::from_secs(1)).without_keep_alive().await?;
     console.say("worker-a locks \"export\" for 1 s, without renewal, and stalls.");
     let next = b.acquire("export").await?;
     demo.check(

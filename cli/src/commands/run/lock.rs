@@ -163,11 +163,8 @@ struct Options<'a> {
 impl Options<'_> {
     fn apply<G>(&self, request: LockRequest<G>) -> LockRequest<G> {
         let Args { fenced, shared, hold_at_least, .. } = self.args;
-        let request = self
-            .wait
-            .of(request, self.began)
-            .keep_alive()
-            .hold_at_least(hold_at_least.unwrap_or_default());
+        let request =
+            self.wait.of(request, self.began).hold_at_least(hold_at_least.unwrap_or_default());
         let request = if *fenced { request.fenced() } else { request };
         if *shared { request } else { request.metadata(self.args.identity()) }
     }

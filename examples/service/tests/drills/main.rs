@@ -36,7 +36,7 @@ use crate::process::Process;
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The client's defaults, which some faults have to outlast.
-const TTL: Duration = Duration::from_secs(10);
+const TTL: Duration = Duration::from_secs(33);
 const WAIT: Duration = Duration::from_secs(30);
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{End, Event, Lease, NotExtended, Phase, Purpose};
-use crate::protocol::lock::{Instant, NodeSet, Ttl, Validity};
+use crate::protocol::lock::{Instant, NodeSet, Ttl, Validity, renewal};
 
 impl Lease {
     /// The longest TTL ever requested for the key.
@@ -72,6 +72,13 @@ impl Lease {
         // The timeouts date from the acquire, and the network may have slowed down since.
         let shortest = timeouts.reply.max(self.round.time_of_last_grant().saturating_mul(2));
         started.after(wait.max(shortest)).min(validity.until())
+    }
+
+    /// The same with a timeout that the user has set. It gives way to the TTL, so that a renewal
+    /// can be repeated.
+    pub(super) fn fixed_extension_deadline(&self) -> Instant {
+        let longest = renewal::longest_timeout(self.longest_ttl, self.params.drift);
+        self.round.started().after(self.params.timeouts.reply.min(longest))
     }
 
     pub(super) fn extended(&mut self, asked: Ttl, now: Instant) {
@@ -151,7 +158,8 @@ impl Lease {
                 self.end_without_release(End::TakenOver)
             }
             (NotExtended::Lost, _) => self.end_without_release(End::Lost),
-            _ if self.ends_at_limit() => self.start_undo(End::MaxHoldReached),
+            _ if self.ends_at_max_hold() => self.start_undo(End::MaxHoldReached),
+            _ if self.ends_at_limit() => self.start_undo(End::Expired),
             _ => self.end_without_release(End::Expired),
         }
         self.event = Some(Event::NotExtended(reason));

@@ -571,6 +571,7 @@ impl Lease {
         let timeouts = self.params.timeouts;
         Some(match self.phase {
             Phase::Held(validity) if timeouts.limit.is_some() => self.extension_deadline(validity),
+            Phase::Held(_) => self.fixed_extension_deadline(),
             _ => self.round.started().after(timeouts.of_round(self.round.quorum_replied())),
         })
     }
@@ -606,9 +607,15 @@ impl Lease {
         self.limit
     }
 
-    /// Whether the present validity ends because of `max_hold`.
-    pub fn ends_at_limit(&self) -> bool {
+    /// Whether a limit has cut the present validity short.
+    fn ends_at_limit(&self) -> bool {
         self.validity().is_some_and(|validity| validity.until() >= self.confirmed_limit)
+    }
+
+    /// Whether the validity ends because of `max_hold`. A limit that has been postponed since is no
+    /// such end: the extension that should have passed it has failed.
+    pub fn ends_at_max_hold(&self) -> bool {
+        self.validity().is_some_and(|validity| validity.until() >= self.limit)
     }
 
     /// Moves the limit, for a key that has waited for the others of its request. The validity stays

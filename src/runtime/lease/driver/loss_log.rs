@@ -67,8 +67,8 @@ impl Driver {
         });
         tracing::warn!(
             key = %self.lease.key(),
-            "a guard was dropped after its lock had expired, so its work may have overlapped with another holder's: use \
-             `run` or `keep_alive` to renew the lock"
+            "a guard was dropped after its lock had expired, so its work may have overlapped with \
+             another holder's: remove `without_keep_alive` to renew the lock"
         );
     }
 

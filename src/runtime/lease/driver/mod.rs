@@ -415,6 +415,9 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.take_answers();
+        if self.watched.is_cut_off() {
+            self.leave_to_expire();
+        }
         if self.extras.is_some() {
             self.postpone_release();
         }

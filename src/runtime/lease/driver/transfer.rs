@@ -84,6 +84,12 @@ impl Driver {
         }
     }
 
+    /// Ends the lease as a crash would: its keys stay until they expire.
+    pub(super) fn leave_to_expire(&mut self) {
+        self.epoch.open_work.note_cut_off(self.watched.last_deadline());
+        self.transfer();
+    }
+
     /// Ends the lease without a command.
     pub(crate) fn transfer(&mut self) {
         self.mutate(|lease, _| lease.transfer());
