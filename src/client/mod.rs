@@ -229,8 +229,7 @@ impl Redlock {
         next: impl IntoIterator<Item = N>,
     ) -> Result<(), ChangeError> {
         let nodes = NodeAddress::parse_each(nodes);
-        let next =
-            nodes::address::collect_list("next node", next.into_iter().map(IntoNode::into_node));
+        let next = nodes::address::collect_list("next node", nodes::address::each_of(next));
         let lists = Lists::new(nodes?, next?)?;
         self.epochs.change(&lists).await
     }

@@ -296,6 +296,15 @@ pub enum InvalidRequest {
         /// The upper limit.
         maximum: usize,
     },
+    /// The client's name is too long.
+    #[error("client_name has {length} bytes, at most {maximum} are allowed")]
+    #[non_exhaustive]
+    ClientNameTooLong {
+        /// The name's length in bytes.
+        length: usize,
+        /// The longest name allowed.
+        maximum: usize,
+    },
 }
 
 impl InvalidRequest {

@@ -189,3 +189,29 @@ proptest! {
         }
     }
 }
+
+/// Each list would take gigabytes once it is parsed.
+#[tokio::test]
+async fn oversized_settings_are_refused_with_their_limit() {
+    use redquorum::{BuildError, NodeAddress, Redlock};
+
+    const COUNT: usize = 500_000;
+    let addresses = || std::iter::repeat_n("a:1", COUNT);
+    let list = "a:1,".repeat(COUNT);
+    let errors = [
+        NodeAddress::parse_list(&list).unwrap_err(),
+        NodeAddress::parse_list(&format!("{list} # a comment")).unwrap_err(),
+        NodeAddress::parse_each(addresses()).unwrap_err(),
+        Redlock::builder().nodes(addresses()).build_lazy().unwrap_err(),
+        Redlock::builder().node("a:1").next_nodes(addresses()).build_lazy().unwrap_err(),
+    ];
+    for error in errors {
+        assert!(matches!(error, BuildError::TooManyNodes { given: COUNT, maximum: 64 }), "{error}");
+    }
+
+    let cluster = redquorum::testing::MemoryCluster::new(1);
+    let named = |length| cluster.builder().client_name("x".repeat(length)).build();
+    assert!(named(512).await.is_ok());
+    let error = named(513).await.unwrap_err();
+    assert_eq!(error.to_string(), "client_name has 513 bytes, at most 512 are allowed");
+}

@@ -1,11 +1,10 @@
-//! A lock's key that holds an application's data counts as held, and the client says what it
-//! suspects.
+//! A lock's key that holds an application's data is an error, and no message shows that data.
 
 use std::time::Duration;
 
 use harness::LogCapture;
-use redquorum::Redlock;
 use redquorum::testing::MemoryCluster;
+use redquorum::{AcquireError, Redlock};
 use tokio::time::timeout;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,14 +27,16 @@ async fn client(cluster: &MemoryCluster) -> Redlock {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_contention_with_a_hint() {
+async fn a_refusal_by_data_is_no_contention() {
     let redlock = client(&nodes_with(DATA)).await;
 
     for request in [redlock.lock("cache").without_waiting(), redlock.lock("cache").wait(5 * SECOND)]
     {
         let error = request.await.unwrap_err();
-        assert!(error.is_contention() && error.to_string().matches(HINT).count() == 1, "{error}");
+        assert!(!error.is_contention() && error.to_string().matches(HINT).count() == 1, "{error}");
     }
+    let job = redlock.lock("cache").once_per("1", HOUR).without_waiting().allow_volatile_records();
+    assert!(matches!(job.begin().await, Err(AcquireError::NotALock { .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -46,9 +47,9 @@ async fn each_client_warns_once_and_without_the_data() {
     let is_warning = |line: &&str| line.contains(HINT) && !line.starts_with("DEBUG");
     for clients in 1..=2 {
         let redlock = client(&cluster).await;
-        assert_eq!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.unwrap(), None);
+        assert!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.is_err());
         redlock.change_nodes(cluster.nodes(), cluster.majority()).await.unwrap();
-        assert_eq!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.unwrap(), None);
+        assert!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.is_err());
 
         assert_eq!(logs.text().lines().filter(is_warning).count(), clients);
     }
@@ -90,4 +91,53 @@ async fn holders_readers_and_revoked_locks_are_not_taken_for_data() {
         assert!(error.is_contention() && !error.to_string().contains(HINT), "{error}");
     }
     assert!(!logs.text().contains(HINT));
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_on_a_minority_does_not_hide_a_holder() {
+    for node in 0..3 {
+        let cluster = MemoryCluster::new(3);
+        cluster.node(node).put("cache", DATA, Some(HOUR));
+        let redlock = cluster.builder().build().await.unwrap();
+        let _held = redlock.acquire("cache").await.unwrap();
+
+        for wait in [Duration::ZERO, 5 * SECOND] {
+            let error = redlock.lock("cache").wait(wait).await.unwrap_err();
+            assert!(error.is_contention(), "{error:#}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_show_only_the_length_of_a_foreign_value() {
+    for value in ["9f86d081884c7d659a2feaa0c55ad015", r#"{"token":"9f86d081"}"#] {
+        let (logs, _capturing) = LogCapture::start();
+        let redlock = client(&nodes_with(value.as_bytes())).await;
+        let length = format!("a foreign value of {} bytes", value.len());
+
+        for wait in [Duration::ZERO, 5 * SECOND] {
+            let error = redlock.lock("cache").wait(wait).await.unwrap_err();
+            let text = format!("{error:#} {error:?}");
+            assert!(text.contains(&length) && !text.contains("9f86"), "{text}");
+        }
+        let seen = redlock.inspect("cache").await.unwrap();
+        assert_eq!(seen.holder(), Some(length.as_str()));
+        assert!(!seen.to_string().contains("9f86"), "{seen}");
+        assert!(seen.value().unwrap().contains("9f86"), "a program can ask for it");
+
+        redlock.revoke("cache", seen.value().unwrap()).await.unwrap();
+        assert!(!redlock.inspect("cache").await.unwrap().to_string().contains("9f86"));
+        assert!(!logs.text().contains("9f86"), "{}", logs.text());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn foreign_values_of_one_length_are_not_one_holder() {
+    let cluster = MemoryCluster::new(3);
+    for (node, value) in cluster.nodes().iter().zip(["a", "b", "c"]) {
+        node.put("cache", value.as_bytes(), Some(HOUR));
+    }
+    let redlock = cluster.builder().build().await.unwrap();
+
+    assert_eq!(redlock.inspect("cache").await.unwrap().holder(), None);
 }

@@ -7,11 +7,13 @@ use redquorum::{
     RevokeError,
 };
 
-use super::lock_view::LockView;
+use super::lock_view::{LockView, State};
 use crate::config::is_login_refused;
 use crate::exit::{Failure, Kind};
 use crate::output::advice::RAISE_TTL;
 use crate::output::format::{strip_errno, time, with_flag_names};
+
+const CHECK_NAME: &str = "check --prefix and the lock's name";
 
 const CHECK_NODES: &str = "run `redquorum doctor` to check each node";
 
@@ -65,8 +67,17 @@ pub async fn refusal(
         _ => None,
     };
 
-    // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so only the
-    // inspection shows that readers hold it.
+    // Redis 6.2 and Kvrocks do not return the value when they refuse a lock, so only the
+    // inspection shows that it is data, or that readers hold the lock.
+    if let (AcquireError::Held { key, report }, Some(lock)) = (cause, &lock)
+        && lock.state() == State::Held
+        && !lock.looks_like_lock()
+        && report.hint().is_none()
+    {
+        let what =
+            format!("the key of lock \"{key}\" is taken; its value does not look like a lock's");
+        return Failure::config(what).next(CHECK_NAME);
+    }
     let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());
     let mut failure = acquire_failure(&error, has_readers);
     failure.what += &metadata(lock);
@@ -119,7 +130,9 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
             None if has_readers => format!("lock \"{key}\" is held by readers"),
             None => error.to_string(),
         },
-        AcquireError::PeriodUnknown { .. } | AcquireError::StartUnrecorded { .. } => {
+        AcquireError::PeriodUnknown { .. }
+        | AcquireError::StartUnrecorded { .. }
+        | AcquireError::AttemptsExhausted { .. } => {
             format!("{error:#}")
         }
         other => other.to_string(),
@@ -148,6 +161,7 @@ fn classify(error: &AcquireError) -> (Kind, String) {
             Kind::Held,
             "wait longer with --wait; `redquorum status` shows the holder and who waits",
         ),
+        AcquireError::NotALock { .. } => (Kind::Config, CHECK_NAME),
         AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
             (Kind::NoQuorum, CHECK_NODES)
         }

@@ -7,7 +7,7 @@
 use std::time::{Duration, SystemTime};
 
 use jiff::{SignedDuration, Timestamp};
-use redquorum::{JobResult, JobRun, Redlock};
+use redquorum::{JobResult, JobRun, QueryError, Redlock};
 
 use super::history::{may_hold, node_time, timestamp};
 use super::lock_view::LockView;
@@ -40,32 +40,35 @@ impl LatestPeriod {
         key: &str,
         runs: &[JobRun],
         lock: &LockView,
-    ) -> Option<Self> {
+    ) -> Result<Option<Self>, QueryError> {
         // If the last attempt did not succeed, it may have been a rerun, so also read the period's
         // success record. The retention passed here is unused.
         let success = async |run: &JobRun| match run.result {
-            JobResult::Succeeded => Some(run.clone()),
+            JobResult::Succeeded => Ok(Some(run.clone())),
             _ => redlock.lock(key).once_per(&run.period, Duration::from_secs(1)).success().await,
         };
 
-        let newest = runs.first()?;
+        let Some(newest) = runs.first() else { return Ok(None) };
         let is_pending = newest.result == JobResult::Unknown
             && newest.attempt == 1
             && may_hold(newest, lock)
-            && success(newest).await.is_none();
+            && success(newest).await?.is_none();
 
         // Use the later of the local clock and the nodes' clock, since a clock that is behind would
         // hide an overdue job.
         let now = timestamp(node_time(redlock).into_iter().fold(SystemTime::now(), Ord::max));
-        let last_run = of_latest_period(&runs[usize::from(is_pending)..], now)?.clone();
+        let Some(last_run) = of_latest_period(&runs[usize::from(is_pending)..], now).cloned()
+        else {
+            return Ok(None);
+        };
 
-        let success = success(&last_run).await;
+        let success = success(&last_run).await?;
         let delay = success.as_ref().and_then(|success| backfill_delay(success, runs));
         let success_age = success.map(|run| {
             let age = now.duration_since(timestamp(run.ended_at.unwrap_or(run.started_at)));
             if age < -CLOCK_TOLERANCE { age } else { age.max(SignedDuration::ZERO) }
         });
-        Some(Self { last_run, success_age, delay })
+        Ok(Some(Self { last_run, success_age, delay }))
     }
 
     /// Whether the period succeeded, but at a time more than `limit` away from now, in the past or

@@ -69,6 +69,11 @@ pub struct LockView {
     lists: Vec<Vec<usize>>,
 }
 
+/// A key's full value, or only the length of another program's, which may be a secret.
+pub fn shown_value(state: &NodeState) -> Option<&str> {
+    if state.is_foreign { state.holder.as_deref() } else { state.value.as_deref() }
+}
+
 impl LockView {
     pub async fn fetch(redlock: &Redlock, key: &str) -> Result<Self, Failure> {
         let inspection =
@@ -148,7 +153,12 @@ impl LockView {
         }
     }
 
-    /// The key's full value on the majority of nodes, if the lock is held.
+    /// Like [`Self::value`], for output.
+    pub fn shown_value(&self) -> Option<&str> {
+        shown_value(self.majority_holder()?.0)
+    }
+
+    /// The key's full value on the majority of nodes, if the lock is held. It may be a secret.
     pub fn value(&self) -> Option<&str> {
         self.majority_holder()?.0.value.as_deref()
     }

@@ -108,7 +108,7 @@ impl Permits {
         let value = |Permit { slot, name, lock }: &Permit| json::Permit {
             slot: *slot,
             key: name.clone(),
-            holder: lock.value().map(str::to_owned),
+            holder: lock.shown_value().map(str::to_owned),
             details: lock.details(),
             remaining_ms: lock.remaining().and_then(Expiry::millis),
         };

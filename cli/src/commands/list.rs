@@ -192,7 +192,7 @@ fn table(locks: Vec<(String, LockView)>) -> Table {
 fn entry((key, lock): (String, LockView)) -> json::ListedLock {
     json::ListedLock {
         key,
-        holder: lock.value().map(str::to_owned),
+        holder: lock.shown_value().map(str::to_owned),
         details: lock.details(),
         remaining_ms: lock.remaining().and_then(Expiry::millis),
         waiting: lock.waiters().seen,

@@ -10,7 +10,7 @@ use redquorum::{JobRun, NodeInspection, Redlock};
 use crate::client::data_ages::DataAges;
 use crate::client::history;
 use crate::client::latest_period::LatestPeriod;
-use crate::client::lock_view::{Expiry, LockView, State};
+use crate::client::lock_view::{Expiry, LockView, State, shown_value};
 use crate::client::nodes::{connect_observer, current, try_all_nodes};
 use crate::client::permits::{Permits, namesake_warning};
 use crate::client::prefixed_name::note_prefixed_name;
@@ -64,9 +64,12 @@ impl Named {
             redlock.history(key)
         );
         let lock = lock?;
-        let history = history.ok();
-        let latest_period =
-            LatestPeriod::fetch(redlock, key, history.as_deref().unwrap_or_default(), &lock).await;
+        let runs = history.as_deref().unwrap_or_default();
+        // A history without its success records would show a finished period as overdue.
+        let (history, latest_period) = match LatestPeriod::fetch(redlock, key, runs, &lock).await {
+            Ok(latest_period) => (history.ok(), latest_period),
+            Err(_) => (None, None),
+        };
         let ages = DataAges::of(config, &current(redlock));
         Ok(Self { lock, permits: permits?, history, latest_period, ages })
     }
@@ -243,11 +246,11 @@ fn value(
     let ages_ms = ages.ages_ms();
     let node = |(number, node): (usize, &NodeInspection)| {
         let state = node.state.as_ref().ok();
-        let holder = state.and_then(|state| state.value.as_ref());
+        let holder = state.and_then(shown_value);
         json::StatusNode {
             node: format!("n{number}"),
             address: node.address.to_string(),
-            holder: holder.cloned(),
+            holder: holder.map(str::to_owned),
             remaining_ms: state.and_then(|state| state.remaining).map(millis),
             never_expires: holder.is_some() && state.is_some_and(|state| state.remaining.is_none()),
             waiting: state.map(|state| state.waiting),
@@ -265,7 +268,7 @@ fn value(
         key: key.to_owned(),
         state: named.state().name(),
         held,
-        holder: found.value().map(str::to_owned),
+        holder: found.shown_value().map(str::to_owned),
         details: found.details(),
         remaining_ms: found.remaining().and_then(Expiry::millis),
         never_expires: found.remaining() == Some(Expiry::Never),

@@ -31,7 +31,8 @@ impl Wait {
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub struct WaitArgs {
     /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or
-    /// `forever` [default: 30s, plus up to 3m of restart delay]
+    /// `forever` [default: 30s, plus up to 3m of restart delay; a scheduled job also waits while
+    /// another host runs its period]
     #[arg(
         short,
         long,

@@ -59,3 +59,43 @@ fn a_job_that_waits_forever_fails_on_a_missing_permission() {
     assert_eq!(code(&refused), exit::NO_QUORUM, "{refused:?}");
     assert!(err(&refused).contains("NOPERM"), "{refused:?}");
 }
+
+/// The first run outlasts the 30 s that a plain lock waits.
+#[test]
+fn a_standby_takes_over_a_long_run_that_fails() {
+    let cluster = durable_node();
+    let first = holding(&cluster, "--once 2027-01-31 job");
+    let mut standby =
+        spawn(cli(&cluster, &["run", "--once", "2027-01-31", "job", "--", "echo", "ran"]));
+    let other_period = spawn(cli(&cluster, &["run", "--once", "2027-02-01", "job", "--", "true"]));
+
+    assert!(!standby.ends_within(std::time::Duration::from_secs(35)), "the standby has left");
+    assert_eq!(code(&other_period.end()), exit::HELD);
+    stop(first);
+
+    let ended = standby.end();
+    assert_eq!((code(&ended), out(&ended).trim()), (0, "ran"), "{ended:?}");
+}
+
+#[test]
+fn no_command_prints_an_applications_value() {
+    let cluster = durable_node();
+    cluster.command(&["SET", "session", "9f86d081884c7d659a2feaa0c55ad015", "EX", "600"]);
+    cluster.command(&["SET", "cart", r#"{"card":"9f86d081"}"#, "EX", "600"]);
+
+    for (key, refused) in [("session", exit::HELD), ("cart", exit::CONFIG)] {
+        for (words, expected) in [
+            (format!("run --nonblock {key} -- true"), refused),
+            (format!("run --wait 2s {key} -- true"), refused),
+            (format!("run --nonblock --once 1 {key} -- true"), refused),
+            (format!("status {key}"), 0),
+            (format!("list {key}"), 0),
+            (format!("revoke {key}"), exit::USAGE),
+        ] {
+            for flag in ["-v", "--json"] {
+                let ended = call(&cluster, &format!("{flag} {words}"), expected);
+                assert!(!format!("{ended:?}").contains("9f86"), "{words}: {ended:?}");
+            }
+        }
+    }
+}

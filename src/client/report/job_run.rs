@@ -76,3 +76,7 @@ impl fmt::Display for JobRun {
         }
     }
 }
+
+/// The last run is the `source` of an exhausted job's error, so that logs show it and callers do
+/// not.
+impl std::error::Error for JobRun {}

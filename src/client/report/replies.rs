@@ -46,6 +46,8 @@ pub struct Report {
     /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type
     /// would make `AcquireError` so large that Clippy warns in its users' code.
     pub(crate) quorum_delay_ms: Option<NonZeroU16>,
+    /// See [`AcquireError::outage`](crate::AcquireError::outage).
+    pub(crate) outage_seconds: Option<u8>,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }
@@ -66,28 +68,8 @@ pub struct NodeReport {
     /// Whether the request was not sent for lack of a connection.
     is_down: bool,
     fault: Option<NodeFault>,
-    /// Set if the key is held.
-    holder_kind: Option<HolderKind>,
-}
-
-/// What a key's value stands for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HolderKind {
-    Client,
-    Readers,
-    Revoked,
-}
-
-impl HolderKind {
-    fn of(value: &HolderValue) -> Self {
-        if value.is_shared() {
-            Self::Readers
-        } else if value.revoked().is_some() {
-            Self::Revoked
-        } else {
-            Self::Client
-        }
-    }
+    /// The value that the node has named, if the key is held.
+    holder: Option<HolderValue>,
 }
 
 /// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may
@@ -126,7 +108,8 @@ pub struct NodeState {
     /// The key's value, abbreviated as in [`Outcome::Held`]; `None` if the lock is free.
     pub holder: Option<String>,
     /// The key's value with all 32 hex digits, for comparison with
-    /// [`LockGuard::value`](crate::LockGuard::value).
+    /// [`LockGuard::value`](crate::LockGuard::value). Another program's value is in quotes, and may
+    /// be a secret.
     pub value: Option<String>,
     /// The key's remaining TTL; `None` if the lock is free or never expires.
     pub remaining: Option<Duration>,
@@ -135,6 +118,9 @@ pub struct NodeState {
     /// Whether the key is of another type than a lock's, for the CLI.
     #[doc(hidden)]
     pub has_other_type: bool,
+    /// Whether `value` is another program's, so that the CLI must not print it.
+    #[doc(hidden)]
+    pub is_foreign: bool,
 }
 
 impl Inspection {
@@ -161,6 +147,7 @@ impl Inspection {
                 has_other_type: holder
                     .as_ref()
                     .is_some_and(|holder| holder.value == HolderValue::NotALock),
+                is_foreign: holder.as_ref().is_some_and(|holder| holder.value.is_foreign()),
                 holder: holder.map(|holder| holder.value.to_string()),
                 waiting,
             }),
@@ -210,17 +197,15 @@ impl Inspection {
     /// During a reconfiguration a majority of either list suffices, because the holder may know
     /// only that list.
     pub fn holder(&self) -> Option<&str> {
-        let carries = |name: &str| {
-            let nodes = self.nodes.iter().enumerate();
-            nodes
-                .filter(|(_, node)| node.holder() == Some(name))
-                .map(|(index, _)| NodeId::new(index))
-                .collect()
+        let states = || self.nodes.iter().map(|node| node.state.as_ref().ok());
+        let has_majority = |held: &&NodeState| {
+            let is_same =
+                |state: Option<&NodeState>| state.is_some_and(|state| state.value == held.value);
+            let nodes = states().enumerate().filter(|(_, state)| is_same(*state));
+            held.value.is_some()
+                && self.quorum.may_hold(nodes.map(|(index, _)| NodeId::new(index)).collect())
         };
-        self.nodes
-            .iter()
-            .filter_map(NodeInspection::holder)
-            .find(|name| self.quorum.may_hold(carries(name)))
+        states().flatten().find(has_majority)?.holder.as_deref()
     }
 
     /// The key on the servers, prefix included.
@@ -229,7 +214,8 @@ impl Inspection {
     }
 
     /// The holder's full value, if a majority of the nodes has it. Pass it to
-    /// [`Redlock::revoke`](crate::Redlock::revoke).
+    /// [`Redlock::revoke`](crate::Redlock::revoke). Do not log it, since it may be an
+    /// application's secret.
     pub fn value(&self) -> Option<&str> {
         self.value.as_deref()
     }
@@ -328,7 +314,7 @@ pub enum Outcome {
     /// The key belongs to another holder.
     Held {
         /// The holder's value, if the server reported it: the first 16 of 32 hex digits for a
-        /// redquorum lock, and the first 64 bytes of any other value.
+        /// redquorum lock, and only the length of any other value, which may be a secret.
         holder: Option<String>,
         /// The key's remaining TTL, if the server reported it.
         remaining: Option<Duration>,
@@ -394,6 +380,7 @@ impl Report {
             is_lost_in_failover: false,
             had_run_out: false,
             quorum_delay_ms: None,
+            outage_seconds: None,
             hint: None,
         }
     }
@@ -422,7 +409,7 @@ impl Report {
     pub(crate) fn with_holder(&self, node: NodeId, holder: Holder, round_age: Duration) -> Self {
         let mut nodes = self.nodes.to_vec();
         if let Some(report) = nodes.get_mut(node.index()) {
-            report.holder_kind = Some(HolderKind::of(&holder.value));
+            report.holder = named(&holder);
             report.fault = None;
             report.outcome = Outcome::new(&Reply::Held(holder), Instant::default());
             report.elapsed = Duration::ZERO;
@@ -434,34 +421,26 @@ impl Report {
 
     /// The holder's abbreviated value: the one that most nodes reported.
     pub fn holder(&self) -> Option<&str> {
-        let names = || {
-            self.nodes.iter().filter_map(|node| match &node.outcome {
-                Outcome::Held { holder, .. } => holder.as_deref(),
-                _ => None,
-            })
-        };
-        names().max_by_key(|name| names().filter(|other| other == name).count())
+        let value = self.holder_value()?;
+        match &self.nodes.iter().find(|node| node.holder.as_ref() == Some(value))?.outcome {
+            Outcome::Held { holder, .. } => holder.as_deref(),
+            _ => None,
+        }
     }
 
-    fn holder_kind(&self) -> Option<HolderKind> {
-        let name = self.holder()?;
-        let names_it = |node: &&NodeReport| {
-            matches!(
-                &node.outcome,
-                Outcome::Held { holder: Some(holder), .. } if holder == name
-            )
-        };
-        self.nodes.iter().find(names_it)?.holder_kind
+    fn holder_value(&self) -> Option<&HolderValue> {
+        let values = || self.nodes.iter().filter_map(|node| node.holder.as_ref());
+        values().max_by_key(|value| values().filter(|other| other == value).count())
     }
 
     pub(crate) fn is_held_by_readers(&self) -> bool {
-        self.holder_kind() == Some(HolderKind::Readers)
+        self.holder_value().is_some_and(HolderValue::is_shared)
     }
 
     /// Whether the holder was revoked, for the CLI.
     #[doc(hidden)]
     pub fn is_revoked(&self) -> bool {
-        self.holder_kind() == Some(HolderKind::Revoked)
+        self.holder_value().is_some_and(|value| value.revoked().is_some())
     }
 
     /// Whether a refusal shows no more than that another client has the lock. The CLI then adds who
@@ -505,12 +484,11 @@ impl Report {
 
     /// Whether several clients have split the votes, so that none of them can have a majority.
     pub(crate) fn is_split(&self) -> bool {
-        let most = self.holder();
+        let most = self.holder_value();
         // The nodes that did not name a holder may all have the same one.
-        let may_have_it = self.who(|outcome| match outcome {
-            Outcome::Held { holder: Some(holder), .. } => Some(holder.as_str()) == most,
-            Outcome::Granted | Outcome::NotOurs => false,
-            _ => true,
+        let may_have_it = self.who(|node| match &node.holder {
+            Some(holder) => Some(holder) == most,
+            None => !matches!(node.outcome, Outcome::Granted | Outcome::NotOurs),
         });
         self.count(|outcome| matches!(outcome, Outcome::Held { .. })) > 0
             && !self.quorum.may_hold(may_have_it)
@@ -529,14 +507,18 @@ impl Report {
         })
     }
 
-    fn who(&self, counts: impl Fn(&Outcome) -> bool) -> NodeSet {
-        let nodes = self.nodes.iter().enumerate().filter(|(_, node)| counts(&node.outcome));
+    fn who(&self, counts: impl Fn(&NodeReport) -> bool) -> NodeSet {
+        let nodes = self.nodes.iter().enumerate().filter(|(_, node)| counts(node));
         nodes.map(|(index, _)| NodeId::new(index)).collect()
     }
 
     fn count(&self, counts: impl Fn(&Outcome) -> bool) -> usize {
-        self.who(counts).len()
+        self.who(|node| counts(&node.outcome)).len()
     }
+}
+
+fn named(holder: &Holder) -> Option<HolderValue> {
+    Some(holder.value.clone()).filter(|value| *value != HolderValue::Unnamed)
 }
 
 impl NodeReport {
@@ -545,8 +527,8 @@ impl NodeReport {
         let outcome = vote.reply.map_or(Outcome::Pending, |reply| Outcome::new(reply, answered));
         let is_down = matches!(vote.reply, Some(Reply::NotSent(NotSent::Down(_))));
         let fault = vote.reply.and_then(Reply::fault);
-        let holder_kind = match vote.reply {
-            Some(Reply::Held(holder)) => Some(HolderKind::of(&holder.value)),
+        let holder = match vote.reply {
+            Some(Reply::Held(holder)) => named(holder),
             _ => None,
         };
         Self {
@@ -556,7 +538,7 @@ impl NodeReport {
             round_age: None,
             is_down,
             fault,
-            holder_kind,
+            holder,
         }
     }
 
@@ -743,7 +725,12 @@ mod tests {
                 round_age: None,
                 is_down: false,
                 fault: None,
-                holder_kind: None,
+                holder: match outcome {
+                    Outcome::Held { holder: Some(name), .. } => {
+                        Some(HolderValue::read(name.as_bytes()))
+                    }
+                    _ => None,
+                },
             };
             let report = Report::of_nodes(
                 Quorum::of(outcomes.len()).unwrap(),
@@ -764,7 +751,7 @@ mod tests {
             round_age: None,
             is_down: false,
             fault: None,
-            holder_kind: None,
+            holder: None,
         };
         let of = Report::of_nodes(Quorum::of(1).unwrap(), [node].into());
         for (report, word) in [
@@ -790,7 +777,7 @@ mod tests {
             round_age: None,
             is_down: false,
             fault: None,
-            holder_kind: None,
+            holder: None,
         };
         assert_eq!(
             node.to_string(),

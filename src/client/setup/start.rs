@@ -26,6 +26,9 @@ use crate::runtime::executor::Executor;
 use crate::runtime::executor::thread::ClientThread;
 use crate::runtime::tasks::start::ClientSettings;
 
+/// The name goes into every handshake, and into each line of a server's `CLIENT LIST`.
+const MAX_CLIENT_NAME: usize = 512;
+
 /// The contents of a builder, after validation.
 pub(crate) struct Validated {
     lists: Lists,
@@ -49,6 +52,12 @@ impl RedlockBuilder {
         let test_clock = self.clock.or_else(|| lists.addresses.iter().find_map(Address::clock));
         let client_name =
             self.client_name.unwrap_or_else(|| format!("redquorum-{}", Uuid::new_v4()));
+        if client_name.len() > MAX_CLIENT_NAME {
+            let length = client_name.len();
+            return Err(
+                InvalidRequest::ClientNameTooLong { length, maximum: MAX_CLIENT_NAME }.into()
+            );
+        }
         if !client_name.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(InvalidRequest::MalformedClientName { name: client_name }.into());
         }

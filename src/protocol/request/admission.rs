@@ -112,7 +112,7 @@ impl Request {
         }
         let round = unsent_round(quorum, now, host);
         let last = Box::new(Failed { failure: Failure::Unavailable, round, at: now });
-        self.fail(0, End { last, waited: None, holder: None }, host);
+        self.fail(0, End::at_once(last), host);
         false
     }
 

@@ -633,7 +633,7 @@ impl Request {
         } else if let Some(lease) = host.lease(index) {
             let failure = Failure::Exhausted { remaining: valid_until(index, host).since(now) };
             let last = Box::new(Failed { failure, round: lease.round().clone(), at: now });
-            self.fail(index, End { last, waited: None, holder: None }, host);
+            self.fail(index, End::at_once(last), host);
         }
     }
 

@@ -172,7 +172,7 @@ async fn inspect_and_success_wait_for_their_turn() {
         if call.is_multiple_of(2) {
             redlock.inspect("k").await.unwrap().holder().is_some()
         } else {
-            redlock.lock("job").once_per("p", 100 * TTL).success().await.is_some()
+            redlock.lock("job").once_per("p", 100 * TTL).success().await.unwrap().is_some()
         }
     };
     let queries: JoinSet<_> = (0..4_000).map(|call| ask(call, redlock.clone())).collect();

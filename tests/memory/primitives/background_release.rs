@@ -113,7 +113,7 @@ async fn a_job_waits_for_its_record_but_not_for_its_release() {
         after_work(job("1").release_in_background()).await,
         after_work(job("2")).await - RTT
     );
-    assert!(job("1").success().await.is_some());
+    assert!(job("1").success().await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]

@@ -46,7 +46,7 @@ fn every_primitive_works_without_async() {
     };
     assert!(guard.attempt() == 1 && guard.mark_done() && guard.release().is_ok());
     let job = redlock.lock("job").once_per("2", TTL).attempts(1);
-    assert_eq!(job.success().as_ref(), redlock.history("job").unwrap().first());
+    assert_eq!(job.success().unwrap().as_ref(), redlock.history("job").unwrap().first());
     let repeated = job.again().run(|guard| Ok::<_, redquorum::Error>(guard.attempt()));
     assert!(matches!(repeated, Ok(Once::Ran { output: 2, recorded: true, .. })));
 

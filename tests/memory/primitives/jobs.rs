@@ -182,7 +182,7 @@ async fn the_history_has_the_last_attempt_of_ten_periods() {
         (history.len(), &*history[9].period, &history[9].result),
         (10, "2", &JobResult::Succeeded)
     );
-    let first = job(&redlock, "1").success().await.unwrap();
+    let first = job(&redlock, "1").success().await.unwrap().unwrap();
     assert!(
         first.runner.starts_with(&format!("pid {} on ", std::process::id()))
             && first.ended_at.is_some()

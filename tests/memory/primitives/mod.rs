@@ -14,6 +14,7 @@ mod multi;
 mod once;
 mod rw_lock;
 mod semaphore;
+mod standbys;
 mod support;
 mod tries;
 

@@ -139,7 +139,7 @@ async fn a_jobs_success_reaches_the_new_primary_even_if_the_lock_ends() {
     });
     let ran = ran.await;
     assert!(matches!(ran, Ok(Once::Ran { recorded: true, .. })), "{ran:?}");
-    assert!(group.primary() != 0 && job().success().await.is_some());
+    assert!(group.primary() != 0 && job().success().await.expect("a quorum").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -345,7 +345,7 @@ fn no_key() -> Failure {
 }
 
 const MORE: &str = "\
-Example: redquorum run --schedule @daily --wait 1h billing -- ./billing.sh
+Example: redquorum run --schedule @daily billing -- ./billing.sh
 --help has the rest: semaphores, readers, signals, TLS and exit codes.";
 
 const RUN_EXAMPLES: &str = "\
@@ -353,7 +353,7 @@ Examples:
   redquorum run backup -- tar czf /backup/data.tgz /data
   redquorum run --wait 0 cron:billing -- ./billing.sh          # not twice at a time
   redquorum run --wait forever leader -- ./serve.sh            # stand by
-  redquorum run --schedule @daily --wait 1h bill -- ./bill.sh  # once a day
+  redquorum run --schedule @daily bill -- ./bill.sh            # once a day
   redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
 
 Exit codes: the command's own, 128+n if signal n ended it, and of redquorum:

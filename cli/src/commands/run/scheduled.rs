@@ -41,7 +41,8 @@ impl Job<'_> {
                 self.open_attempt.set(Some(guard.attempt()));
             }
             Ok(OnceStart::AlreadyDone) => {
-                let success = request.success().await;
+                // The period is done, whether or not its details can still be read.
+                let success = request.success().await.unwrap_or_default();
                 self.check_clock(redlock, period)?;
                 if let Some(success) = &success {
                     self.check_schedule_of(success)?;
@@ -80,11 +81,15 @@ impl Job<'_> {
             .once_per(&period.id, self.retention(redlock, period).await)
             .allow_volatile_records();
         let request = self.args.attempts.into_iter().fold(request, OnceRequest::attempts);
-        let offset = period
-            .calendar
-            .as_ref()
-            .map(|calendar| calendar.zone.to_offset(Timestamp::now()).seconds());
-        let request = offset.into_iter().fold(request, OnceRequest::utc_offset);
+        let request = match &period.calendar {
+            Some(calendar) => {
+                let now = Timestamp::now();
+                // Afterwards the scheduler starts the next period's run.
+                let left = now.duration_until(calendar.ends).try_into().unwrap_or_default();
+                request.utc_offset(calendar.zone.to_offset(now).seconds()).stand_by_at_most(left)
+            }
+            None => request,
+        };
         if self.args.again { request.again() } else { request }
     }
 

@@ -13,7 +13,7 @@ pub struct Status {
     pub state: &'static str,
     /// Whether the lock is held. Null if that is not known.
     pub held: Option<bool>,
-    /// The value that a majority of the nodes stores.
+    /// The value that a majority of the nodes stores. Of another program's, only its length.
     pub holder: Option<String>,
     #[serde(flatten)]
     pub details: HolderDetails,

@@ -2,6 +2,7 @@
 //! nodes.
 
 use std::num::NonZeroU16;
+use std::time::Duration;
 
 use super::AcquireError;
 use crate::client::error::hint;
@@ -10,19 +11,22 @@ use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Failure, Params};
 use crate::protocol::lock::message::Key;
 use crate::protocol::waiting::strategy::{End, Failed};
-use crate::runtime::epoch::Epoch;
+use crate::runtime::epoch::{DATA_HINT, Epoch};
 use crate::runtime::request::host::NotAcquired;
 
 impl AcquireError {
     /// The error of a request that ended without the lock.
     pub(crate) fn of(why: NotAcquired, params: &Params, epoch: &Epoch) -> Self {
-        let (key, End { last, waited, holder }) = match why {
+        let (key, end) = match why {
             NotAcquired::Closed => return Self::Closed,
             NotAcquired::RuntimeEnded => return Self::RuntimeEnded,
             NotAcquired::NoRandomness(why) => return Self::NoRandomness(why),
             NotAcquired::Failed(key, end) => (key, end),
         };
-        let round_age = epoch.clock.now().since(last.round.started());
+        let is_blocked_by_data = end.is_blocked_by_data();
+        let End { last, waited, holder, contended_at } = end;
+        let now = epoch.clock.now();
+        let round_age = now.since(last.round.started());
         let last = match (Self::of_failure(&last, key, params, epoch), holder) {
             (Self::Held { key, report }, Some((node, holder))) => {
                 let is_own = epoch.open_work.holds(&holder.value);
@@ -32,10 +36,35 @@ impl AcquireError {
             }
             (error, _) => error,
         };
+        let last = match last {
+            Self::Held { key, report } if is_blocked_by_data => {
+                Self::NotALock { key, report: report.with_hint(Some(DATA_HINT.to_owned())) }
+            }
+            last => last,
+        };
         match waited {
-            Some(waited) => Self::TimedOut { waited, last: Box::new(last) },
+            Some(waited) => {
+                let since_contention = contended_at.map(|at| now.since(at));
+                Self::TimedOut { waited, last: Box::new(last.after_contention(since_contention)) }
+            }
             None => last,
         }
+    }
+
+    fn after_contention(mut self, since: Option<Duration>) -> Self {
+        if let Self::NoQuorum { report, .. }
+        | Self::NodesTooYoung { report, .. }
+        | Self::TooSlow { report, .. } = &mut self
+        {
+            let seconds = |since: Duration| since.as_secs().try_into().unwrap_or(u8::MAX);
+            report.outage_seconds = since.map(seconds);
+        }
+        self
+    }
+
+    /// If an outage has ended a wait behind another holder, how long that outage had lasted.
+    pub(crate) fn outage(&self) -> Option<Duration> {
+        Some(Duration::from_secs(self.report()?.outage_seconds?.into()))
     }
 
     /// Makes a refusal's message name the whole semaphore instead of one slot.

@@ -16,7 +16,7 @@ use crate::protocol::lock::message::Key;
 /// that do not reply in time are cleaned up in the background.
 ///
 /// `{error}` is a short text that names the lock, but no address. `{error:#}` adds each node's
-/// reply.
+/// reply, or a job's last run.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -39,6 +39,16 @@ pub enum AcquireError {
     /// Another client holds the lock, is about to, or waits for it. Try again later.
     Held {
         /// The key on the servers. For a semaphore, that of the last slot tried.
+        key: Key,
+        /// Each node's reply.
+        report: Report,
+    },
+    /// The lock's key has a value that can be no lock's, such as a counter or JSON text. Give
+    /// locks a prefix, or names of their own. Redis 6.2 and Kvrocks do not show a value to a
+    /// single attempt, which therefore gets [`Held`](Self::Held).
+    #[non_exhaustive]
+    NotALock {
+        /// The key on the servers.
         key: Key,
         /// Each node's reply.
         report: Report,
@@ -131,10 +141,11 @@ pub enum AcquireError {
 }
 
 impl Error for AcquireError {
-    /// Each node's reply, if anything was sent.
+    /// Each node's reply if anything was sent, or a job's last run.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::PeriodUnknown { nodes, .. } | Self::StartUnrecorded { nodes, .. } => Some(nodes),
+            Self::AttemptsExhausted { last, .. } => last.as_deref().map(|run| run as _),
             _ => self.report().map(|report| report as _),
         }
     }
@@ -207,6 +218,7 @@ impl AcquireError {
     pub fn report(&self) -> Option<&Report> {
         match self {
             Self::Held { report, .. }
+            | Self::NotALock { report, .. }
             | Self::NoQuorum { report, .. }
             | Self::NodesTooYoung { report, .. }
             | Self::TokensExhausted { report, .. }
@@ -226,6 +238,7 @@ impl AcquireError {
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Held { .. } => "contended",
+            Self::NotALock { .. } => "not_a_lock",
             Self::NoQuorum { report, .. } if report.is_overload => "overloaded",
             Self::NoQuorum { .. } | Self::PeriodUnknown { .. } | Self::StartUnrecorded { .. } => {
                 "no_quorum"

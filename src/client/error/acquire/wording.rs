@@ -33,6 +33,7 @@ impl fmt::Display for AcquireError {
                 )?;
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
+            Self::NotALock { key, .. } => write!(f, "the key of lock \"{key}\" is taken")?,
             Self::NoQuorum { key, report } if report.is_overload => {
                 write!(
                     f,
@@ -103,13 +104,15 @@ impl fmt::Display for AcquireError {
                     f,
                     "job \"{key}\" has not succeeded in this period, and has no attempt left"
                 )?;
-                last.iter().try_for_each(|run| write!(f, ": {run}"))?;
                 if last.as_ref().is_none_or(|run| run.attempt < *attempts) {
                     write!(
                         f,
                         "; attempt {attempts} is not in the history, so its work may never have \
                          started"
                     )?;
+                }
+                if let Some(run) = last.as_ref().filter(|_| f.alternate()) {
+                    write!(f, ": {run}")?;
                 }
             }
             Self::StartUnrecorded { key, nodes } => {

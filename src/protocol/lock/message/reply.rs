@@ -266,8 +266,11 @@ impl Holder {
     pub const UNNAMED: Holder = Holder { value: HolderValue::Unnamed, remaining: None };
 }
 
-/// The value found under a held key.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+const MAX_FOREIGN_BYTES: usize = 64;
+
+/// The value found under a held key. A value that is not ours may be an application's secret, so
+/// `Display` and `Debug` show only its length.
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub enum HolderValue {
     /// A value in redquorum's format.
     Owner(Owner),
@@ -282,7 +285,6 @@ pub enum HolderValue {
 impl HolderValue {
     /// Reads the value found under a key.
     pub fn read(value: &[u8]) -> Self {
-        const MAX_FOREIGN_BYTES: usize = 64;
         match Owner::from_hex(value) {
             Some(owner) => Self::Owner(owner),
             None => Self::Foreign(value[..value.len().min(MAX_FOREIGN_BYTES)].into()),
@@ -300,10 +302,19 @@ impl HolderValue {
         value.strip_prefix(TOMBSTONE).map(Self::read)
     }
 
-    /// The value as text, without the abbreviation that `Display` applies to owners.
+    /// Whether the key has a value that redquorum has not written, or a tombstone with one.
+    pub fn is_foreign(&self) -> bool {
+        match self.revoked() {
+            Some(original) => original.is_foreign(),
+            None => matches!(self, Self::Foreign(_)) && !self.is_shared(),
+        }
+    }
+
+    /// The value as text, neither abbreviated nor hidden. Put it into no message.
     pub fn whole(&self) -> String {
         match self {
             Self::Owner(owner) => owner.whole(),
+            Self::Foreign(value) => format!("\"{}\"", Key::new(&value[..])),
             other => other.to_string(),
         }
     }
@@ -313,10 +324,24 @@ impl fmt::Display for HolderValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Owner(owner) => fmt::Display::fmt(owner, f),
-            Self::Foreign(value) => write!(f, "\"{}\"", super::names::Key::new(&value[..])),
+            Self::Foreign(_) if !self.is_foreign() => f.write_str(&self.whole()),
+            Self::Foreign(_) if self.revoked().is_some() => f.write_str("a revoked foreign value"),
+            Self::Foreign(value) => match value.len() {
+                1 => f.write_str("a foreign value of 1 byte"),
+                MAX_FOREIGN_BYTES => {
+                    write!(f, "a foreign value of {MAX_FOREIGN_BYTES} bytes or more")
+                }
+                length => write!(f, "a foreign value of {length} bytes"),
+            },
             Self::NotALock => f.write_str("data that is no lock"),
             Self::Unnamed => f.write_str("another client"),
         }
+    }
+}
+
+impl fmt::Debug for HolderValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 

@@ -29,6 +29,8 @@ use self::replication::{Progress, Replication};
 use super::nodes_where;
 use crate::protocol::lock::message::{Auxiliary, Key, Reply};
 use crate::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
+use crate::protocol::waiting::job_wait::JobWait;
+use crate::protocol::waiting::strategy::Wait;
 
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -153,8 +155,9 @@ pub struct Job {
     /// The lock's value on the nodes.
     owner: Vec<u8>,
     relocks: u32,
-    /// When the caller's wait ends. It covers all of the job's locks.
-    wait_ends: Instant,
+    wait: JobWait,
+    /// The run of this period that the job last found in its way.
+    awaited_run: Option<Run>,
     /// Whether an attempt may have been counted.
     has_sent_count: bool,
     /// Whether the lock was valid when the work ended.
@@ -174,9 +177,10 @@ pub struct Job {
 /// What the current batch is for.
 #[derive(Clone, Debug)]
 enum State {
-    /// Reading the success record before or without holding the lock. If there is none, the job
-    /// continues with the contained step.
-    Peeking(Step),
+    /// Reading the success record before asking for the lock.
+    Peeking,
+    /// Reading the records after a wait that has ended behind another holder.
+    Blocked,
     Reading {
         is_retry: bool,
     },
@@ -212,7 +216,8 @@ impl Job {
             state: State::Before(Step::Connect),
             owner: Vec::new(),
             relocks: 0,
-            wait_ends: Instant::FAR_FUTURE,
+            wait: JobWait::fixed(Wait::Unlimited, Instant::default()),
+            awaited_run: None,
             has_sent_count: false,
             has_ended_locked: false,
             met_failover: false,
@@ -223,10 +228,15 @@ impl Job {
         }
     }
 
-    /// Limits the wait. After `end`, the job does not acquire its lock again. Nor does it retry a
+    /// Limits the wait. After its end, the job does not acquire its lock again. Nor does it retry a
     /// start, unless giving up could waste an attempt that is already counted.
-    pub fn wait_until(&mut self, end: Instant) {
-        self.wait_ends = end;
+    pub fn set_wait(&mut self, wait: JobWait) {
+        self.wait = wait;
+    }
+
+    /// How long a repeated [`Step::Lock`] may wait.
+    pub fn remaining_wait(&self, now: Instant) -> Wait {
+        self.wait.remaining(now)
     }
 
     /// The number of the attempt that [`Step::Start`] begins, from 1.
@@ -244,15 +254,29 @@ impl Job {
     /// Begins by reading the records without the lock. If the period is already done, the caller
     /// then need not wait while another period's run holds the lock.
     pub fn handle_connected(&mut self, context: Context) -> Step {
-        self.peek(Step::Lock, context)
+        if self.params.again {
+            return Step::Lock;
+        }
+        self.read(State::Peeking, Duration::ZERO, Until::Replied, context)
     }
 
     /// Handles the result of [`Step::Lock`]: the lock's value on the nodes, or `None` if another
     /// client has the lock.
     pub fn handle_lock(&mut self, owner: Option<&[u8]>, context: Context) -> Step {
-        let Some(owner) = owner else { return self.peek(Step::End(End::InProgress), context) };
+        let Some(owner) = owner else {
+            if self.params.again && !self.wait.may_restart() {
+                return Step::End(End::InProgress);
+            }
+            return self.read(State::Blocked, Duration::ZERO, Until::Replied, context);
+        };
         self.owner = owner.into();
         self.read(State::Reading { is_retry: false }, Duration::ZERO, Until::Exhaustive, context)
+    }
+
+    /// Handles a [`Step::Lock`] whose wait has ended in an outage, which had lasted for `outage`.
+    /// Returns whether to repeat that step: a standby gives each outage a whole wait.
+    pub fn outlasts_outage(&mut self, outage: Duration, now: Instant) -> bool {
+        self.wait.restart(now.before(outage), now)
     }
 
     /// The batch has ended. `replies` has a list for each call, with an entry for each node.
@@ -263,11 +287,11 @@ impl Job {
 
         match self.state.clone() {
             State::Before(step) => step,
-            State::Peeking(held @ Step::End(End::InProgress)) => self
+            State::Peeking => self.skip_if_done(&reading, context).unwrap_or(Step::Lock),
+            State::Blocked => self
                 .skip_if_done(&reading, context)
                 .or_else(|| self.skip_if_exhausted(&reading, context))
-                .unwrap_or(held),
-            State::Peeking(otherwise) => self.skip_if_done(&reading, context).unwrap_or(otherwise),
+                .unwrap_or_else(|| self.stand_by_or_leave(&reading, context)),
             State::Reading { is_retry } => self.decide(&reading, is_retry, context),
             State::Starting if is_confirmed => {
                 let count = self.run.attempt.to_string();
@@ -322,11 +346,20 @@ impl Job {
         self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
     }
 
-    fn peek(&mut self, otherwise: Step, context: Context) -> Step {
-        match self.params.again {
-            true => otherwise,
-            false => self.read(State::Peeking(otherwise), Duration::ZERO, Until::Replied, context),
+    /// Waits again if the holder may be running this period.
+    fn stand_by_or_leave(&mut self, reading: &Reading<'_>, context: Context) -> Step {
+        let history = reading.history();
+        let latest = history.runs().first().filter(|run| run.period == self.params.period);
+        // After a run that has just failed, the next host may have the lock but no entry yet.
+        let is_running =
+            latest.is_some_and(|run| run.ended.is_none() || Some(run) != self.awaited_run.as_ref());
+        self.awaited_run = latest.cloned();
+
+        let is_unknown = !is_read(context.quorum, reading.done);
+        if (is_running || is_unknown) && self.wait.restart(context.now, context.now) {
+            return Step::Lock;
         }
+        Step::End(End::InProgress)
     }
 
     fn read(&mut self, state: State, delay: Duration, until: Until, context: Context) -> Step {
@@ -348,7 +381,7 @@ impl Job {
     /// requires that the last attempt is over: it has failed, or a later run has started. Otherwise
     /// it may still be running, and succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
-        let limit = self.params.max_attempts?;
+        let limit = self.params.max_attempts.filter(|_| !self.params.again)?;
         let attempts = reading.attempts();
         let history = reading.history();
         let (position, last) =
@@ -479,7 +512,7 @@ impl Job {
 
     fn retry_start(&mut self, replies: &[Reply], context: Context) -> Step {
         let forbidden = nodes_where(replies, |reply| matches!(reply, Reply::Forbidden(_)));
-        let is_overdue = context.now >= self.wait_ends && !self.has_sent_count;
+        let is_overdue = context.now >= self.wait.end() && !self.has_sent_count;
         if is_overdue || !context.quorum.is_reached_without(forbidden) {
             Step::End(End::StartUnrecorded(replies.to_vec()))
         } else if context.now < self.deadline && !context.validity.is_zero() {
@@ -493,7 +526,9 @@ impl Job {
     /// the lock a few times, since after a failover the new primary may grant it with the attempt
     /// still unused. Otherwise the job gives up.
     fn relock(&mut self, replies: &[Reply], context: Context) -> Step {
-        if context.groups.is_empty() || self.relocks == MAX_RELOCKS || context.now >= self.wait_ends
+        if context.groups.is_empty()
+            || self.relocks == MAX_RELOCKS
+            || context.now >= self.wait.end()
         {
             return Step::End(End::StartUnrecorded(replies.to_vec()));
         }

@@ -533,7 +533,7 @@ fn after_the_wait_a_start_is_retried_only_if_its_attempt_may_be_counted() {
         for _ in 0..batches {
             caller.grant();
         }
-        caller.job.wait_until(caller.context.now);
+        caller.job.set_wait(JobWait::fixed(Wait::AtMost(Duration::ZERO), caller.context.now));
         caller
     };
     for replies in [one(Reply::Absent), all(Reply::Absent)] {

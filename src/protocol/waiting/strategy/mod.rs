@@ -15,6 +15,7 @@ use crate::protocol::lock::lease::{Asking, Failure};
 use crate::protocol::lock::message::{Holder, Reply, Unknown};
 use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{Instant, NodeId, Quorum};
+use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::backoff::{Backoff, RetryReason};
 
 pub use availability::Availability;
@@ -121,6 +122,29 @@ pub struct End {
     pub waited: Option<Duration>,
     /// The holder, as the queue node last reported it.
     pub holder: Option<(NodeId, Holder)>,
+    /// When the nodes last showed that the key is taken, if they did.
+    pub contended_at: Option<Instant>,
+}
+
+impl End {
+    /// The end of a request that has not waited.
+    pub fn at_once(last: Box<Failed>) -> Self {
+        Self { last, waited: None, holder: None, contended_at: None }
+    }
+
+    /// Whether the key is taken by a value that can be no lock's. The queue node's report is the
+    /// more recent, but it is only one node's.
+    pub fn is_blocked_by_data(&self) -> bool {
+        let round = &self.last.round;
+        let on_majority = round.majority_holder().is_some_and(|value| !may_be_owner(value));
+        match &self.holder {
+            _ if self.last.failure != Failure::Contended => false,
+            Some((_, holder)) => {
+                !may_be_owner(&holder.value) && (on_majority || round.quorum().node_count() == 1)
+            }
+            None => on_majority,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -179,6 +203,8 @@ pub struct WaitStrategy {
     asks_again_at: Option<Instant>,
     /// When other nodes last confirmed that the key is taken.
     confirmed_at: Option<Instant>,
+    /// See [`End::contended_at`].
+    contended_at: Option<Instant>,
 }
 
 impl Failed {
@@ -233,6 +259,7 @@ impl WaitStrategy {
             possible_claim_since: None,
             asks_again_at: None,
             confirmed_at: None,
+            contended_at: None,
         }
     }
 
@@ -278,6 +305,7 @@ impl WaitStrategy {
 
     /// See [`Request::erase_report`](crate::protocol::request::Request::erase_report).
     pub(crate) fn erase_report(&mut self) {
+        self.contended_at = None;
         if let Some(last) = &mut self.last {
             **last = Failed {
                 failure: last.failure,
@@ -319,6 +347,9 @@ impl WaitStrategy {
         self.allow_for_delay(failed.failure);
         let is_final = failed.is_final();
         let contended = failed.failure == Failure::Contended;
+        if contended {
+            self.contended_at = Some(now);
+        }
         self.last = Some(Box::new(failed));
         if is_final {
             self.state = State::Over { waited: None };
@@ -461,7 +492,7 @@ impl WaitStrategy {
         let holder = self
             .holder
             .filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
-        End { last, waited, holder }
+        End { last, waited, holder, contended_at: self.contended_at }
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {

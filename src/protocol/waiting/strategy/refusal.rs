@@ -29,6 +29,7 @@ impl WaitStrategy {
         if self.state != State::Queueing {
             return;
         }
+        self.contended_at = Some(polled_at);
         let has_owner =
             matches!(position.holder, Some(Holder { value: HolderValue::Owner(_), .. }));
         self.is_behind_a_waiter = match &position.holder {

@@ -18,6 +18,9 @@ use crate::simulation::engine::clock::MILLI;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
+use redquorum::protocol::lock::Instant;
+use redquorum::protocol::waiting::job_wait::JobWait;
+use redquorum::protocol::waiting::strategy::Wait;
 
 /// The most periods of each key's job.
 pub const PERIODS: usize = 8;
@@ -69,7 +72,12 @@ impl World {
             utc_offset: None,
         };
         let waits = self.draw.chance(700);
-        let job = Job::new(&self.keys[key], b"", params);
+        let mut job = Job::new(&self.keys[key], b"", params);
+        if waits {
+            // Each request draws its own limit, so this one only has to allow standing by.
+            let now = self.client_now(self.tasks[task].client);
+            job.set_wait(JobWait::standing_by(Wait::AtMost(RETENTION), now, Instant::FAR_FUTURE));
+        }
         self.tasks[task].job =
             Some(Box::new(JobRun { job, waits, key, period, lock: None, next: None }));
         self.advance_job(task, Job::handle_connected);

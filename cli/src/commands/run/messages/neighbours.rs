@@ -39,7 +39,7 @@ impl Job<'_> {
         };
 
         let state = found.state().name();
-        let holder = found.value().map(str::to_owned);
+        let holder = found.shown_value().map(str::to_owned);
         let text = match found.details().metadata == Some(self.args.identity()) {
             true if self.period.is_some() => {
                 format!(

@@ -5,8 +5,9 @@ mod replay;
 
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::civil::Weekday;
 use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 
 use super::crontab::Crontab;
 use super::schedule::{EARLY_START, Schedule};
@@ -57,6 +58,21 @@ impl Every {
             .to_string()
     }
 
+    /// The end of the period of a job that starts at this time.
+    fn end(self, start: Timestamp, zone: TimeZone) -> Result<Timestamp, jiff::Error> {
+        let start = start.checked_add(EARLY_START)?.to_zoned_datetime(zone);
+        let next_day = match self {
+            Self::Hour => {
+                let passed = i64::from(start.minute()) * 60 + i64::from(start.second());
+                return start.timestamp().checked_add(SignedDuration::from_secs(3_600 - passed));
+            }
+            Self::Day => start.tomorrow()?,
+            Self::Week => start.nth_weekday(1, Weekday::Monday)?,
+            Self::Month => start.last_of_month()?.tomorrow()?,
+        };
+        Ok(next_day.start_of_day()?.timestamp())
+    }
+
     /// The unit's usual length and its maximum length, ignoring daylight saving.
     fn lengths(self) -> [Duration; 2] {
         let seconds = match self {
@@ -84,6 +100,8 @@ pub struct Calendar {
     pub zone: TimeZone,
     /// When this run was started.
     pub started: Timestamp,
+    /// When the next period begins.
+    pub ends: Timestamp,
     /// The least time that is expected between the starts of two periods.
     pub shortest_gap: Duration,
     /// How long this period is expected to last.
@@ -115,10 +133,13 @@ impl Period {
         retention: Option<Duration>,
     ) -> Result<Self, Failure> {
         let [length, longest] = every.lengths();
+        let ends = every
+            .end(now, zone.clone())
+            .map_err(|error| Failure::system(format!("{error}: check this host's clock")))?;
         Ok(Self {
             id: every.id(now, zone.clone()),
             retention: covering_retention(longest, retention)?,
-            calendar: Some(Calendar { zone, started: now, shortest_gap: length, length }),
+            calendar: Some(Calendar { zone, started: now, ends, shortest_gap: length, length }),
         })
     }
 
@@ -138,6 +159,7 @@ impl Period {
             calendar: Some(Calendar {
                 zone,
                 started: now,
+                ends: end,
                 shortest_gap: crontab.shortest_gap(),
                 length: start.duration_until(end).unsigned_abs(),
             }),
@@ -283,6 +305,22 @@ mod tests {
 
     fn id(every: Every, time: &str) -> String {
         every.id(time.parse().unwrap(), TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap())
+    }
+
+    #[test]
+    fn a_unit_ends_when_its_id_changes() {
+        for zone in ["Europe/Berlin", "Asia/Kolkata"].map(|name| TimeZone::get(name).unwrap()) {
+            for start in ["2027-03-28T00:10:07Z", "2027-10-31T00:59:50Z", "2027-02-01T12:00:00Z"] {
+                for every in [Every::Hour, Every::Day, Every::Week, Every::Month] {
+                    let start: Timestamp = start.parse().unwrap();
+                    let id = |at| every.id(at, zone.clone());
+                    let next_start = every.end(start, zone.clone()).unwrap() - EARLY_START;
+
+                    assert_eq!(id(next_start - Duration::from_secs(1)), id(start));
+                    assert_ne!(id(next_start), id(start));
+                }
+            }
+        }
     }
 
     #[test]
