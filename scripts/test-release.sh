@@ -2,7 +2,7 @@
 # What must pass before a release, in addition to .ci/run. `scripts/test-release.sh msrv peers` runs only the named parts.
 #
 #   features    the library compiles with each feature alone, and with all together; a merge checks only
-#               no features, only `runtime`, and all except `tls-aws-lc-rs`
+#               no features, and all except `tls-aws-lc-rs`
 #   late_node   the server and CLI suites pass with one node late
 #   peers       the benchmarks of other clients compile
 #   msrv        both crates compile with Rust 1.88
@@ -28,11 +28,11 @@ check_late_node() {
     return $status
 }
 
-# Each feature alone, and all together. `make lint` has `runtime`.
+# Each feature alone, and all together.
 check_features() {
     local features
     export CARGO_TARGET_DIR=$target/lint
-    mapfile -t features < <(library_features | grep -vx runtime)
+    mapfile -t features < <(library_features)
     lint_features "${features[@]}" "$(library_features | paste -sd,)"
 }
 

@@ -1,4 +1,5 @@
-//! The JSON interface. Fields and events may be added, but never renamed or removed.
+//! The JSON interface. Scripts depend on its names, so `make compat` compares them with the previous
+//! release's.
 //!
 //! After a change, run `redquorum schema > docs/cli.schema.json`.
 
