@@ -22,21 +22,13 @@ impl FirstError {
     /// protocol.
     pub(super) fn note(&self, read: io::Result<&[u8]>) -> io::Result<()> {
         let cause = match read {
-            Ok(bytes) if bytes.starts_with(b"HTTP/") => {
-                ServerMessage::new(NodeFault::Http, "the reply is in HTTP")
-            }
-            Ok(bytes) if bytes.starts_with(&TLS_ALERT) => {
-                ServerMessage::new(NodeFault::NeedsTls, "the reply is in TLS")
-            }
-            Ok(bytes) => {
-                if bytes.starts_with(b"-")
-                    && let Ok(Err(refusal)) =
-                        redis::parse_redis_value(bytes).map(redis::Value::extract_error)
-                {
-                    self.0.get_or_init(|| refusal);
+            Ok(bytes) => match other_protocol(bytes) {
+                Some(cause) => cause,
+                None => {
+                    self.note_refusal(bytes);
+                    return Ok(());
                 }
-                return Ok(());
-            }
+            },
             // In TLS 1.3, a server refuses the client's certificate after the handshake.
             Err(error) => match NodeFault::of_io(&error) {
                 Some(fault) => ServerMessage::new(fault, error.to_string()),
@@ -49,11 +41,31 @@ impl FirstError {
         Err(error())
     }
 
+    fn note_refusal(&self, reply: &[u8]) {
+        if reply.starts_with(b"-")
+            && let Ok(Err(refusal)) =
+                redis::parse_redis_value(reply).map(redis::Value::extract_error)
+        {
+            self.0.get_or_init(|| refusal);
+        }
+    }
+
     /// Replaces the error of a closed connection with its cause, if the server has given one.
     pub(crate) fn explain(&self, error: RedisError) -> RedisError {
         match self.0.get() {
             Some(cause) if error.is_connection_dropped() => cause.clone(),
             _ => error,
         }
+    }
+}
+
+/// Recognises the start of a reply in HTTP or TLS.
+pub(super) fn other_protocol(reply: &[u8]) -> Option<ServerMessage> {
+    if reply.starts_with(b"HTTP/") {
+        Some(ServerMessage::new(NodeFault::Http, "the reply is in HTTP"))
+    } else if reply.starts_with(&TLS_ALERT) {
+        Some(ServerMessage::new(NodeFault::NeedsTls, "the reply is in TLS"))
+    } else {
+        None
     }
 }
