@@ -42,10 +42,15 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Whether it only downloads a snapshot, as `redis-cli --rdb` does. Such a client listens on no
-    /// port. Redis Software lists its real replica without a port too, but also without a host.
+    /// Whether it is a backup or migration tool, which listens on no port and can never be
+    /// promoted. Redis Software lists its real replica without a port too, but also without a host.
+    pub(crate) fn is_tool(&self) -> bool {
+        self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0"
+    }
+
+    /// Whether it only downloads a snapshot, as `redis-cli --rdb` does.
     pub(crate) fn is_backup(&self) -> bool {
-        self.is_syncing && self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0"
+        self.is_syncing && self.is_tool()
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {

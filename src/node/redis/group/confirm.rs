@@ -17,7 +17,7 @@ use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
-use crate::protocol::nodes::group::{
+use crate::protocol::nodes::group::{acks_of_servers, 
     ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
 };
 use crate::protocol::nodes::restart::{Id, Role};
@@ -231,11 +231,13 @@ fn read(
         full_syncs,
         syncing: info.replicas.iter().filter(|replica| replica.is_syncing).count() as u64,
     };
+    let (tools, servers): (Vec<_>, Vec<_>) = info.replicas.iter().partition(|it| it.is_tool());
+    let servers_in_sync = servers.iter().filter(|server| server.is_in_sync()).count();
     let reading = Reading {
         sent,
         received,
         links: links.and_then(replicas::links),
-        acks: acks.unsigned_abs(),
+        acks: acks_of_servers(acks.unsigned_abs(), servers_in_sync as u64, tools.len() as u64),
         replicas: info.replicas.iter().filter(|replica| replica.is_in_sync()).count() as u64,
         counters,
         record,
