@@ -50,11 +50,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         Wait::No => "0".to_owned(),
         Wait::Forever => "forever".to_owned(),
     };
-    let delay = match config.delay {
-        RestartDelay::Off => "off".to_owned(),
-        RestartDelay::Of(delay) => duration(delay),
-        RestartDelay::Default => duration(ttl),
-    };
+    let delay = config.restart_delay().map_or("off".to_owned(), duration);
     let retry = config
         .retry_delay
         .map_or("20ms to 250ms".to_owned(), |range| range.map(duration).join(" to "));

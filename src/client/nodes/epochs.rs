@@ -346,8 +346,8 @@ impl Epochs {
         present: &RunningEpoch,
         next: &Epoch,
     ) -> Result<(), ChangeError> {
-        let ClientSettings { delay, clock, config, .. } = &self.settings;
-        let delay = delay.map_or(Duration::ZERO, |delay| delay.min_age());
+        let ClientSettings { clock, config, .. } = &self.settings;
+        let delay = next.delay.map_or(Duration::ZERO, |delay| delay.min_age());
         // The probe interval also covers the few seconds for which a new group waits in addition.
         let longest = delay.saturating_add(PROBE_INTERVAL).saturating_add(config.connect_timeout());
         let until = clock.now().after(longest);

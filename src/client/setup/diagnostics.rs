@@ -34,6 +34,12 @@ pub struct SeedReport {
 }
 
 impl NodeAddress {
+    /// The default restart delay of a client with this node and this longest TTL.
+    #[doc(hidden)]
+    pub fn default_restart_delay(&self, max_ttl: Duration) -> Duration {
+        if self.is_group() { max_ttl.max(crate::config::GROUP_RESTART_DELAY) } else { max_ttl }
+    }
+
     /// Whether the address sets `confirm`, even to 0.
     #[doc(hidden)]
     pub fn has_confirm(&self) -> bool {

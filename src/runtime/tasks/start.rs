@@ -20,6 +20,7 @@ use crate::config::{BACKLOG, Config};
 #[cfg(feature = "testing")]
 use crate::node::memory;
 use crate::node::redis::{self, Settings};
+use crate::node::topology::Topology;
 use crate::node::{self, Address, Node};
 use crate::protocol::lock::NodeId;
 use crate::protocol::lock::in_doubt::CleanupCounts;
@@ -69,6 +70,7 @@ impl Tasks {
 #[derive(Debug)]
 pub(crate) struct ClientSettings {
     pub(crate) config: Config,
+    /// The restart delay of an epoch without a replicated group.
     pub(crate) delay: Option<RestartDelay>,
     pub(crate) clock: Clock,
     pub(crate) executor: Executor,
@@ -87,8 +89,10 @@ pub(crate) fn start(
     client_name: &str,
     held: Held,
 ) -> (Arc<Epoch>, Arc<Renewer>) {
-    let config = settings.config.clone();
-    let delay = settings.delay;
+    let has_group = nodes.iter().filter_map(Address::topology).any(Topology::is_group);
+    let config = Config { has_group, ..settings.config.clone() };
+    // A group only lengthens the delay that was validated, which cannot make it invalid.
+    let delay = config.delay().unwrap_or(settings.delay);
     let clock = settings.clock.clone();
     let closing = CancellationToken::new();
     let shutdown = CancellationToken::new();

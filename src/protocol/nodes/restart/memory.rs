@@ -134,6 +134,11 @@ impl Memory {
         Self { delay, ..Self::default() }
     }
 
+    /// Applies another delay to the losses from now on, as after a change of nodes.
+    pub fn with_delay(self, delay: Option<RestartDelay>) -> Self {
+        Self { delay, ..self }
+    }
+
     /// Declares the node a replicated group. A run ID that reappears then means a failback to the
     /// old primary, not a load balancer in front of several servers.
     pub fn expect_failovers(&mut self) {

@@ -65,7 +65,7 @@ impl Findings {
             node_table,
             clock,
             has_delay: delay.is_some(),
-            memory,
+            memory: memory.with_delay(delay),
             markers: MarkerPolicy::default(),
             server_info: ServerInfo { run_id, ..ServerInfo::default() },
             pauses: 0,
