@@ -4,7 +4,7 @@
 //! they are found, and no vote depends on it. `docs/hazards.md` has each one's harm and cure.
 
 use std::collections::BTreeMap;
-use std::fmt::{Debug, Display};
+use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -53,14 +53,10 @@ hazards! {
     ShortRestartDelay = "short-restart-delay",
     /// The client cannot read or store the server's marker.
     NoMarker = "no-marker",
-    /// A restart would lose the records of scheduled jobs.
-    NoAppendOnlyFile = "no-append-only-file",
     /// The server is older than Redis 6.2.
     OldVersion = "old-version",
     /// The server's certificate is not verified.
     InsecureTls = "insecure-tls",
-    /// The prefix has text that was probably not meant to be in it.
-    StrayPrefix = "stray-prefix",
     /// Other clients take locks on other servers.
     OtherLists = "other-lists",
     /// Such a client was just active, and this one waits to see whether it still is.
@@ -92,7 +88,6 @@ pub(crate) struct Details<'a> {
     pub(crate) nodes: Option<&'a dyn Display>,
     /// The node lists of other clients.
     pub(crate) others: Option<&'a dyn Display>,
-    pub(crate) prefix: Option<&'a dyn Debug>,
     pub(crate) key: Option<&'a dyn Display>,
     pub(crate) remaining: Option<Duration>,
     pub(crate) delay: Option<Duration>,
@@ -127,7 +122,6 @@ impl Hazard {
             policy = details.policy.map(display),
             nodes = details.nodes.map(display),
             others = details.others.map(display),
-            prefix = details.prefix.map(debug),
             key = details.key.map(display),
             remaining = details.remaining.map(debug),
             delay = details.delay.map(debug),

@@ -70,8 +70,7 @@ impl ListsInUse {
     }
 
     /// Notes that the client is about to send a connection's first command that may take a lock.
-    /// Warns once if any node shows a conflict: lists that share only a minority of nodes never
-    /// cause a refusal to start.
+    /// Warns once if any node shows a conflict, which a lazy client has not checked at its start.
     pub(crate) fn note_lock(&self, now: Instant) {
         self.takes_locks.store(true, Ordering::Relaxed);
         for (index, record) in self.records().iter().enumerate() {
@@ -173,38 +172,14 @@ impl ListsInUse {
         self.seen.lock().iter().map(|seen| seen.record.clone()).collect()
     }
 
-    /// Whether any node's record shows a conflict that may keep this client from starting.
-    pub(crate) fn shows_conflict(&self, now: Instant) -> bool {
-        let seen = self.seen.lock();
-        let mine = self.mine(&seen, now);
-        let mut records = seen.iter().flat_map(|seen| &seen.record);
-        records.any(|record| record.compatibility(&mine, record) != Compatibility::Clear)
-    }
-
     /// Decides whether this client may start. `first` is the result of `records` when the check
-    /// began. A majority of the nodes must agree on a conflict, so that one hostile node cannot
-    /// lock clients out.
+    /// began.
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
         let seen = self.seen.lock();
         let mine = self.mine(&seen, now);
-        let mut open = 0;
-        let mut behind = Vec::new();
-        for (seen, first) in seen.iter().zip(first) {
-            let (Some(record), Some(first)) = (&seen.record, first) else { continue };
-            match record.compatibility(&mine, first) {
-                Compatibility::Clear => {}
-                Compatibility::Undecided => open += 1,
-                Compatibility::Conflict(lists) => behind.push(lists),
-            }
-        }
-        let is_majority = |nodes: usize| 2 * nodes > self.quorum.all().len();
-        match behind.pop() {
-            Some(lists) if is_majority(behind.len() + 1) => Compatibility::Conflict(lists),
-            last if is_majority(behind.len() + usize::from(last.is_some()) + open) => {
-                Compatibility::Undecided
-            }
-            _ => Compatibility::Clear,
-        }
+        Compatibility::of_all(seen.iter().zip(first).filter_map(|(seen, first)| {
+            Some(seen.record.as_ref()?.compatibility(&mine, first.as_ref()?))
+        }))
     }
 
     /// The old and new node lists of a reconfiguration that may have finished before this client
@@ -236,10 +211,9 @@ impl ListsInUse {
 mod tests {
     use super::*;
 
-    /// A client waits if a majority of the nodes shows a possible conflict, and is rejected if a
-    /// majority shows a certain one.
+    /// A client waits if a node shows a possible conflict, and is rejected if one shows a certain one.
     #[test]
-    fn a_node_list_conflict_needs_a_majority_of_nodes() {
+    fn one_node_is_enough_for_a_node_list_conflict() {
         let quorum = Quorum::of(3).unwrap();
         let lists = ListsInUse::new(quorum, ["a:1", "b:1", "c:1"].map(Arc::from).into(), true);
         let saw = |node: usize, written: Option<u64>| {
@@ -256,11 +230,11 @@ mod tests {
         let compatibility = || lists.compatibility(&first, Instant::default());
         assert_eq!(compatibility(), Compatibility::Undecided, "they may have ended");
 
-        saw(0, Some(9_500_000));
-        saw(2, None);
-        assert_eq!(compatibility(), Compatibility::Undecided, "one runs, and one may");
         saw(1, None);
-        assert_eq!(compatibility(), Compatibility::Clear, "one is no majority");
+        saw(2, None);
+        assert_eq!(compatibility(), Compatibility::Undecided, "one may still run");
+        saw(0, None);
+        assert_eq!(compatibility(), Compatibility::Clear);
         saw(1, Some(9_500_000));
         assert!(matches!(compatibility(), Compatibility::Conflict(_)), "{:?}", compatibility());
     }

@@ -268,7 +268,8 @@ fn group_output(version: &str) -> BTreeSet<String> {
     let (group, mut found) = (Group::start(3, 1), BTreeSet::new());
     for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
         let mut command = redquorum(version);
-        command.env("REDQUORUM_NODES", group.url()).env("REDQUORUM_TTL", "1s").arg("--json");
+        command.env("REDQUORUM_NODES", group.url()).env("REDQUORUM_TTL", "1s");
+        command.args(["--json", "--restart-delay", "1s"]);
         let output = command.args(arguments.split(' ')).output().expect("the CLI starts");
         assert!(output.status.success(), "{version} {arguments}: {output:?}");
         let call = format!("{arguments} on a group");

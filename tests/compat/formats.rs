@@ -70,7 +70,8 @@ struct Site {
 impl Site {
     /// `config` has `NODE` in place of the server's address.
     fn new(config: &str) -> Self {
-        let (server, folder) = (Server::start(), tempfile::tempdir().expect("a folder"));
+        let (server, folder) =
+            (Server::builder().aof().start(), tempfile::tempdir().expect("a folder"));
         // Its marker is the harness's own.
         server.command(&["DEL", "redquorum:node"]);
         fs::write(folder.path().join(CONFIG), config.replace("NODE", &server.url()))

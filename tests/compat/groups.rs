@@ -16,7 +16,10 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// `run` with a short TTL, because each new term waits for it.
 fn run(version: &str, group: &Group, arguments: &[&str]) -> Command {
     let mut command = redquorum(version);
-    command.env("REDQUORUM_NODES", group.url()).args(["run", "-q", "--ttl", "3s"]).args(arguments);
+    command
+        .env("REDQUORUM_NODES", group.url())
+        .args(["run", "-q", "--ttl", "3s", "--restart-delay", "3s"])
+        .args(arguments);
     command
 }
 

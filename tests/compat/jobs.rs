@@ -11,7 +11,7 @@ use crate::{redquorum, stdout};
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
     for [one, other] in BOTH_WAYS {
-        let cluster = ServerSet::start(3);
+        let cluster = ServerSet::durable(3);
         let cli = |version| {
             let mut command = redquorum(version);
             command.env("REDQUORUM_NODES", cluster.urls().join(","));
@@ -56,7 +56,7 @@ fn job_attempts_and_history_are_shared_across_versions() {
 #[test]
 #[ignore = "make compat"]
 fn a_scheduled_period_runs_once_across_versions() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let cli = |version| {
         let mut command = redquorum(version);
         command.env("REDQUORUM_NODES", cluster.urls().join(","));

@@ -53,7 +53,7 @@ impl Drop for Peer {
 fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
         BOTH_WAYS.into_iter().map(|[one, other]| {
-            let cluster = ServerSet::start(*nodes);
+            let cluster = ServerSet::durable(*nodes);
             let peers = (Peer::start(one, &cluster.urls()), Peer::start(other, &cluster.urls()));
             (cluster, peers.0, peers.1)
         })

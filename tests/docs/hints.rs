@@ -8,9 +8,10 @@ use super::*;
 const SECOND_HOLDER: &str = "two holders|hold the same lock|a lock that is still held";
 
 /// Each option or command, and what a message that names it must say.
-const RISKS: [(&str, &str); 8] = [
+const RISKS: [(&str, &str); 9] = [
     ("--no-restart-delay|without_restart_delay", SECOND_HOLDER),
     ("--allow-other-lists|allow_other_lists", SECOND_HOLDER),
+    ("--allow-unusual-prefix|allow_unusual_prefix", SECOND_HOLDER),
     ("confirm=0", SECOND_HOLDER),
     ("--allow-volatile-records|allow_volatile_records", "can run again"),
     ("--trust-exit-code", "unfinished work"),

@@ -76,7 +76,7 @@ async fn the_settings_for_a_process_give_the_same_client() {
 
 #[tokio::test]
 async fn a_job_runs_again_only_under_another_prefix() {
-    let servers = ServerSet::just_started(1);
+    let servers = ServerSet::start_with(1, |_| harness::Server::builder().just_started().aof());
     let bill = async |prefix| {
         let redlock = test_client(&servers, prefix).await;
         let job = redlock.lock("billing").once_per("2027-01-31", HOUR);

@@ -250,23 +250,31 @@ async fn max_in_flight_comes_from_the_settings_and_must_be_positive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prefix_with_stray_characters_is_used_with_a_warning() {
-    let stray = ["\"app:\"", "app: ", "app:\r", "\u{feff}app:", "app: # comment", "${APP}:"]
-        .map(|prefix| (prefix, 2));
-    for (prefix, warnings) in
-        [("app:", 0), ("it's mine:", 0), ("{locks}:", 0)].into_iter().chain(stray)
-    {
-        let (logs, _listening) = harness::LogCapture::start();
-        let cluster = MemoryCluster::new(1);
-        let settings: Settings = serde_json::from_value(json!({ "prefix": prefix })).unwrap();
+async fn a_prefix_with_stray_characters_is_refused_unless_it_is_allowed() {
+    let stray = ["\"app:\"", "app: ", "app:\r", "\u{feff}app:", "app: # comment", "${APP}:"];
+    let cluster = MemoryCluster::new(1);
+    let builders = |prefix: &str, is_allowed: bool| {
+        let settings = json!({ "prefix": prefix, "allow-unusual-prefix": is_allowed });
+        let from_settings = serde_json::from_value::<Settings>(settings).unwrap().builder();
+        let in_code = Redlock::builder().prefix(prefix);
+        let in_code = if is_allowed { in_code.allow_unusual_prefix() } else { in_code };
+        [from_settings, in_code].map(|builder| builder.nodes(cluster.nodes()))
+    };
 
-        for builder in [settings.builder(), Redlock::builder().prefix(prefix)] {
-            let redlock = builder.nodes(cluster.nodes()).build().await.unwrap();
-            assert!(*redlock.acquire("k").await.unwrap().key() == *format!("{prefix}k"));
+    for builder in stray.iter().flat_map(|prefix| builders(prefix, false)) {
+        assert!(builder.clone().build_lazy().is_err());
+        let error = builder.build().await.unwrap_err();
+        assert!(matches!(error, redquorum::BuildError::UnusualPrefix { .. }), "{error:?}");
+        assert!(!error.to_string().contains(['\r', '\u{feff}']), "{error:?}");
+    }
+
+    let usual = ["app:", "it's mine:", "{locks}:"].map(|prefix| (prefix, false));
+    for (prefix, is_allowed) in usual.into_iter().chain(stray.map(|prefix| (prefix, true))) {
+        for builder in builders(prefix, is_allowed) {
+            let guard = builder.build().await.unwrap().acquire("k").await.unwrap();
+            assert!(*guard.key() == *format!("{prefix}k"));
+            guard.release().await.unwrap();
         }
-
-        assert_eq!(logs.text().matches("the prefix has").count(), warnings, "{prefix:?}");
-        assert!(!logs.text().contains(['\r', '\u{feff}']));
     }
 }
 

@@ -11,4 +11,5 @@ mod node_lists;
 mod observability;
 mod security;
 mod server_kinds;
+mod setups;
 mod shared_server;

@@ -36,8 +36,8 @@ impl From<BuildError> for Failure {
                  same lock"
             ))
             .next(
-                "use their nodes. Only if they take other locks, add --allow-other-lists: a lock \
-                 that both take can have two holders",
+                "use their nodes, or give an unrelated job its own --prefix. Only if they take other \
+                 locks, add --allow-other-lists: a lock that both take can have two holders",
             ),
             BuildError::Invalid(_) | BuildError::TooManyNodes { .. } => Self::usage(what),
             BuildError::NoRuntime | BuildError::NoThread(_) => Self::system(what),
@@ -132,7 +132,8 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
         },
         AcquireError::PeriodUnknown { .. }
         | AcquireError::StartUnrecorded { .. }
-        | AcquireError::AttemptsExhausted { .. } => {
+        | AcquireError::AttemptsExhausted { .. }
+        | AcquireError::VolatileRecords { .. } => {
             format!("{error:#}")
         }
         other => other.to_string(),
@@ -170,6 +171,9 @@ fn classify(error: &AcquireError) -> (Kind, String) {
             "run `redquorum doctor`, then start the job again; if this attempt counted, that \
              needs --again",
         ),
+        AcquireError::VolatileRecords { .. } => {
+            (Kind::Config, "run `redquorum doctor` for the commands that correct each node")
+        }
         AcquireError::AttemptsExhausted { .. } => (
             Kind::AttemptsExhausted,
             "check what that attempt did; --again runs the job once more (name a past period with \

@@ -61,7 +61,7 @@ pub struct Args {
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let began = Instant::now();
-    let config = Config::find(global)?;
+    let config = Config::find_for_locks(global)?;
     note_prefixed_name(&config, &args.key, output);
     let ttl = args.ttl.or(config.ttl).ok_or_else(|| {
         Failure::usage("no TTL is given, and nothing renews the lock of `acquire`").next(

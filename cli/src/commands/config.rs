@@ -15,6 +15,7 @@ use crate::output::{Output, json};
 
 pub fn run(global: &GlobalArgs, output: &Output) -> Result<(), Failure> {
     let config = Config::resolve(global)?;
+    config.warn_of_stray_prefix(global.json);
     let settings: Vec<_> = values(&config)
         .into_iter()
         .map(|(setting, value)| {
@@ -67,6 +68,8 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         ("retry-delay", retry),
         ("probe-interval", config.probe_interval.map_or("5s".to_owned(), duration)),
         ("no-address-check", config.no_address_check.to_string()),
+        ("allow-unusual-prefix", config.allow_unusual_prefix.to_string()),
+        ("allow-volatile-records", config.allow_volatile_records.to_string()),
         ("tls-roots", pem(&config.tls.roots).unwrap_or("the system's".to_owned())),
         ("tls-cert", pem(&config.tls.cert).unwrap_or_default()),
         ("tls-key", pem(&config.tls.key).unwrap_or_default()),

@@ -60,7 +60,8 @@ An example file:
   prefix = \"app:\"
 
 Add other keys only where you need them:
-  ttl, password-file, tls-roots, tls-cert, tls-key, probe-interval, no-address-check
+  ttl, password-file, tls-roots, tls-cert, tls-key, probe-interval, no-address-check,
+  allow-unusual-prefix, allow-volatile-records
       Like the flags of the same names.
   wait, restart-delay, no-restart-delay, connect-timeout, reply-timeout
       Likewise. Each replaces a default that adapts to the TTL or the network.

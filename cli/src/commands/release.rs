@@ -33,7 +33,9 @@ pub struct Args {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let saved = read_parts(&args.parts)?;
     let ttl = Duration::from_millis(saved.ttl_ms);
-    let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
+    // A release gives no lock a second holder, whichever nodes the other clients use.
+    let config = Config { allow_other_lists: true, ..Config::find(global)? };
+    let redlock = config.client(ttl, Wait::No).await?;
 
     let began = Instant::now();
     let released = match redlock.resume(saved.parts.clone()).ttl(ttl).without_keep_alive().await {

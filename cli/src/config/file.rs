@@ -26,6 +26,8 @@ pub const KEYS: &[&str] = &[
     "retry-delay",
     "probe-interval",
     "no-address-check",
+    "allow-unusual-prefix",
+    "allow-volatile-records",
     "tls-roots",
     "tls-cert",
     "tls-key",

@@ -46,8 +46,6 @@ impl Selection {
         }
 
         match hazard_of(event) {
-            // The CLI gives this warning itself, with the origin of the prefix.
-            Some(Hazard::StrayPrefix) => false,
             Some(Hazard::ShortRestartDelay) => self.takes_locks,
             _ => true,
         }

@@ -209,8 +209,6 @@ fn bad_settings_are_refused_with_their_source_and_cause() {
         ("nodes = redis://:Zebra@a", None, "line 1"),
         ("", Some(("REDQUORUM_TTL", "soon")), "REDQUORUM_TTL: expected a duration"),
         ("", Some(("REDQUORUM_NODES", "redis://:Zebra,Zebra@a")), "%2C"),
-        ("", Some(("REDQUORUM_PREFIX", "app:\r")), r#""app:\r" has an invisible character"#),
-        ("", Some(("REDQUORUM_PREFIX", "\"app:\"")), "quotes"),
     ] {
         let output = config(file, variable.as_slice(), &[]);
         let message = event(&output, "error")["message"].as_str().expect("text").to_owned();

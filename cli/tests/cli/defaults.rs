@@ -14,7 +14,8 @@ const KINDS: [&[&str]; 7] = [
     &["--permits", "2"],
     &["--shared"],
     &["--writer"],
-    &["--once", "1"],
+    // These servers are as a package installs them, without an append-only file.
+    &["--once", "1", "--allow-volatile-records"],
 ];
 
 /// Runs a command under each kind of lock, all at once, and calls `disturb` while they hold their

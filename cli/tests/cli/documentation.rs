@@ -77,7 +77,7 @@ struct Home {
 
 impl Home {
     fn new() -> Self {
-        Self::with(ServerSet::start(5))
+        Self::with(ServerSet::durable(5))
     }
 
     fn with(cluster: ServerSet) -> Self {

@@ -153,17 +153,12 @@ fn a_proxy_that_demands_a_tls_name_draws_that_advice() {
 #[test]
 fn a_warning_in_json_has_the_name_of_its_hazard() {
     let server = good().args(["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]).start();
-    let scratch = Scratch::new();
-    let file = scratch.path("config.toml").display().to_string();
-    std::fs::write(&file, "prefix = '${APP}:'").expect("a file");
-    let args = ["--json", "--config", &file, "run", "job", "--", "true"];
+    let args = ["--json", "run", "job", "--", "true"];
 
     let output = run_to_end(cli_with(&[server.url()], &args));
 
     let events = serde_json::Deserializer::from_slice(&output.stderr).into_iter();
     let events: Vec<serde_json::Value> = events.map(|event| event.expect("JSON")).collect();
-    for hazard in ["eviction", "stray-prefix"] {
-        let event = events.iter().find(|event| event["hazard"] == hazard);
-        crate::schema::assert_as("event_warning", event.unwrap_or_else(|| panic!("{events:#?}")));
-    }
+    let event = events.iter().find(|event| event["hazard"] == "eviction");
+    crate::schema::assert_as("event_warning", event.unwrap_or_else(|| panic!("{events:#?}")));
 }

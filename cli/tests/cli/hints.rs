@@ -141,36 +141,32 @@ fn list_names_a_young_node_that_the_quorum_does_not_need() {
 }
 
 #[test]
-fn a_prefix_with_stray_text_is_used_only_from_the_file_and_with_one_warning() {
-    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
-    let warnings = |command| {
+fn a_prefix_with_the_syntax_of_an_env_file_stops_only_locks() {
+    let cluster = ServerSet::start(1);
+    let with_prefix = |prefix: &str, words: &str| {
+        let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
+        command.env("REDQUORUM_PREFIX", prefix);
         let output = run_to_end(command);
-        assert_eq!(code(&output), 0, "{output:?}");
-        let shown = err(&output);
-        let count = shown.matches("the prefix").count();
-        assert_eq!(shown.matches("hazard=stray-prefix").count(), count, "{shown}");
-        count
+        (code(&output), err(&output))
     };
 
-    for (prefix, expected) in
-        [("shop: # comment", 1), ("${APP}:", 1), ("“shop:”", 1), ("{locks}:", 0)]
-    {
-        for words in
-            [&["run", "-q", "job", "--", "true"][..], &["status", "job"], &["nodes"], &["config"]]
-        {
-            let mut command = cli(&cluster, words);
-            std::fs::write(scratch.path("file"), format!("prefix = '{prefix}'")).expect("a file");
-            command.env("REDQUORUM_CONFIG", scratch.path("file"));
-            assert_eq!(warnings(command), expected, "{prefix}: {words:?}");
-
-            let mut command = cli(&cluster, words);
-            command.env("REDQUORUM_PREFIX", prefix);
-            let expected = if expected == 0 { 0 } else { exit::CONFIG };
-            assert_eq!(code(&run_to_end(command)), expected, "{prefix}: {words:?}");
+    for prefix in ["\"shop:\"", "shop: ", "shop:\r", "shop: # comment", "${APP}:", "“shop:”"] {
+        for words in ["run -q job -- true", "acquire job --parts /nonexistent/parts"] {
+            let (code, shown) = with_prefix(prefix, words);
+            assert_eq!(code, exit::CONFIG, "{prefix}: {shown}");
+            assert!(shown.contains("REDQUORUM_PREFIX") && shown.contains("--allow-unusual-prefix"));
         }
+
+        let allowed = with_prefix(prefix, "--allow-unusual-prefix run -q job -- true");
+        assert_eq!(allowed, (0, String::new()), "{prefix}");
         assert!(cluster[0].exists(&format!("{prefix}redquorum:node")), "{prefix}");
+
+        for words in ["status job", "list", "nodes", "config"] {
+            let (code, shown) = with_prefix(prefix, words);
+            assert_eq!((code, shown.matches("the prefix").count()), (0, 1), "{words}: {shown}");
+        }
     }
-    call(&cluster, "--prefix \"shop:\" run -q job -- true", exit::CONFIG);
+    assert_eq!(with_prefix("{locks}:", "run -q job -- true"), (0, String::new()));
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn graceful(cluster: &ServerSet, flags: &[&str]) -> Running {
 
 #[test]
 fn a_signalled_job_is_not_marked_done_without_trust_exit_code() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         let running = graceful(&cluster, &["--once", "1"]);
         running.signal(signal);
@@ -45,7 +45,7 @@ fn a_signalled_job_is_not_marked_done_without_trust_exit_code() {
 
 #[test]
 fn quiet_flag_does_not_hide_the_rerun_warning() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     let running = holding(&cluster, "-q --once 1 job");
     running.signal(Signal::SIGTERM);
     let stopped = running.end();
@@ -93,7 +93,7 @@ fn a_command_that_ended_in_time_keeps_its_exit_code_if_its_record_outlasts_the_l
 
 #[test]
 fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     let _holder = holding(&cluster, "job");
     let mut waiter =
         spawn(cli(&cluster, &["run", "--once", "1", "--attempts", "1", "job", "--", "true"]));
@@ -108,7 +108,7 @@ fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
 
 #[test]
 fn exhausted_attempts_are_an_error_even_while_the_lock_is_held() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     call(&cluster, "run --once 1 --attempts 1 job -- false", 1);
     let _holder = holding(&cluster, "--once 2 job");
     call(&cluster, "run --once 1 --attempts 1 --nonblock -E 0 job -- true", exit::EXHAUSTED);
@@ -116,7 +116,7 @@ fn exhausted_attempts_are_an_error_even_while_the_lock_is_held() {
 
 #[test]
 fn rerunning_with_the_again_flag_does_not_shorten_the_retention() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     call(&cluster, "run --once 1 --retention 90d job -- true", 0);
     call(&cluster, "run --once 1 --again job -- true", 0);
     for key in [DONE, "{job}:31:redquorum:attempts", "{job}:redquorum:history"] {
@@ -126,7 +126,7 @@ fn rerunning_with_the_again_flag_does_not_shorten_the_retention() {
 
 #[test]
 fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let crashing = holding(&cluster, "--ttl 3s --once 1 --attempts 1 job");
     eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
     crashing.signal(Signal::SIGKILL);
@@ -151,7 +151,7 @@ fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
 
 #[test]
 fn jobs_need_scripts_only_with_an_attempt_limit() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     if !cluster[0].version().at_least((7, 0), (7, 2)) {
         return harness::skip_version("needs PEXPIRE GT (Redis 7.0) to lock without PTTL");
     }
@@ -163,7 +163,7 @@ fn jobs_need_scripts_only_with_an_attempt_limit() {
 
 #[test]
 fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     call(&cluster, "run --once mon --reason \x1b[2J job -- true", 0);
     call(&cluster, "run --once tue job -- false", 1);
     call(&cluster, "run --once wed job -- /no/such/program", exit::NOT_FOUND);
@@ -185,7 +185,7 @@ fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
 
 #[test]
 fn periods_of_the_every_flag_use_the_local_time_zone() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     let run = |zone: &str, unit: &str| {
         let mut command =
             cli(&cluster, &["run", "--every", unit, unit, "--", "printenv", "REDQUORUM_PERIOD"]);
@@ -210,7 +210,7 @@ fn periods_of_the_every_flag_use_the_local_time_zone() {
 
 #[test]
 fn flags_that_would_lose_or_repeat_runs_are_refused() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     for (flags, said) in [
         (&["--once", "$(date -u +%F)"][..], "was not expanded"),
         (&["--once", "1", "--retention", "1M"], "`m` for minutes, or `month`"),
@@ -239,7 +239,7 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
 
 #[test]
 fn job_records_reach_a_slow_node_before_the_process_exits() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let distant = Proxy::start(&cluster[2]);
     distant.requests(Mode::Delay(Duration::from_millis(60)));
     distant.replies(Mode::Delay(Duration::from_millis(60)));
@@ -255,7 +255,7 @@ fn job_records_reach_a_slow_node_before_the_process_exits() {
 
 #[test]
 fn a_success_record_from_an_older_version_is_honoured_and_keeps_its_ttl() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     cluster[0].command(&["SET", DONE, "1", "EX", "600"]);
     call(&cluster, "run --once 1 --attempts 1 job -- false", 0);
     eventually("it is repaired", || cluster.iter().all(|node| node.exists(DONE)));
@@ -264,7 +264,7 @@ fn a_success_record_from_an_older_version_is_honoured_and_keeps_its_ttl() {
 
 #[test]
 fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let holder = holding(&cluster, "job");
     let mut waiter = spawn(cli(&cluster, &["run", "--hold-at-least", "1s", "job", "--", "true"]));
     waiter.wait_for_stderr("waiting");
@@ -279,7 +279,7 @@ fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
 
 #[test]
 fn a_lock_name_with_a_windows_line_ending_is_refused() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     for words in [
         "run -q job\r -- echo ran",
         "run \u{feff}job -- echo ran",
@@ -361,18 +361,18 @@ fn a_job_can_prompt_on_the_terminal() {
 
 #[test]
 fn a_period_id_that_names_a_month_is_retained_for_three_months() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     call(&cluster, "run --once 2026-12 job -- true", 0);
     let record = cluster[0].keys().into_iter().find(|key| key.ends_with("done"));
     assert!(cluster[0].pttl(record.unwrap()) > Some(Duration::from_secs(92 * 86_400)));
 }
 
 #[test]
-fn the_eviction_warning_names_job_records() {
-    let cluster = ServerSet::start(1);
+fn a_job_is_refused_on_a_server_that_can_evict() {
+    let cluster = ServerSet::durable(1);
     cluster.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     cluster.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
-    assert!(err(&call(&cluster, "run --once 1 job -- true", 0)).contains("job records"));
+    assert!(err(&call(&cluster, "run --once 1 job -- true", exit::CONFIG)).contains("can evict"));
 }
 
 #[test]
@@ -395,7 +395,7 @@ fn a_failed_attempt_reports_whether_it_will_be_retried() {
 
 #[test]
 fn status_reports_whether_the_latest_period_succeeded() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let check = |limit, expected| {
         out(&call(&cluster, &format!("status --succeeded-within {limit} job"), expected))
     };
@@ -421,7 +421,7 @@ fn status_reports_whether_the_latest_period_succeeded() {
 
 #[tokio::test]
 async fn the_job_of_a_named_client_counts_as_running() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     call(&cluster, "run --once 1 job -- true", 0);
     let builder = redquorum::Redlock::builder().nodes(cluster.urls()).holder_name("web-1");
     let redlock = builder.build().await.expect("connected");

@@ -66,7 +66,7 @@ fn readers_share_until_a_writer_waits() {
 
 #[test]
 fn once_flag_skips_the_command_only_after_a_success() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let running = holding(&cluster, "--once monday job");
     assert!(
         err(&call(&cluster, "run --once monday --wait 0 job -- true", exit::HELD))

@@ -382,7 +382,7 @@ fn a_schedule_that_kubernetes_interprets_differently_causes_a_warning() {
 
 #[test]
 fn monthly_periods_with_timestamp_ids_are_retained_for_three_years() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     // A mistyped year is no gap.
     run_once(&cluster, "job", "2999-01-01T00:00:00Z", "false");
     for month in 1..=10 {
@@ -399,7 +399,7 @@ fn monthly_periods_with_timestamp_ids_are_retained_for_three_years() {
 /// Ten consecutive days do not show that the schedule pauses for the rest of the month.
 #[test]
 fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     (6..=15)
         .for_each(|day| run_once(&cluster, "job", &format!("2020-01-{day:02}T09:00:00Z"), "true"));
 
@@ -420,7 +420,7 @@ fn monitor(cluster: &ServerSet, job: &str) -> Output {
 
 #[test]
 fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     for [earlier, latest] in [
         ["2020-01-01T03:00:00Z", "2020-01-02T03:00:00Z"],
         ["2020-10-25T02+02:00", "2020-10-25T02+01:00"],
@@ -446,7 +446,7 @@ fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
 
 #[test]
 fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     for (command, backfill, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)] {
         run_once(&cluster, command, "2999-01-01", "true");
         run_once(&cluster, command, "2020-02-01", command);
@@ -461,7 +461,7 @@ fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
 /// The job last ran on time six days ago. Catching up on the day after that leaves it overdue.
 #[test]
 fn backfilling_an_old_period_leaves_a_job_overdue() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     let today = Timestamp::now().as_second() / 86_400;
     let day = |ago: i64| Timestamp::from_second((today - ago) * 86_400).unwrap();
     run_once(&cluster, "job", &day(6).to_string(), "true");
@@ -482,7 +482,7 @@ fn backfilling_an_old_period_leaves_a_job_overdue() {
 
 #[test]
 fn monitoring_ignores_period_ids_that_are_off_schedule_or_in_the_future() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     let soon = format!("{:.0}", Timestamp::now() + SignedDuration::from_hours(1));
     for (command, other, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)] {
         run_to_end(cli(
@@ -512,7 +512,7 @@ fn monitoring_follows_a_change_of_schedule_or_flag() {
 /// east.
 #[test]
 fn monitoring_of_a_daily_job_ignores_the_next_day() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     let hours = 13 - i8::try_from(Timestamp::now().as_second() / 3_600 % 24).unwrap();
     let mut today = cli(&cluster, &["run", "--every", "day", "job", "--", "false"]);
     today.env("TZ", format!("AAA{}", -hours));
@@ -526,7 +526,7 @@ fn monitoring_of_a_daily_job_ignores_the_next_day() {
 
 #[test]
 fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     run_once(&cluster, "job", "a", "true");
     let check = [
         "--pass-nodes",
@@ -549,7 +549,7 @@ fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
 
 #[test]
 fn monitoring_uses_the_last_run_if_period_ids_are_not_comparable() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     for [first, last] in [["b", "a"], ["2020-01-20", "2020-01"], ["2999-01-01", "2020-01-01"]] {
         run_once(&cluster, first, first, "true");
         run_once(&cluster, first, last, "false");
@@ -559,7 +559,7 @@ fn monitoring_uses_the_last_run_if_period_ids_are_not_comparable() {
 
 #[test]
 fn monitoring_still_reports_success_while_a_successful_period_is_rerun() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     run_once(&cluster, "job", "a", "false");
     run_once(&cluster, "job", "b", "true");
     let status = cli(&cluster, &["status", "--succeeded-within", "1h", "job"]);
@@ -656,7 +656,7 @@ fn another_schedule_that_is_running_or_has_used_up_the_attempts_causes_a_refusal
 
 #[test]
 fn years_quarters_and_compact_months_are_retained_for_three_years() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     for id in ["2020", "2020-Q1", "202001"] {
         run_once(&cluster, id, id, "true");
     }

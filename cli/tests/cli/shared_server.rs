@@ -62,7 +62,7 @@ fn status_doubts_an_applications_value_before_it_shows_how_to_delete_it() {
 #[test]
 fn no_command_changes_an_applications_key() {
     harness::no_late_node("dozens of processes in a row, each of which would wait for that node");
-    let (servers, scratch) = (ServerSet::start(3), Scratch::new());
+    let (servers, scratch) = (ServerSet::durable(3), Scratch::new());
     let data = ApplicationData::fill(&servers);
     let parts = scratch.path("parts").display().to_string();
 

@@ -301,7 +301,7 @@ impl Scratch {
 
 /// One node with an append-only file, about which a job has nothing to warn.
 pub fn durable_node() -> ServerSet {
-    ServerSet::start_with(1, |_| Server::builder().aof())
+    ServerSet::durable(1)
 }
 
 /// A server configured as `docs/operations.md` recommends.

@@ -123,30 +123,27 @@ fn nodes_check_flag_does_not_record_a_node_list() {
 }
 
 #[test]
-fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts() {
+fn a_node_list_that_shares_one_node_with_a_running_job_is_refused() {
     let cluster = ServerSet::start(5);
     let urls = cluster.urls();
-    let run = |urls: &[String]| {
-        let output =
-            run_to_end(cli_with(urls, &["run", "job", "--", "sh", "-c", "echo working >&2"]));
-        assert_eq!(code(&output), 0, "{output:?}");
-        err(&output)
-    };
+    let second = |args: &[&str]| run_to_end(cli_with(&urls[2..], args));
     // The first job runs until the shared node knows that it is connected to all of its nodes.
     let first = spawn(cli_with(&urls[..3], &["run", "job", "--", "sleep", "600"]));
     let all_named =
         regex::Regex::new("([0-9a-f]{16}@[0-9.:]+,){2}[0-9a-f]{16}@").expect("a pattern");
     let record = || format!("{:?}", cluster[2].command(&["ZRANGE", "redquorum:lists", "0", "-1"]));
     eventually("its list is recorded", || all_named.is_match(&record()));
-    assert_eq!(err(&stop(first)), "");
 
     // The second job's quorum needs the shared node.
     cluster[4].kill9();
 
-    let shown = run(&urls[2..]);
+    let refused = second(&["run", "job", "--", "echo", "working"]);
 
-    let (before, _) = shown.split_once("working").expect("the job's output");
-    assert_eq!(before.matches("may hold the same lock").count(), 1, "{shown}");
+    assert_eq!((code(&refused), out(&refused).as_str()), (exit::CONFIG, ""), "{refused:?}");
+    assert!(err(&refused).contains("--allow-other-lists"), "{refused:?}");
+    assert_eq!(code(&second(&["list"])), 0);
+    assert_eq!(err(&stop(first)), "");
+    assert_eq!(code(&second(&["run", "job", "--", "true"])), 0);
 }
 
 #[test]
@@ -164,28 +161,25 @@ fn migrating_with_the_next_nodes_flag_causes_no_warning() {
 }
 
 #[test]
-fn a_job_warns_before_it_starts_if_a_restart_would_lose_its_record() {
-    let run = |servers: &ServerSet, flags: &[&str]| {
-        let command =
-            [&["run", "-q"], flags, &["job", "--", "sh", "-c", "echo working >&2"]].concat();
-        err(&run_to_end(cli(servers, &command)))
-    };
-    let volatile = ServerSet::start(3);
+fn a_job_is_refused_if_a_restart_would_lose_its_record() {
+    let job = |flags: &str| format!("run -q --attempts 1 {flags} job -- echo working");
+    let servers = ServerSet::start(3);
 
-    let shown = run(&volatile, &["--once", "1"]);
-    let (before, _) = shown.split_once("working").expect("the job's output");
-    assert!(
-        before.contains("appendonly yes") && before.contains("--allow-volatile-records"),
-        "{shown}"
-    );
-    assert_eq!(before.lines().count(), 1, "{shown}");
+    let refused = call(&servers, &job("--once 1"), exit::CONFIG);
+    let shown = err(&refused);
+    assert!(shown.contains("appendonly yes") && shown.contains("--allow-volatile-records"));
+    assert!(shown.contains(&format!(":{} has appendonly no", servers[2].port())), "{shown}");
+    assert_eq!(out(&refused), "");
+    call(&servers, "status job", 0);
 
-    assert_eq!(run(&volatile, &["--once", "1"]), "", "the job does not start");
-    assert_eq!(run(&volatile, &["--once", "2", "--allow-volatile-records"]), "working\n");
-    assert_eq!(
-        run(&ServerSet::start_with(3, |_| Server::builder().aof()), &["--once", "1"]),
-        "working\n"
-    );
+    let allowed = call(&servers, &job("--once 1 --allow-volatile-records"), 0);
+    assert_eq!((out(&allowed).as_str(), err(&allowed).as_str()), ("working\n", ""));
+    let mut by_variable = cli(&servers, &["run", "--once", "2", "job", "--", "true"]);
+    by_variable.env("REDQUORUM_ALLOW_VOLATILE_RECORDS", "true");
+    assert_eq!(code(&run_to_end(by_variable)), 0);
+
+    servers.command(&["CONFIG", "SET", "appendonly", "yes"]);
+    assert_eq!(out(&call(&servers, &job("--once 3"), 0)), "working\n");
 }
 
 /// Its success would make the scheduled run skip that period.

@@ -157,6 +157,21 @@ pub enum BuildError {
         /// The address that both lists have.
         address: String,
     },
+    /// The prefix has text that programs read differently from an env file, so other clients may
+    /// have got another prefix from the same line. See
+    /// [`RedlockBuilder::allow_unusual_prefix`](crate::RedlockBuilder::allow_unusual_prefix).
+    #[error(
+        "the prefix {prefix:?} has {found}, so a client that reads it differently can hold the \
+         same lock: correct it, after stopping any clients that run with it. Only if all clients \
+         have exactly this prefix, keep it with `allow_unusual_prefix`"
+    )]
+    #[non_exhaustive]
+    UnusualPrefix {
+        /// The prefix as it was given.
+        prefix: String,
+        /// What is unusual about it.
+        found: &'static str,
+    },
 }
 
 fn not_connected(
@@ -194,9 +209,9 @@ fn not_connected(
 
 fn other_lists(given: &str, in_use: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(
-        "all other clients use other nodes than this one, so two clients could hold the same \
-         lock: give this client the nodes that they use. Only if it shares no lock with them, \
-         start it with `allow_other_lists`",
+        "running clients use other nodes than this one, so two clients could hold the same lock: \
+         give this client their nodes, or give an unrelated service its own prefix. Only if it \
+         shares no lock with them, start it with `allow_other_lists`",
     )?;
     if f.alternate() { write!(f, " (this client: {given}; the others: {in_use})") } else { Ok(()) }
 }

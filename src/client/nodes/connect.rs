@@ -107,12 +107,6 @@ async fn next_change(epoch: &Epoch, states: &mut [watch::Receiver<State>], until
 pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
     let lists = &epoch.lists_in_use;
     let clock = &epoch.clock;
-    if !epoch.config.allow_other_lists && lists.shows_conflict(clock.now()) {
-        // A node that is still connecting may complete the majority.
-        let timeout = clock.sleep_until(clock.now().after(epoch.config.connect_timeout()));
-        select(pin!(epoch.first_connections()), pin!(timeout)).await;
-    }
-
     let first = lists.records();
     let until = clock.now().after(ENTRY_LIFETIME + GRACE_FOR_RECORDS);
     let mut is_told = epoch.config.allow_other_lists;

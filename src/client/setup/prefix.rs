@@ -1,10 +1,10 @@
 //! Recognises a prefix that an env file or a script has passed on literally.
 //!
 //! Shells, systemd, Docker and dotenv libraries read the same line differently, so two clients can
-//! get different prefixes from one file. The prefix is never corrected, because other clients may
-//! already hold locks under it.
+//! get different prefixes from one file. Such a prefix is refused rather than corrected, because
+//! other clients may already hold locks under it.
 
-use crate::hazard::{Details, Hazard};
+use crate::client::error::BuildError;
 use crate::node::redis::is_harmful;
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
@@ -34,7 +34,7 @@ impl StrayText {
         }
     }
 
-    /// What follows "the prefix has" in a message.
+    /// What follows "the prefix has".
     pub fn description(self) -> &'static str {
         match self {
             Self::Invisible => "an invisible character",
@@ -42,16 +42,6 @@ impl StrayText {
             Self::Comment => "a comment in it",
             Self::Variable => "an unexpanded variable in it",
         }
-    }
-
-    /// What follows "the prefix" in a warning.
-    pub fn warning(self) -> String {
-        let found = self.description();
-        format!(
-            "has {found}, so other clients may end up with another prefix, and can then hold the \
-             same lock: compare the clients' prefixes. If all have this one, stop them all before \
-             you change it"
-        )
     }
 }
 
@@ -69,15 +59,15 @@ fn has_variable(prefix: &str) -> bool {
         || prefix.contains("{{")
 }
 
-/// Reports stray text in the prefix, and returns whether it has any. A binary prefix does not come
-/// from an env file.
-pub(super) fn report_stray_text(prefix: &[u8]) -> bool {
-    let Ok(prefix) = str::from_utf8(prefix) else { return false };
-    let Some(stray) = StrayText::in_prefix(prefix) else { return false };
-
-    let details = Details { prefix: Some(&prefix), ..Details::default() };
-    Hazard::StrayPrefix.report(details, &format!("the prefix {}", stray.warning()));
-    true
+/// Fails if the prefix has stray text. A binary prefix does not come from an env file.
+pub(super) fn refuse_stray_text(prefix: &[u8]) -> Result<(), BuildError> {
+    let Ok(prefix) = str::from_utf8(prefix) else { return Ok(()) };
+    match StrayText::in_prefix(prefix) {
+        Some(stray) => {
+            Err(BuildError::UnusualPrefix { prefix: prefix.to_owned(), found: stray.description() })
+        }
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::client::nodes::address::collect_list;
 use crate::client::nodes::connect::{connected_at_startup, refuse_if_behind};
 use crate::client::nodes::epochs::Epochs;
 use crate::client::nodes::node_lists::Lists;
-use crate::client::setup::prefix::report_stray_text;
+use crate::client::setup::prefix::refuse_stray_text;
 use crate::client::{Redlock, RedlockBuilder};
 use crate::clock::Clock;
 use crate::config::{Config, InvalidRequest};
@@ -48,6 +48,9 @@ impl RedlockBuilder {
             Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
         self.config.check(lists.quorum)?;
         lists.check_prefix(&self.config.prefix)?;
+        if !self.config.allow_unusual_prefix {
+            refuse_stray_text(&self.config.prefix)?;
+        }
         let delay = self.config.delay()?;
         let test_clock = self.clock.or_else(|| lists.addresses.iter().find_map(Address::clock));
         let client_name =
@@ -97,7 +100,6 @@ impl Validated {
             None => Clock::system(executor.handle().clone()),
         };
         let settings = ClientSettings {
-            has_stray_prefix: report_stray_text(&config.prefix),
             config,
             delay,
             clock,

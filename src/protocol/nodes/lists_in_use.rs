@@ -5,17 +5,17 @@
 //! advisory: no vote depends on it.
 //!
 //! A forgotten host may start a client with the old list long after a change. That client refuses
-//! to run if a majority of its nodes shows that the running clients have a list that conflicts with
-//! its own. Two lists *conflict* if they could give one lock to two clients. A conflict on fewer
-//! nodes causes only a warning, so that one faulty node cannot keep all clients from starting.
+//! to run if one of its nodes shows that the running clients have a list that conflicts with its
+//! own. Two lists *conflict* if they could give one lock to two clients. One node is enough, because
+//! the lists that conflict most share the fewest nodes.
 //!
-//! The check finds running clients only if they use a majority of the nodes in the starting
-//! client's list, and only if that client may read the key `redquorum:lists`. `build_lazy` never
-//! returns the error, and `allow_other_lists` turns the check off.
+//! The check finds running clients only if they use a node of the starting client's list, and only
+//! if that client may read the key `redquorum:lists`. `build_lazy` never returns the error, and
+//! `allow_other_lists` turns the check off.
 //!
 //! The check ignores a node that is not connected, since that node cannot vote. So it can miss a
-//! conflict if a removed node still runs, but connects more than 50 ms later than a quorum. The
-//! client then starts, and only warns.
+//! conflict if a node connects more than 50 ms later than a quorum. The client then starts, and
+//! only warns.
 //!
 //! Nodes are identified by the name in their marker, or else by address, so the spelling of
 //! addresses does not matter.
@@ -246,6 +246,21 @@ pub enum Compatibility {
     /// All running clients conflict with the starting client. The value is the node lists of one
     /// running client.
     Conflict(NodeLists),
+}
+
+impl Compatibility {
+    /// The verdict of all nodes together.
+    pub fn of_all(nodes: impl IntoIterator<Item = Self>) -> Self {
+        let mut all = Self::Clear;
+        for node in nodes {
+            match node {
+                Self::Conflict(_) => return node,
+                Self::Undecided => all = node,
+                Self::Clear => {}
+            }
+        }
+        all
+    }
 }
 
 impl Record {

@@ -160,7 +160,7 @@ impl NodeTable {
         }
     }
 
-    /// Makes every node's task probe its node as soon as possible.
+    /// Makes every node's task probe its node as soon as possible, and read its settings again.
     pub(crate) fn request_probes(&self) {
         self.probe_generation.fetch_add(1, Ordering::AcqRel);
         self.entries.iter().for_each(|entry| entry.eligibility.task.wake());

@@ -22,6 +22,8 @@ pub(crate) struct ServerInfo {
     pub(crate) eviction: Option<Arc<str>>,
     /// `maxmemory`, where 0 is no limit.
     pub(crate) max_memory: Option<u64>,
+    /// When the probe was sent that last read the settings for persistence and eviction.
+    pub(crate) settings_read: Option<Instant>,
     pub(crate) marker: Option<Arc<[u8]>>,
     /// The node time in microseconds since which, by its marker, it has lost nothing.
     pub(crate) marker_date: Option<u64>,

@@ -75,7 +75,6 @@ pub(crate) struct ClientSettings {
     pub(crate) clock: Clock,
     pub(crate) executor: Executor,
     pub(crate) client_name: String,
-    pub(crate) has_stray_prefix: bool,
     /// See [`Epoch::has_warned_of_data`].
     pub(crate) has_warned_of_data: Arc<AtomicBool>,
 }
@@ -224,7 +223,7 @@ pub(crate) fn start(
         quorum,
         config,
         delay,
-        hazards: Hazards::new(settings.has_stray_prefix),
+        hazards: Hazards::new(),
         restart_delay_is_short: AtomicBool::new(false),
         has_warned_of_data: settings.has_warned_of_data.clone(),
         waits_for_young_nodes: AtomicBool::new(false),

@@ -17,6 +17,11 @@ impl ServerSet {
         Self::start_with(n, |_| Server::builder())
     }
 
+    /// Starts `n` servers with an append-only file, as jobs need.
+    pub fn durable(n: usize) -> Self {
+        Self::start_with(n, |_| Server::builder().aof())
+    }
+
     /// Starts `n` servers that have served clients with this prefix too. Otherwise such a client
     /// waits for a restart delay if a busy machine keeps it from probing all nodes within a second.
     pub fn with_prefix(n: usize, prefix: &str) -> Self {

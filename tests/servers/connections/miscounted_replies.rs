@@ -243,7 +243,7 @@ const NOT_REACHED: &str = "the miscount";
 /// Miscounts each reply in turn, for a user with this ACL rule.
 async fn miscount_each_reply(miscount: Miscount, rule: &str) {
     const AT_ONCE: usize = 12;
-    let server = &Server::start();
+    let server = &Server::builder().aof().args(["--appendfsync", "no"]).start();
     server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", rule]);
     let rival = &connected(builder([server.url()]).reply_timeout(SOON / 2)).await;
     let sound = run(server, rival, &Proxy::start(server), "sound".into(), SOON / 2).await;

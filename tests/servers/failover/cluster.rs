@@ -12,7 +12,13 @@ use super::{TIMEOUT, builder, endpoint, until_primary_is, use_every_primitive};
 const TTL: Duration = Duration::from_secs(10);
 
 async fn holder(url: String) -> (Redlock, LockGuard) {
-    let redlock = builder(url).ttl(TTL).prefix(Sharded::PREFIX).build().await.expect("connected");
+    let redlock = builder(url)
+        .ttl(TTL)
+        .restart_delay(TTL)
+        .prefix(Sharded::PREFIX)
+        .build()
+        .await
+        .expect("connected");
     let guard = redlock.lock("k").keep_alive().await.expect("free");
     (redlock, guard)
 }
@@ -90,8 +96,13 @@ async fn a_holder_keeps_its_lock_when_the_slot_is_migrated() {
     assert!(is_renewed(&guard).await);
     until_primary_is(&redlock, &cluster[3]).await;
 
-    let next =
-        builder(confirmed).ttl(TTL).prefix(Sharded::PREFIX).build().await.expect("connected");
+    let next = builder(confirmed)
+        .ttl(TTL)
+        .restart_delay(TTL)
+        .prefix(Sharded::PREFIX)
+        .build()
+        .await
+        .expect("connected");
     cluster.migrate(3, 0);
     until_primary_is(&next, &cluster[0]).await;
     let parts = guard.into_parts().await.expect("held");

@@ -166,8 +166,12 @@ async fn a_job_runs_while_a_replica_is_hung_down_or_restarting() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_runs_in_a_group_of_two_with_a_short_ttl() {
     let group = Group::start(2, 0);
-    let redlock =
-        builder(confirmed(group[0].url())).ttl(ms(2_000)).build().await.expect("connected");
+    let redlock = builder(confirmed(group[0].url()))
+        .ttl(ms(2_000))
+        .restart_delay(ms(2_000))
+        .build()
+        .await
+        .expect("connected");
     Job::new("limited", Some(1)).run_once(&redlock).await;
     Job::new("unlimited", None).run_once(&redlock).await;
     assert!(group[1].keys().iter().filter(|key| key.ends_with(":done")).count() == 2);

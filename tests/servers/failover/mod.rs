@@ -19,14 +19,14 @@ use std::time::Duration;
 use harness::{Server, eventually};
 use redquorum::{GroupStatus, Redlock, RedlockBuilder};
 
-/// Short, because each new term waits for it. The restart delay stays on.
+/// Short, because each new term waits for it. The restart delay stays on, and is as short.
 const TTL: Duration = Duration::from_secs(3);
 
 /// Enough for a failover on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn builder(url: impl Into<String>) -> RedlockBuilder {
-    Redlock::builder().node(url.into()).ttl(TTL).wait(TIMEOUT)
+    Redlock::builder().node(url.into()).ttl(TTL).restart_delay(TTL).wait(TIMEOUT)
 }
 
 async fn client(url: impl Into<String>) -> Redlock {

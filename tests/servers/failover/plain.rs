@@ -58,8 +58,14 @@ async fn a_returning_primary_grants_nothing_until_its_successors_locks_expire() 
 async fn a_new_primary_confirms_no_extension_while_the_old_one_may_grant() {
     let group = Group::start(3, 0);
     let proxy = Proxy::start(&group[0]);
-    let connect =
-        async |url| builder(confirmed(url)).ttl(ms(1_500)).build().await.expect("connected");
+    let connect = async |url| {
+        builder(confirmed(url))
+            .ttl(ms(1_500))
+            .restart_delay(ms(1_500))
+            .build()
+            .await
+            .expect("connected")
+    };
     let mut contenders = Contenders::default();
     contenders.add(&connect(proxy.url()).await);
     contenders.until_acquired_by(0).await;

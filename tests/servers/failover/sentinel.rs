@@ -31,7 +31,9 @@ struct Run {
 
 async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -> Run {
     let group = Group::start(3, sentinels);
-    let connect = async |url: String| builder(url).ttl(ttl).build().await.expect("connected");
+    let connect = async |url: String| {
+        builder(url).ttl(ttl).restart_delay(ttl).build().await.expect("connected")
+    };
     let stayer = connect(format!("{}?confirm={confirm}", group[0].url())).await;
     let follower = connect(format!("{}&confirm={confirm}", group.url())).await;
     let mut contenders = Contenders::default();
@@ -153,7 +155,7 @@ async fn a_lock_with_a_long_ttl_survives_a_crash() {
     // Taken over from a client without the restart delay, which saves the wait for the first term.
     let first =
         builder(group.url()).ttl(ttl).without_restart_delay().build().await.expect("connected");
-    let holder = builder(group.url()).ttl(ttl).build().await.expect("connected");
+    let holder = builder(group.url()).ttl(ttl).restart_delay(ttl).build().await.expect("connected");
     let parts = first.acquire("k").await.expect("free").into_parts().await.expect("held");
     // Extensions count only from a few seconds into the term.
     let mut poller = harness::Poller::new(ttl);

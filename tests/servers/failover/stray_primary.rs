@@ -85,8 +85,12 @@ async fn a_release_that_meets_a_stray_primary_is_no_loss_and_reaches_the_true_on
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn anothers_key_on_a_restarted_primary_is_not_reported_as_a_takeover() {
     let group = Group::start(2, 0);
-    let redlock =
-        builder(confirmed(group[0].url())).ttl(3 * SOON).build().await.expect("connected");
+    let redlock = builder(confirmed(group[0].url()))
+        .ttl(3 * SOON)
+        .restart_delay(3 * SOON)
+        .build()
+        .await
+        .expect("connected");
     let guard = redlock.acquire("k").await.expect("free");
 
     group[1].kill9();

@@ -45,9 +45,14 @@ async fn exercise(redlock: &Redlock, primitive: &str) -> anyhow::Result<()> {
             let leadership = election.campaign("me").without_waiting().await?;
             assert_eq!(election.leader().await?.map(|leader| leader.term), Some(leadership.term()));
         }
+        // These servers are as a package installs them, without an append-only file.
         "once" => {
             let job = || {
-                redlock.lock(key).once_per("today", DEFAULT_TTL * 10).run(async |_| anyhow::Ok(()))
+                redlock
+                    .lock(key)
+                    .once_per("today", DEFAULT_TTL * 10)
+                    .allow_volatile_records()
+                    .run(async |_| anyhow::Ok(()))
             };
             assert!(matches!(job().await?, Once::Ran { recorded: true, .. }));
             assert!(matches!(job().await?, Once::AlreadyDone));

@@ -25,7 +25,7 @@ async fn restricted(cluster: &ServerSet, more: &[&str]) -> Redlock {
 
 #[tokio::test]
 async fn the_documented_acl_allows_every_primitive_except_listing() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let redlock = restricted(&cluster, &[]).await;
     all_vote(&redlock).await;
 
@@ -71,7 +71,7 @@ async fn the_documented_acl_allows_every_primitive_except_listing() {
 
 #[tokio::test]
 async fn a_missing_permission_is_a_typed_error_and_changes_nothing() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::durable(3);
     let holder = client(cluster.urls()).await;
     let mut guard = held_on_all(&holder, "app:k").await;
     let value = guard.value().unwrap();
@@ -211,7 +211,7 @@ async fn a_semaphore_finds_its_last_free_slot_without_the_exists_command() {
 /// A full node refuses new locks, and nothing else: what is held stays held, visible and revocable.
 #[tokio::test]
 async fn readers_leaders_and_job_records_work_on_a_node_at_maxmemory() {
-    let cluster = ServerSet::start(1);
+    let cluster = ServerSet::durable(1);
     let redlock = client(cluster.urls()).await;
     let mut reader = redlock.rw_lock("rw").read().await.unwrap();
     let election = redlock.election("e");

@@ -11,7 +11,8 @@ use redquorum::{LockGuard, Lost, Redlock};
 const TTLS: [(u64, u64); 2] = [(10, 1), (55, 10)];
 
 async fn client(urls: Vec<String>, ttl: u64) -> Redlock {
-    let builder = Redlock::builder().nodes(urls).ttl(Duration::from_secs(ttl)).wait(6 * SOON);
+    let ttl = Duration::from_secs(ttl);
+    let builder = Redlock::builder().nodes(urls).ttl(ttl).restart_delay(ttl).wait(6 * SOON);
     clients::settled(builder).await
 }
 

@@ -116,8 +116,7 @@ async fn a_client_with_an_outdated_list_is_refused() {
     assert!(logs.text().contains(WAITS), "{}", logs.text());
 }
 
-/// `build` has a quorum without the distant node, but only that node makes the conflict a
-/// majority's.
+/// `build` has a quorum without the distant node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_an_outdated_list_is_refused_although_a_shared_node_connects_late() {
     let cluster = ServerSet::start(4);
@@ -146,9 +145,10 @@ async fn one_outdated_client_does_not_block_the_new_list() {
     forgotten.try_acquire("work").await.expect("free").release().await.expect("it still works");
 }
 
-/// A false record on one node blocks no client. Nor does a missing or malformed record.
+/// A false record blocks no client whose list a running client has too. Nor does a missing or
+/// malformed record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
+async fn a_false_record_cannot_block_a_client_that_joins_running_ones() {
     let cluster = Arc::new(ServerSet::start(4));
     let _working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
     let over = Arc::new(AtomicBool::new(false));
@@ -176,7 +176,7 @@ async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
         for node in [2, 3] {
             cluster[node].command(lose);
         }
-        starts_at_once(lose[0], nodes(&cluster, NEW)).await;
+        nodes(&cluster, NEW).build().await.expect(lose[0]);
     }
     over.store(true, Ordering::Relaxed);
     lying.join().expect("no panic");

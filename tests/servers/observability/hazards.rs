@@ -64,7 +64,6 @@ async fn a_lasting_mistake_counts_until_its_client_is_closed() {
         ("old-version", builder(old.url())),
         ("has-replicas", builder(secretive.url())),
         ("no-marker", builder(timeless.url())),
-        ("stray-prefix", builder(server.url()).prefix("'app:'")),
         ("insecure-tls", builder(format!("rediss://127.0.0.1:{}/#insecure", server.port()))),
         (
             "no-restart-delay",

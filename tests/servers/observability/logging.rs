@@ -231,19 +231,3 @@ async fn each_missing_permission_is_logged_once() {
         assert_eq!(warned.len(), 1, "{permission}: {warned:#?}");
     }
 }
-
-#[tokio::test]
-async fn a_client_warns_once_of_jobs_on_nodes_without_an_append_only_file() {
-    for (has_file, accepts, warnings) in [(false, false, 1), (false, true, 0), (true, false, 0)] {
-        let server = if has_file { Server::builder().aof().start() } else { Server::start() };
-        let (logs, _capturing) = LogCapture::start();
-        let redlock = clients::client([server.url()]).await;
-
-        for period in ["monday", "tuesday"] {
-            let job = redlock.lock("job").once_per(period, TTL);
-            let job = if accepts { job.allow_volatile_records() } else { job };
-            let _started = job.begin().await.expect("due");
-            assert_eq!(logs.text().matches("appendonly yes").count(), warnings, "{}", logs.text());
-        }
-    }
-}

@@ -47,6 +47,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .next_nodes(next)
         .ttl(TTL)
         .max_ttl(TTL)
+        .restart_delay(TTL)
         .reply_timeout(REPLY_TIMEOUT)
         .always_batch_sets();
     // The restart delay is on, since nodes forget in a run. It can be switched off, to show that

@@ -102,7 +102,7 @@ async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
         ),
     });
 
-    let builder = nodes.builder().prefix(prefix);
+    let builder = nodes.builder().prefix(prefix).allow_unusual_prefix();
     let a = connect(&console, &builder).await?;
     let b = connect(&console, &builder).await?;
     Ok(Demo { console, nodes, a, b })

@@ -109,6 +109,8 @@ pub async fn once(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
         client
             .lock(JOB)
             .once_per(PERIOD, retention)
+            // The demo's record need not outlast a restart.
+            .allow_volatile_records()
             .run(async |_| Ok::<_, redquorum::Error>(()))
             .await
     };

@@ -258,8 +258,8 @@ pub struct Args {
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub trust_exit_code: bool,
 
-    /// Accepts nodes without an append-only file, whose restarts can make a finished period run
-    /// again
+    /// Accepts nodes that can evict keys or have no append-only file. A finished period can then
+    /// run again
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub allow_volatile_records: bool,
 

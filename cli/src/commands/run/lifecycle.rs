@@ -52,7 +52,7 @@ const ANNOUNCE_WAIT_AFTER: Duration = Duration::from_secs(1);
 pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let signal = signals::parse(&args.signal)?;
     let period = args.period(Timestamp::now())?;
-    let config = Config::find(global)?;
+    let config = Config::find_for_locks(global)?;
     refuse_password_in_flag(global)?;
     args.keys().for_each(|key| note_prefixed_name(&config, key, output));
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);

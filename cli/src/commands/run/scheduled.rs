@@ -37,7 +37,6 @@ impl Job<'_> {
                     guard.mark_failed("refused: wrong clock or time zone").await;
                     return Err(failure);
                 }
-                self.warn_of_volatile_records(guard);
                 self.open_attempt.set(Some(guard.attempt()));
             }
             Ok(OnceStart::AlreadyDone) => {
@@ -76,10 +75,10 @@ impl Job<'_> {
     }
 
     async fn once_per(&self, redlock: &Redlock, period: &Period, lock: LockRequest) -> OnceRequest {
-        // `run` has a warning of its own, which names its flag.
-        let request = lock
-            .once_per(&period.id, self.retention(redlock, period).await)
-            .allow_volatile_records();
+        let mut request = lock.once_per(&period.id, self.retention(redlock, period).await);
+        if self.args.allow_volatile_records {
+            request = request.allow_volatile_records();
+        }
         let request = self.args.attempts.into_iter().fold(request, OnceRequest::attempts);
         let request = match &period.calendar {
             Some(calendar) => {

@@ -14,7 +14,8 @@ fn run_job(nodes: &ServerSet, name: &str, command: &[&str]) -> Scrape {
     let scratch = Scratch::new();
     let mut run = cli(nodes, &["run", "-q", "--schedule", "30 20 * * *", "--zone", "UTC"]);
     run.args(["--max-hold", "30m", "--wait", "2h", "--metrics"]).arg(scratch.path("job.prom"));
-    run.args([name, "--"]).args(command);
+    // Without this flag, a server that evicts would refuse the job.
+    run.args(["--allow-volatile-records", name, "--"]).args(command);
 
     let output = run_to_end(run);
 

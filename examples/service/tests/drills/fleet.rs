@@ -32,9 +32,11 @@ pub struct Fleet {
 impl Fleet {
     /// An empty database, no instance, and no job that is due.
     pub async fn new() -> Self {
+        let nodes = ServerSet::durable(5);
+        nodes.iter().for_each(|node| node.set_old_marker("shop:"));
         Self {
             instances: Vec::new(),
-            nodes: ServerSet::with_prefix(5, "shop:"),
+            nodes,
             database: Database::start().await,
             provider: Provider::start().await,
             ports: [(); 3].map(|()| Port::reserve().expect("a port")),

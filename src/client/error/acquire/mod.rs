@@ -138,13 +138,29 @@ pub enum AcquireError {
         /// What each node replied.
         nodes: NodeTroubles,
     },
+    /// The job did not run, because no majority of the nodes would keep its records. No attempt was
+    /// counted. Correct the servers, or see
+    /// [`allow_volatile_records`](crate::OnceRequest::allow_volatile_records).
+    #[non_exhaustive]
+    VolatileRecords {
+        /// The key on the servers.
+        key: Key,
+        /// Whether a node can evict keys.
+        can_evict: bool,
+        /// Whether a node has no append-only file, and is no group with `confirm`.
+        lacks_append_only_file: bool,
+        /// The settings of each such node.
+        nodes: NodeTroubles,
+    },
 }
 
 impl Error for AcquireError {
     /// Each node's reply if anything was sent, or a job's last run.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::PeriodUnknown { nodes, .. } | Self::StartUnrecorded { nodes, .. } => Some(nodes),
+            Self::PeriodUnknown { nodes, .. }
+            | Self::StartUnrecorded { nodes, .. }
+            | Self::VolatileRecords { nodes, .. } => Some(nodes),
             Self::AttemptsExhausted { last, .. } => last.as_deref().map(|run| run as _),
             _ => self.report().map(|report| report as _),
         }
@@ -230,7 +246,8 @@ impl AcquireError {
             | Self::NoRandomness(_)
             | Self::PeriodUnknown { .. }
             | Self::AttemptsExhausted { .. }
-            | Self::StartUnrecorded { .. } => None,
+            | Self::StartUnrecorded { .. }
+            | Self::VolatileRecords { .. } => None,
         }
     }
 
@@ -251,7 +268,9 @@ impl AcquireError {
             Self::RuntimeEnded => "runtime_ended",
             Self::NoRandomness(_) => "no_randomness",
             // Never reported: these are not counted as acquires.
-            Self::Invalid(_) | Self::AttemptsExhausted { .. } => "invalid",
+            Self::Invalid(_) | Self::AttemptsExhausted { .. } | Self::VolatileRecords { .. } => {
+                "invalid"
+            }
         }
     }
 }

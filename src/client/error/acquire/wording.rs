@@ -125,6 +125,25 @@ impl fmt::Display for AcquireError {
                     write!(f, ": {nodes}")?;
                 }
             }
+            Self::VolatileRecords { key, can_evict, lacks_append_only_file, nodes } => {
+                let (seen, cure) = match (can_evict, lacks_append_only_file) {
+                    (false, _) => ("have appendonly no", "set appendonly yes"),
+                    (true, false) => ("can evict keys", "use servers with noeviction"),
+                    (true, true) => (
+                        "can evict keys or have appendonly no",
+                        "use servers with noeviction and appendonly yes",
+                    ),
+                };
+                write!(f, "job \"{key}\" was not started, because too many nodes {seen}")?;
+                if f.alternate() {
+                    write!(f, " ({nodes})")?;
+                }
+                write!(
+                    f,
+                    ", and so can lose its records: {cure}, as `redquorum doctor` shows. Or accept \
+                     with `allow_volatile_records` that a finished job can run again"
+                )?;
+            }
             Self::Closed => f.write_str("the client is closed")?,
             Self::Invalid(why) => write!(f, "invalid request: {why}")?,
             Self::RuntimeEnded => f.write_str(RUNTIME_ENDED)?,

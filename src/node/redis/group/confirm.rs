@@ -17,8 +17,9 @@ use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
-use crate::protocol::nodes::group::{acks_of_servers, 
+use crate::protocol::nodes::group::{
     ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
+    acks_of_servers,
 };
 use crate::protocol::nodes::restart::{Id, Role};
 

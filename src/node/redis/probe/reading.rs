@@ -24,6 +24,8 @@ pub(crate) struct Plan {
     /// Whether to read the persistence and memory settings and the statistics too, as on a new
     /// connection.
     pub(crate) whole: bool,
+    /// Whether to read the settings for persistence and eviction, even if the probe is not whole.
+    pub(crate) rereads_settings: bool,
     /// Whether to ask for an invalidation message when the marker changes.
     pub(crate) tracked: bool,
     /// The run ID whose probe counter is to be read: the one that the client incremented last.
@@ -49,6 +51,8 @@ pub(crate) struct Probe {
     pub(crate) put_forward: u64,
     /// Whether this is the full probe of a new connection.
     pub(crate) whole: bool,
+    /// Whether it has read the settings for persistence and eviction.
+    pub(crate) has_settings: bool,
     pub(crate) info: Info,
     /// The server's time, in microseconds.
     pub(crate) time: Option<u64>,
@@ -93,6 +97,7 @@ pub(crate) async fn read(
 ) -> RedisResult<Probe> {
     let prefix = plan.prefix.as_deref();
     let whole = plan.whole;
+    let reads_settings = whole || plan.rereads_settings;
     let commands = [
         // Read the canary before the marker. A client that initializes a node writes the marker
         // first, so this order never sees a new canary without its marker, which would look like a
@@ -109,8 +114,8 @@ pub(crate) async fn read(
         Some(command!("INFO", "replication")),
         Some(command!("TIME")),
         Some(command!("INFO", "server")),
-        whole.then(|| command!("INFO", "persistence")),
-        whole.then(|| command!("INFO", "memory")),
+        reads_settings.then(|| command!("INFO", "persistence")),
+        reads_settings.then(|| command!("INFO", "memory")),
         whole.then(|| command!("INFO", "stats")),
         // Use a single pattern for the settings, because servers before Redis 7.0 accept only one.
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
@@ -135,6 +140,7 @@ pub(crate) async fn read(
     ] = query_some(connection, commands).await?;
 
     let mut probe = Probe::received(plan, sent, clock);
+    probe.has_settings = reads_settings;
     probe.writes = Writes::of_trial(trial.as_ref());
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
     probe.probe_count = probe_count

@@ -23,7 +23,9 @@ mod tests;
 
 use std::time::Duration;
 
-pub use self::confirmer::{Confirmer, MAX_STEPS, Outcome, Request, Step, Unconfirmed, acks_of_servers};
+pub use self::confirmer::{
+    Confirmer, MAX_STEPS, Outcome, Request, Step, Unconfirmed, acks_of_servers,
+};
 pub use self::term::{Counters, Link, Reading, Term, Verified};
 use crate::protocol::lock::{Drift, Instant, Ttl};
 use crate::protocol::nodes::restart::Eligibility;

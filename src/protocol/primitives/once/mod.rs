@@ -11,6 +11,7 @@
 //! being replaced could use up an attempt whose work never starts, or is stopped at the first
 //! renewal.
 
+mod durability;
 mod history;
 mod records;
 mod replication;
@@ -19,6 +20,7 @@ mod tests;
 
 use std::time::Duration;
 
+pub use self::durability::{Storage, VolatileNodes};
 pub use self::history::{History, MAX_HISTORY, Run};
 pub use self::records::{
     Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success,

@@ -279,8 +279,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("aof_enabled"),
         persistence::no_append_only_file,
-        "this is safe for locks, but after a restart this node grants none for one TTL. It can \
-         also forget that a scheduled job has run, which can then run again"
+        "this is safe for locks, but after a restart this node grants none for one TTL. It \
+         also forgets which jobs have run, so scheduled jobs are refused unless most nodes persist"
     ),
     check!(
         "fsync",

@@ -1,7 +1,7 @@
 //! Warnings about settings and clocks that may put a scheduled job into the wrong period.
 
 use jiff::{SignedDuration, Timestamp};
-use redquorum::{JobRun, OnceGuard, Redlock};
+use redquorum::{JobRun, Redlock};
 
 use crate::client::period_id::{Form, PeriodId};
 use crate::commands::run::calendar::crontab::Crontab;
@@ -70,18 +70,6 @@ impl Job<'_> {
                 "job \"{}\" last ran in another time zone (UTC{theirs}, {}) than here \
                  (UTC{ours}), so it may run twice or be skipped: give all hosts the same --zone",
                 self.args.key, run.runner
-            ));
-        }
-    }
-
-    /// Warns if a restart of the nodes could make the job forget this period.
-    pub fn warn_of_volatile_records(&self, guard: &OnceGuard) {
-        if !self.args.allow_volatile_records && guard.has_volatile_records() {
-            self.warn(&format!(
-                "job \"{}\" can run again in this period after a restart of the nodes, because \
-                 some keep no append-only file: set appendonly yes as `redquorum doctor` shows, \
-                 or accept that with --allow-volatile-records",
-                self.args.key
             ));
         }
     }

@@ -102,6 +102,7 @@ impl Findings {
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
+            rereads_settings: false,
             tracked: tracked && self.has_delay,
             run: self.server_info.run_id.clone().filter(|_| self.has_delay),
             doubts: self.node_table.doubts(self.node),

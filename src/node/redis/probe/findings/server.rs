@@ -33,12 +33,15 @@ impl Findings {
         }
 
         let known = &mut self.server_info;
-        if probe.whole {
-            known.version = info.version();
+        if probe.whole || probe.has_settings {
             known.append_only = info.append_only;
-            known.fsync = info.fsync.clone();
             known.eviction = info.eviction.clone();
             known.max_memory = info.max_memory;
+            known.settings_read = Some(probe.sent);
+        }
+        if probe.whole {
+            known.version = info.version();
+            known.fsync = info.fsync.clone();
             known.uptime = None;
             known.role = None;
             known.replication = None;

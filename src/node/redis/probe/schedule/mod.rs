@@ -95,6 +95,8 @@ pub(crate) struct Prober<'a> {
     is_idle: bool,
     /// Whether the next probe must include a trial write.
     wants_trial: bool,
+    /// Whether the next probe must read the server's settings again.
+    wants_settings: bool,
     /// The client counts its requests to probe all nodes. This is the count that this prober last
     /// acted on.
     generation: u64,
@@ -133,6 +135,7 @@ impl<'a> Prober<'a> {
             last: (now, clock.now()),
             is_idle: true,
             wants_trial: false,
+            wants_settings: false,
             generation: settings.node_table.probe_generation(),
             clocks: (clock.now(), clock.wall_micros()),
         }
@@ -189,6 +192,7 @@ impl<'a> Prober<'a> {
         node_table.wake_for_probes(node, cx.waker());
         let generation = node_table.probe_generation();
         if std::mem::replace(&mut self.generation, generation) != generation {
+            self.wants_settings = true;
             self.findings.sync_clock();
             self.probe_soon();
         } else if node_table.is_doubted(node) {
@@ -360,6 +364,7 @@ impl<'a> Prober<'a> {
             self.last = (now, settings.clock.now());
             self.is_idle = true;
             let mut plan = self.findings.plan(settings, false, self.tracked);
+            plan.rereads_settings = std::mem::take(&mut self.wants_settings);
             if std::mem::take(&mut self.wants_trial) && !self.findings.is_replica() {
                 plan.tries_write = Some(settings.prefix.clone());
             }

@@ -1,0 +1,32 @@
+//! Two lists of nodes that share only one.
+
+use clients::SOON;
+use harness::{Proxy, ServerSet, eventually};
+use redquorum::{BuildError, Redlock, Settings};
+use serde_json::json;
+
+#[tokio::test]
+async fn a_list_that_shares_one_node_with_a_running_client_is_refused() {
+    let servers = ServerSet::start(5);
+    let urls = servers.urls();
+    let running = Redlock::builder().nodes(&urls[..3]).build().await.expect("connected");
+    let _held = running.lock("k").keep_alive().await.expect("free");
+    let is_recorded = || servers[2].exists("redquorum:lists");
+    eventually(2 * SOON, "the client records its list", is_recorded).await;
+
+    // `build` waits only briefly for nodes beyond its quorum, so the common one must come first.
+    let others = [&servers[3], &servers[4]].map(Proxy::start);
+    others.iter().for_each(|proxy| proxy.slow_connect(clients::ms(500)));
+    let nodes = [urls[2].clone(), others[0].url(), others[1].url()];
+    let refused = Redlock::builder().nodes(&nodes).build().await;
+    assert!(matches!(refused, Err(BuildError::OtherLists { .. })), "{refused:?}");
+
+    for settings in [
+        json!({ "nodes": nodes, "prefix": "team:" }),
+        json!({ "nodes": nodes, "allow_other_lists": true }),
+    ] {
+        let settings: Settings = serde_json::from_value(settings).expect("valid settings");
+        let redlock = settings.builder().build().await.expect("started");
+        redlock.acquire("other").await.expect("free").release().await.expect("released");
+    }
+}

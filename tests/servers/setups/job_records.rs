@@ -1,0 +1,126 @@
+//! Jobs on nodes that lose their records, and on nodes that keep them.
+
+use std::time::Duration;
+
+use harness::Quirk::Omits;
+use harness::{Proxy, Server, ServerBuilder, ServerSet, StandIn, eventually};
+use redquorum::{AcquireError, OnceRequest, OnceStart, Redlock, Settings};
+use serde_json::json;
+
+const RETENTION: Duration = Duration::from_secs(3_600);
+
+fn stock() -> ServerBuilder {
+    Server::builder()
+}
+
+fn durable() -> ServerBuilder {
+    Server::builder().aof()
+}
+
+fn cache() -> ServerBuilder {
+    durable().args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
+}
+
+/// Without a limit, no policy evicts anything.
+fn unlimited_cache() -> ServerBuilder {
+    durable().args(["--maxmemory-policy", "allkeys-lru"])
+}
+
+async fn connect(urls: impl IntoIterator<Item = String>) -> Redlock {
+    Redlock::builder().nodes(urls).build().await.expect("connected")
+}
+
+/// It can start only if no refusal has counted as an attempt.
+fn job(redlock: &Redlock, period: &str) -> OnceRequest {
+    redlock.lock("job").once_per(period, RETENTION).attempts(1).wait_forever()
+}
+
+async fn assert_starts(job: OnceRequest) {
+    let Ok(OnceStart::Due(guard)) = job.begin().await else { panic!("the job did not start") };
+    assert!(guard.mark_done().await);
+}
+
+async fn refusal(job: OnceRequest) -> String {
+    match job.begin().await {
+        Err(error @ AcquireError::VolatileRecords { .. }) => format!("{error:#}"),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_job_is_refused_unless_a_majority_keeps_records() {
+    type Case = (&'static [fn() -> ServerBuilder], Option<&'static str>);
+    let cases: [Case; 8] = [
+        (&[stock], Some("set appendonly yes")),
+        (&[stock, durable, stock], Some("set appendonly yes")),
+        (&[cache], Some("has maxmemory-policy volatile-lru")),
+        (&[cache, durable, stock], Some("noeviction and appendonly yes")),
+        (&[durable], None),
+        (&[unlimited_cache], None),
+        (&[durable, stock, durable], None),
+        (&[durable, durable, cache], None),
+    ];
+
+    for (kinds, advice) in cases {
+        let servers = ServerSet::start_with(kinds.len(), |node| kinds[node]());
+        let redlock = connect(servers.urls()).await;
+        let Some(advice) = advice else {
+            assert_starts(job(&redlock, "monday")).await;
+            continue;
+        };
+
+        let error = refusal(job(&redlock, "monday")).await;
+        assert!(error.contains(advice) && error.contains("allow_volatile_records"), "{error}");
+        assert_starts(job(&redlock, "monday").allow_volatile_records()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_running_client_notices_that_the_server_was_corrected() {
+    let server = stock().args(["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]).start();
+    let redlock = connect([server.url() + "?eviction=allow"]).await;
+    refusal(job(&redlock, "monday")).await;
+
+    server.command(&["CONFIG", "SET", "appendonly", "yes"]);
+    assert!(!refusal(job(&redlock, "monday")).await.contains("appendonly"));
+
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    assert_starts(job(&redlock, "monday")).await;
+}
+
+#[tokio::test]
+async fn a_job_that_has_waited_for_its_node_is_refused_too() {
+    let server = stock().start();
+    let proxy = Proxy::start(&server);
+    proxy.refuse();
+    let redlock = Redlock::builder().node(proxy.url()).build_lazy().expect("valid settings");
+    let refused = tokio::spawn(refusal(job(&redlock, "monday")));
+    let is_down = || matches!(redlock.nodes()[0].health, redquorum::Health::Down(_));
+    eventually(clients::SOON, "the first connection fails", is_down).await;
+
+    proxy.accept();
+
+    refused.await.expect("refused");
+    assert!(!server.exists("job"), "the lock is released");
+}
+
+#[tokio::test]
+async fn a_node_that_hides_its_persistence_is_not_refused() {
+    let node = StandIn::start(&[Omits("aof_enabled")]);
+
+    assert_starts(job(&connect([node.url()]).await, "monday")).await;
+}
+
+#[test]
+fn a_blocking_job_is_refused_unless_the_settings_allow_it() {
+    let server = stock().start();
+    let begin = |is_allowed: bool| {
+        let settings = json!({ "nodes": server.url(), "allow_volatile_records": is_allowed });
+        let settings: Settings = serde_json::from_value(settings).expect("valid settings");
+        let redlock = settings.builder().build_blocking().expect("connected");
+        redlock.lock("job").once_per("monday", RETENTION).begin().map(drop)
+    };
+
+    assert!(matches!(begin(false), Err(AcquireError::VolatileRecords { .. })));
+    begin(true).expect("started");
+}
