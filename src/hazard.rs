@@ -39,20 +39,14 @@ macro_rules! hazards {
 }
 
 hazards! {
-    /// The server may evict keys.
+    /// The server can evict keys, and so stops granting locks when it is full.
     Eviction = "eviction",
-    /// The server has or may have replicas, and its address has no `confirm`.
-    HasReplicas = "has-replicas",
-    /// One address leads to independent servers.
-    SeveralServers = "several-servers",
     /// A group has more replicas than its `confirm` provides for.
     TooManyReplicas = "too-many-replicas",
     /// A client without a restart delay uses `confirm`.
     NoRestartDelay = "no-restart-delay",
     /// Another client's lock outlasts this client's restart delay.
     ShortRestartDelay = "short-restart-delay",
-    /// The client cannot read or store the server's marker.
-    NoMarker = "no-marker",
     /// The server is older than Redis 6.2.
     OldVersion = "old-version",
     /// The server's certificate is not verified.
@@ -160,10 +154,6 @@ impl Lasting {
     pub(crate) fn absent(hazard: Hazard) -> Self {
         hazard.change_lasting_count(0);
         Self { hazard, is_present: AtomicBool::new(false) }
-    }
-
-    pub(crate) fn is_present(&self) -> bool {
-        self.is_present.load(Ordering::Relaxed)
     }
 
     /// Marks the hazard as present, and reports it unless it already was.

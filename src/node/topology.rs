@@ -7,6 +7,8 @@ use std::fmt;
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
+use crate::protocol::nodes::replicas::Confirm;
+
 const SENTINEL_PORT: u16 = 26379;
 const CLUSTER_PORT: u16 = 6379;
 
@@ -22,6 +24,8 @@ pub(super) const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2
 pub(crate) struct Topology {
     /// How many replicas must acknowledge; `None` if the address does not say.
     pub(crate) confirm: Option<u8>,
+    /// Whether `confirm` is a Sentinel address's default, which nobody has chosen.
+    is_confirm_implied: bool,
     /// Whether the address has `eviction=allow`.
     pub(crate) allows_eviction: bool,
     pub(crate) discovery: Option<Arc<Discovery>>,
@@ -97,6 +101,15 @@ impl Topology {
     /// confirmation is needed.
     pub(crate) fn required_acks(&self) -> Option<u8> {
         self.confirm.filter(|confirm| *confirm > 0)
+    }
+
+    /// Whether and how the address has got its `confirm`.
+    pub(crate) fn confirm_choice(&self) -> Confirm {
+        match self.confirm {
+            None => Confirm::Absent,
+            Some(acks) if self.is_confirm_implied => Confirm::Implied(acks),
+            Some(_) => Confirm::Written,
+        }
     }
 
     /// Whether the client expects the server behind the address to change.
@@ -257,6 +270,7 @@ impl Parser {
         // 1.
         Ok(Topology {
             confirm: self.confirm.or(is_sentinel.then_some(1)),
+            is_confirm_implied: is_sentinel && self.confirm.is_none(),
             allows_eviction: self.allows_eviction,
             discovery: self.mode.map(|_| Arc::new(discovery)),
         })

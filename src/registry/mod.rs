@@ -29,7 +29,9 @@ pub(crate) use cleanups::{CleanupChannel, Notice};
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Answers, Mailbox};
 pub use node_table::Scripts;
-pub(crate) use node_table::{GroupInfo, NodeTable, Remembered, Replica, ServerInfo};
+pub(crate) use node_table::{
+    GroupInfo, KnownSetup, NodeTable, Remembered, Replica, ServerInfo, can_evict,
+};
 pub(crate) use waiter_hints::WaiterHints;
 pub(crate) use wakeups::{Listening, Wakeups};
 

@@ -26,9 +26,6 @@ pub const FAIL_FAST: Duration = Duration::from_secs(1);
 /// The TTL of most locks here: far longer than any test, so that nothing is cleaned up by expiry.
 pub const TTL: Duration = Duration::from_secs(30);
 
-/// The log line with which a client ends its check for several servers behind one address.
-pub const ADDRESS_CHECKED: &str = "checked this address for several servers";
-
 /// This number of milliseconds.
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -47,8 +44,8 @@ pub async fn a_moment(longest: Duration) {
 /// A client's builder with the numbers above, and the restart delay that follows from them: a
 /// minute. The harness's servers vote at once, but not after a restart or a flush.
 ///
-/// It makes no address check. Those connections begin after a second, and would then disturb a
-/// test's counts, or use up the fault that a proxy has ready for the next reply.
+/// It makes no address check. Those connections would disturb a test's counts, or use up the fault
+/// that a proxy has ready for the next reply. `tests/servers/setups` has clients with the check.
 pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL).without_address_check()
 }

@@ -146,19 +146,22 @@ fn the_readme_program_runs_on_a_sentinel_group() {
 
 #[test]
 #[ignore = "make compat"]
-fn the_readme_program_shows_the_hazards_of_a_hosted_server() {
+fn the_readme_program_is_refused_on_a_hosted_server_until_its_address_has_confirm() {
     let group = Group::stable(2, 0);
     group[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
     group[0].command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     let folder = compile(first_program(README));
 
-    let mut program = Command::new(folder.path().join("main"));
-    let output = program.env("REDQUORUM_NODES", group[0].url()).output().expect("started");
+    let run = |url: String| {
+        let mut program = Command::new(folder.path().join("main"));
+        let output = program.env("REDQUORUM_NODES", url).output().expect("started");
+        (output.stdout, String::from_utf8_lossy(&output.stderr).into_owned())
+    };
 
-    assert_eq!(output.stdout, b"paid invoice 4711\n");
-    let warnings = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        warnings.contains("may evict held locks") && warnings.contains("has replicas"),
-        "{warnings}"
-    );
+    let (printed, error) = run(group[0].url());
+    assert!(printed.is_empty() && error.contains("add ?confirm=0"), "{error}");
+
+    let (printed, warnings) = run(group[0].url() + "?confirm=0");
+    assert_eq!(printed, b"paid invoice 4711\n");
+    assert!(warnings.contains("can evict keys"), "{warnings}");
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::protocol::lock::message::{Operation, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::restart::Eligibility;
 
@@ -24,8 +25,12 @@ pub(crate) use wakeups::Wakeups;
 pub(crate) struct NodeTable;
 
 impl NodeTable {
-    pub(crate) fn eligibility(&self, _: NodeId, _: Instant) -> Eligibility {
+    pub(crate) fn eligibility_for(&self, _: NodeId, _: &Operation, _: Instant) -> Eligibility {
         Eligibility::COUNTS
+    }
+
+    pub(crate) fn why_unsafe(&self, _: NodeId) -> Option<ServerMessage> {
+        None
     }
 
     pub(crate) fn votes(&self, _: NodeId, _: Instant) -> bool {

@@ -39,6 +39,7 @@ impl From<BuildError> for Failure {
                 "use their nodes, or give an unrelated job its own --prefix. Only if they take other \
                  locks, add --allow-other-lists: a lock that both take can have two holders",
             ),
+            BuildError::UnsafeNodes { .. } => Self::config(what).next(CHECK_NODES),
             BuildError::Invalid(_) | BuildError::TooManyNodes { .. } => Self::usage(what),
             BuildError::NoRuntime | BuildError::NoThread(_) => Self::system(what),
             _ => Self::config(what).next("`redquorum help nodes` describes the settings"),
@@ -163,6 +164,10 @@ fn classify(error: &AcquireError) -> (Kind, String) {
             "wait longer with --wait; `redquorum status` shows the holder and who waits",
         ),
         AcquireError::NotALock { .. } => (Kind::Config, CHECK_NAME),
+        // A client that has started before its nodes learns of their set-up only now.
+        AcquireError::NoQuorum { report, .. } if report.has_refused_quorum() => {
+            (Kind::Config, CHECK_NODES)
+        }
         AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
             (Kind::NoQuorum, CHECK_NODES)
         }

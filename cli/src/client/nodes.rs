@@ -10,7 +10,7 @@ use redquorum::{
 };
 
 use crate::config::Config;
-use crate::output::format::{millis, strip_errno, time};
+use crate::output::format::{millis, strip_errno, time, with_flag_names};
 use crate::output::json;
 use crate::output::log::SAFETY;
 use crate::output::style::Tone;
@@ -216,7 +216,14 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
     // This client has only one node, so disable the check that its node list matches that of other
     // clients.
     let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
-    let redlock = one.build().await.ok()?;
+    let redlock = match one.build().await {
+        Ok(redlock) => redlock,
+        Err(BuildError::UnsafeNodes { reason, .. }) => {
+            let why = reason.strip_prefix("n1 is refused: ").unwrap_or(&reason);
+            return Some(ServerMessage::new(NodeFault::Unsafe, with_flag_names(why)));
+        }
+        Err(_) => return None,
+    };
 
     let mut refusal = None;
     // Retry timeouts, since a busy machine may miss a single reply.
@@ -288,15 +295,17 @@ pub async fn until_connected_nodes_vote(redlock: &Redlock) {
     }
 }
 
-/// Warns about each node that rejects the first connection, because of a setting or a failed disk.
-/// Unlike an outage, this does not fix itself, and it would go unnoticed while the other nodes form
-/// a quorum.
+/// Warns about each node that is unsafe, or that rejects the first connection because of a setting
+/// or a failed disk. Unlike an outage, this does not fix itself, and it would go unnoticed while the
+/// other nodes form a quorum.
 pub fn warn_about_rejected_connections(redlock: &Redlock) {
     for index in 0..redlock.nodes().len() {
         let redlock = redlock.clone();
         // Spawned, so that acquiring does not wait for a slow node.
         tokio::spawn(async move {
-            while let Some(NodeStatus { health, address, fault, .. }) = redlock.nodes().get(index) {
+            while let Some(NodeStatus { health, address, fault, refusal, .. }) =
+                redlock.nodes().get(index)
+            {
                 match health {
                     Health::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
                     Health::Down(why)
@@ -306,6 +315,15 @@ pub fn warn_about_rejected_connections(redlock: &Redlock) {
                         tracing::warn!(
                             { SAFETY } = true,
                             "n{} {address} cannot vote: {why}",
+                            index + 1
+                        );
+                        break;
+                    }
+                    Health::Up if *fault == Some(NodeFault::Unsafe) => {
+                        let why = refusal.as_deref().unwrap_or_default();
+                        tracing::warn!(
+                            { SAFETY } = true,
+                            "n{} {address} is refused: {why}",
                             index + 1
                         );
                         break;
@@ -360,6 +378,7 @@ pub fn vote(node: &NodeStatus) -> (String, Tone) {
         }
         NodeVote::Unconfirmed => ("unconfirmed".to_owned(), Tone::Bad),
         NodeVote::Refusing => ("none: refuses writes".to_owned(), Tone::Bad),
+        NodeVote::Unsafe => ("none: unsafe".to_owned(), Tone::Bad),
         NodeVote::SeveralServers => ("none: several servers".to_owned(), Tone::Bad),
         other => (other.to_string(), Tone::Warning),
     }

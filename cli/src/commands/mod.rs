@@ -179,7 +179,12 @@ pub fn dispatch(cli: &Cli, output: &Output) -> Result<u8, Failure> {
             let config = real.then(|| Config::find(global)).transpose()?;
             let nodes: Vec<_> = config
                 .iter()
-                .flat_map(|config| config.nodes.iter().filter_map(|node| config.endpoint(node)))
+                .flat_map(|config| {
+                    let with_endpoint = |node: &redquorum::NodeAddress| {
+                        Some((node.clone(), config.endpoint(node)?))
+                    };
+                    config.nodes.iter().filter_map(with_endpoint)
+                })
                 .collect();
             multi_threaded(async { Ok(demo::play(&nodes).await) })
         }

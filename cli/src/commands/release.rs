@@ -12,7 +12,6 @@ use crate::client::parts_file::{
 };
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
-use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
 use crate::output::Output;
 
@@ -33,9 +32,7 @@ pub struct Args {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let saved = read_parts(&args.parts)?;
     let ttl = Duration::from_millis(saved.ttl_ms);
-    // A release gives no lock a second holder, whichever nodes the other clients use.
-    let config = Config { allow_other_lists: true, ..Config::find(global)? };
-    let redlock = config.client(ttl, Wait::No).await?;
+    let redlock = Config::find(global)?.releasing_client(ttl).await?;
 
     let began = Instant::now();
     let released = match redlock.resume(saved.parts.clone()).ttl(ttl).without_keep_alive().await {

@@ -107,6 +107,7 @@ pub fn millis(time: Duration) -> f64 {
 /// Replaces the builder methods that a library message recommends with the corresponding CLI flags.
 pub fn with_flag_names(message: &str) -> String {
     let mut message = message.replace("`without_restart_delay`", "--no-restart-delay");
+    message = message.replace("`without_address_check`", "--no-address-check");
     for name in ["allow_volatile_records", "restart_delay", "reply_timeout", "connect_timeout"] {
         let flag = format!("--{}", name.replace('_', "-"));
         message = message

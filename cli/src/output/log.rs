@@ -28,6 +28,10 @@ pub const DIFFERENCES: &str = "differences";
 /// The tracing field with the name of a [`Hazard`].
 const HAZARD: &str = "hazard";
 
+/// The tracing field that marks the library's refusal of a node. A command reports that itself,
+/// either as its error or as a warning.
+const REFUSED: &str = "refused";
+
 /// Which events a command prints as warnings.
 #[derive(Clone, Copy)]
 struct Selection {
@@ -41,7 +45,7 @@ impl Selection {
     }
 
     fn includes(self, event: &tracing::Event<'_>) -> bool {
-        if !self.has_field(event.metadata()) {
+        if !self.has_field(event.metadata()) || event.metadata().fields().field(REFUSED).is_some() {
             return false;
         }
 

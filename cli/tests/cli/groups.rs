@@ -118,8 +118,8 @@ fn doctor_suggests_the_confirm_option_instead_of_removing_replicas() {
         let output =
             run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
         assert_eq!(
-            (code(&output), text(&output).matches("two holders").count()),
-            (0, warnings),
+            (code(&output), text(&output).contains("two holders")),
+            if warnings == 0 { (0, false) } else { (exit::CONFIG, true) },
             "{output:?}"
         );
         assert_eq!(diagnose(&urls, &[]).1.contains("has-replicas"), warnings == 1, "{query}");

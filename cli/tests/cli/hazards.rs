@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
 use std::thread;
+use std::time::Duration;
 
 use harness::Quirk::{Lacks, Omits, Rejects, Reports};
 use harness::{Group, Network, Proxy, Server, StandIn};
@@ -92,16 +93,73 @@ async fn doctor_notes_that_all_clients_have_another_prefix() {
 }
 
 #[test]
-fn run_warns_of_several_servers_and_goes_on() {
-    let (first, second, scratch) = (Server::start(), Server::start(), Scratch::new());
-    let log = scratch.path("log");
-    let script = "for _ in $(seq 300); do grep -q hazard=several-servers \"$0\" && exit; sleep 0.1; done; exit 1";
-
+fn run_refuses_several_servers_unless_the_check_is_turned_off() {
+    let (first, second) = (Server::start(), Server::start());
     let balancer = Proxy::balancer(&[&first, &second]);
-    let mut run = cli_with(&[balancer.url()], &["run", "job", "--", "sh", "-c", script]);
-    let status = run.arg(&log).stderr(std::fs::File::create(&log).expect("a file")).status();
+    let run = |args: &[&str]| run_to_end(cli_with(&[balancer.url()], args));
 
-    assert!(status.expect("started").success(), "{:?}", std::fs::read_to_string(log));
+    let refused = run(&["-q", "run", "job", "--", "echo", "ran"]);
+    assert_eq!((code(&refused), out(&refused)), (exit::CONFIG, String::new()), "{refused:?}");
+    let error = err(&refused);
+    assert!(error.contains("several independent servers"), "{error}");
+    assert!(error.contains("--no-address-check"), "{error}");
+
+    assert_eq!(code(&run(&["nodes", "--check"])), exit::NO_QUORUM);
+    assert_eq!(code(&run(&["--no-address-check", "run", "job", "--", "true"])), 0);
+}
+
+#[test]
+fn the_locks_of_a_refused_node_can_be_seen_revoked_and_released() {
+    let (group, scratch) = (Group::stable(2, 0), Scratch::new());
+    let (refused, accepted) = ([group[0].url()], [format!("{}?confirm=0", group[0].url())]);
+    let call = |urls: &[String], words: &str, expected| {
+        let output = run_to_end(cli_with(urls, &Vec::from_iter(words.split(' '))));
+        assert_eq!(code(&output), expected, "{words}: {output:?}");
+        out(&output) + &err(&output)
+    };
+    let parts = |name| scratch.path(name).display().to_string();
+    call(&accepted, &format!("acquire one --ttl 1m --parts {}", parts("one")), 0);
+    call(&accepted, &format!("acquire two --ttl 1m --parts {}", parts("two")), 0);
+
+    let error = call(&refused, "run three --wait forever -- true", exit::CONFIG);
+    assert_eq!(error.matches("it has 1 replica").count(), 1, "{error}");
+    assert!(call(&refused, "list", 0).contains("two"));
+    assert!(call(&refused, "status one", 0).contains("held"));
+    assert!(call(&refused, "nodes", exit::NO_QUORUM).contains("confirm=1"));
+
+    call(&refused, &format!("release --parts {}", parts("one")), 0);
+    assert!(!group[0].exists("one"));
+    let holder = group[0].get("two").expect("held");
+    call(&refused, &format!("revoke two --holder {holder}"), 0);
+    assert_ne!(group[0].get("two"), Some(holder));
+}
+
+#[test]
+fn run_does_not_wait_for_ever_for_a_node_that_starts_late_and_is_refused() {
+    let group = Group::stable(2, 0);
+    let proxy = Proxy::start(&group[0]);
+    proxy.refuse();
+    let args = ["-v", "run", "job", "--wait", "forever", "--", "true"];
+    let mut run = spawn(cli_with(&[proxy.url()], &args));
+
+    run.wait_for_stderr("not connected");
+    // The first client has given up after a second.
+    assert!(!run.ends_within(Duration::from_secs(2)));
+    proxy.accept();
+
+    let output = run.end();
+    assert_eq!(code(&output), exit::CONFIG, "{output:?}");
+}
+
+#[test]
+fn bench_and_demo_keep_the_options_of_an_address() {
+    let groups = [(); 3].map(|()| Group::stable(2, 0));
+    let urls = groups.each_ref().map(|group| format!("{}?confirm=0", group[0].url()));
+    for words in ["bench --count 10", "demo --real"] {
+        let args = [&PROXY_TIMEOUT[..], &Vec::from_iter(words.split(' '))].concat();
+        let output = run_to_end(cli_with(&urls, &args));
+        assert!(code(&output) == 0 && !err(&output).contains("is refused"), "{output:?}");
+    }
 }
 
 #[test]

@@ -172,6 +172,14 @@ pub enum BuildError {
         /// What is unusual about it.
         found: &'static str,
     },
+    /// The client has refused so many nodes that no quorum remains, because their set-up could give
+    /// a lock two holders. See [`docs::hazards`](crate::docs::hazards).
+    #[error("{reason}")]
+    #[non_exhaustive]
+    UnsafeNodes {
+        /// What was found on each of them, its cure, and how to accept the risk.
+        reason: String,
+    },
 }
 
 fn not_connected(

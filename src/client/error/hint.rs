@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Failure, Params};
 use crate::protocol::lock::message::{HolderValue, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
-use crate::protocol::nodes::restart::{Eligibility, Evidence};
+use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::strategy::Failed;
 use crate::runtime::epoch::{DATA_HINT, Epoch};
@@ -49,6 +49,30 @@ pub(super) fn misrouted(epoch: &Epoch) -> Option<String> {
          node counts after a minute or more",
         reasons.join("; ")
     ))
+}
+
+/// Why an acquire has met a restart delay, if evictions have caused it.
+pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<String> {
+    let table = &epoch.node_table;
+    let has_evicted =
+        |node: &NodeId| table.server_info(*node).evictions.delay_grants(failed.round.started());
+    let nodes: Vec<_> = epoch.quorum.all().filter(has_evicted).collect();
+    let separator = if table.group(*nodes.first()?).has_query { '&' } else { '?' };
+    let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+    Some(format!(
+        "{} {} evicted keys, which may have been held locks. Free memory there, or keep locks on a \
+         server with maxmemory-policy noeviction. To accept that an evicted lock gets a second \
+         holder, add {separator}eviction=allow to the address",
+        names.join(", "),
+        if nodes.len() == 1 { "has" } else { "have" },
+    ))
+}
+
+/// Why no request can get a quorum, if the client has refused too many nodes.
+pub(super) fn refused_nodes(epoch: &Epoch) -> Option<String> {
+    let refused: NodeSet =
+        epoch.quorum.all().filter(|node| epoch.node_table.is_unsafe(*node)).collect();
+    (!epoch.quorum.is_reached_without(refused)).then(|| cause::describe_refused(refused, epoch))
 }
 
 /// The hint for a refusal by a key with this value.
@@ -115,24 +139,11 @@ fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<String> {
         .filter(|node| table.last_eligibility(*node).objection(failed.round.started()).is_some());
 
     young.map(|node| table.server_info(node)).find_map(|server_info| {
-        match (server_info.delayed_by?, server_info.active_eviction()) {
-            _ if server_info.uptime.is_none() => Some(
-                "the nodes report no uptime, so every new connection waits out the delay: allow \
-                 INFO (ACL +info), or, if the service has no uptime to report, keep one client \
-                 connected or wait longer than the delay"
-                    .to_owned(),
-            ),
-            (
-                Evidence::MarkerLost
-                | Evidence::MarkerChanged
-                | Evidence::MarkedLately
-                | Evidence::WentBack,
-                Some(policy),
-            ) if policy.starts_with("allkeys") => Some(format!(
-                "a node with maxmemory-policy {policy} may have evicted keys, held locks among \
-                 them: keep locks on a server with noeviction, apart from any cache"
-            )),
-            _ => None,
-        }
+        (server_info.delayed_by.is_some() && server_info.uptime.is_none()).then(|| {
+            "the nodes report no uptime, so every new connection waits out the delay: allow INFO \
+             (ACL +info), or, if the service has no uptime to report, keep one client connected or \
+             wait longer than the delay"
+                .to_owned()
+        })
     })
 }

@@ -12,10 +12,11 @@ use crate::config::{DEFAULT_STARTUP_TIMEOUT, LONGEST_CONNECT};
 use crate::hazard::{Details, Hazard};
 use crate::node::{Node, State};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
-use crate::protocol::lock::{Instant, NodeId};
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::protocol::nodes::startup::{Limits, Snapshot, Startup, Step};
 use crate::runtime::epoch::Epoch;
+use crate::runtime::lease::cause::describe_refused;
 
 /// Poll interval for the nodes' records of which lists are in use.
 const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
@@ -50,7 +51,7 @@ pub(crate) async fn connected(epoch: &Epoch, limit: Duration) -> Result<(), Buil
         match startup.next(&nodes, epoch.clock.now()) {
             Step::WaitUntil(until) => next_change(epoch, &mut states, until).await,
             Step::Ready => return Ok(()),
-            Step::Unfit => return Err(topology::error(epoch, nodes.replicas, nodes.misconfigured)),
+            Step::Unfit => return Err(unfit(epoch, &nodes)),
             Step::NoQuorum(within) => return Err(not_connected(epoch, &nodes, within)),
         }
     }
@@ -81,12 +82,15 @@ fn snapshot(epoch: &Epoch, states: &mut [watch::Receiver<State>]) -> Snapshot {
     let is_login_fixed = epoch.config.connection.credentials.is_none();
     Snapshot {
         quorum: epoch.quorum,
-        up: whose(&|_, state| *state == State::Up),
+        up: whose(&|node, state| *state == State::Up && !table.is_unsafe(node)),
         connecting: whose(&|_, state| *state == State::Connecting),
         refused: whose(&|_, state| {
             is_login_fixed && state.fault() == Some(NodeFault::LoginRefused)
         }),
-        misconfigured: whose(&|_, state| state.fault().is_some_and(NodeFault::is_misconfigured)),
+        misconfigured: whose(&|node, state| {
+            let is_unsafe = *state == State::Up && table.is_unsafe(node);
+            is_unsafe || state.fault().is_some_and(NodeFault::is_misconfigured)
+        }),
         replicas: topology::replicas_of_listed_servers(epoch),
         doubles: whose(&|node, _| table.double_of(node).is_some()),
         eligible: whose(&|node, _| table.eligibility(node, now).objection(now).is_none()),
@@ -143,6 +147,18 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
     Ok(())
 }
 
+/// The error for a list that leaves no quorum of usable nodes.
+fn unfit(epoch: &Epoch, nodes: &Snapshot) -> BuildError {
+    let refused: NodeSet =
+        nodes.misconfigured.filter(|node| epoch.node_table.is_unsafe(*node)).collect();
+    let misconfigured = nodes.misconfigured - refused;
+    // The advice for a list of a group's members also cures the refusal of its primary.
+    if !misconfigured.is_empty() || !nodes.replicas.is_empty() {
+        return topology::error(epoch, nodes.replicas, misconfigured);
+    }
+    BuildError::UnsafeNodes { reason: describe_refused(refused, epoch) }
+}
+
 /// The error for too few connections. If all nodes are connected, two addresses must lead to one
 /// server.
 fn not_connected(epoch: &Epoch, nodes: &Snapshot, within: Duration) -> BuildError {
@@ -165,7 +181,10 @@ fn not_connected(epoch: &Epoch, nodes: &Snapshot, within: Duration) -> BuildErro
     for (index, node) in epoch.nodes.iter().enumerate() {
         let trouble =
             match (&*node.state().borrow(), epoch.node_table.double_of(NodeId::new(index))) {
-                (State::Up, None) => continue,
+                (State::Up, None) => match epoch.node_table.why_unsafe(NodeId::new(index)) {
+                    Some(why) => why.reworded(format!("refused: {why}")),
+                    None => continue,
+                },
                 (State::Up, Some(other)) => {
                     format!("the same server as {other}, or a copy of its data").into()
                 }

@@ -17,6 +17,13 @@ use crate::protocol::primitives::holder::{LockState, Occupancy, lock_state, valu
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::runtime::epoch::Epoch;
 
+/// Why a restart delay has begun, as far as the advice depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DelayCause {
+    Eviction,
+    Other,
+}
+
 /// The verb for a successful reply to an acquire.
 const GRANTED: &str = "granted";
 
@@ -38,8 +45,8 @@ pub struct Report {
     pub(crate) is_slot: bool,
     /// Whether the client was too busy to ask a quorum.
     pub(crate) is_overload: bool,
-    /// Whether an acquire failed because of the restart delay.
-    pub(crate) is_too_young: bool,
+    /// Why the restart delay has begun, if an acquire failed because of it.
+    pub(crate) delay: Option<DelayCause>,
     pub(crate) is_lost_in_failover: bool,
     /// See [`ReleaseError::had_run_out`](crate::ReleaseError::had_run_out).
     pub(crate) had_run_out: bool,
@@ -339,6 +346,14 @@ pub enum Outcome {
 }
 
 impl Report {
+    /// Whether the client has refused so many nodes as unsafe that no quorum remains. For the CLI.
+    #[doc(hidden)]
+    pub fn has_refused_quorum(&self) -> bool {
+        let nodes = self.quorum.all().zip(self.nodes.iter());
+        let refused = nodes.filter(|(_, report)| report.fault == Some(NodeFault::Unsafe));
+        !self.quorum.is_reached_without(refused.map(|(node, _)| node).collect())
+    }
+
     pub(crate) fn with_hint(self, hint: Option<String>) -> Self {
         Self { hint: hint.map(Into::into), ..self }
     }
@@ -376,7 +391,7 @@ impl Report {
             is_own: false,
             is_slot: false,
             is_overload: false,
-            is_too_young: false,
+            delay: None,
             is_lost_in_failover: false,
             had_run_out: false,
             quorum_delay_ms: None,
@@ -642,7 +657,7 @@ impl fmt::Display for Report {
 
         // Advice for developers. A service may show the error's own text to its callers, and error
         // libraries do not pass `#` on, but they do print this source.
-        if self.is_too_young {
+        if self.delay == Some(DelayCause::Other) {
             if self.hint.is_none() {
                 f.write_str(
                     ". Wait; the delay is the longest TTL, so prefer a short TTL, \

@@ -33,6 +33,7 @@ pub struct NodeStatus {
     /// Whether the node's grants count towards a quorum.
     pub vote: NodeVote,
     /// Why the node refuses all locks, as when its memory or disk is full, or an ACL forbids `SET`.
+    /// With [`NodeVote::Unsafe`], why the client refuses the node.
     pub refusal: Option<Arc<str>>,
     /// Whether the node keeps stalling while a quorum does not. It still votes, but can delay
     /// waiters.
@@ -187,6 +188,9 @@ pub enum NodeVote {
     /// [`NodeStatus::refusal`] says why. Extensions that it confirms still count. A node whose disk
     /// is full (`MISCONF`) also refuses `PING`, so a new connection finds it down instead.
     Refusing,
+    /// The client takes no locks on the node, because its set-up could give them two holders.
+    /// [`NodeStatus::refusal`] has the cause and the cure.
+    Unsafe,
 }
 
 /// A server's persistence mode, which decides whether locks survive its restart.
@@ -252,7 +256,9 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         marker_date,
         ..
     } = epoch.node_table.server_info(id);
-    let refusal = epoch.node_table.refusal(id);
+    let why_unsafe = epoch.node_table.why_unsafe(id);
+    let is_unsafe = why_unsafe.is_some();
+    let refusal = why_unsafe.or_else(|| epoch.node_table.refusal(id));
     let uptime = uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read)));
     let time = epoch.node_table.time(id, now);
     let marker_age =
@@ -269,6 +275,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
             State::Down(trouble) => Health::Down(trouble.to_string()),
         },
         vote: match epoch.node_table.last_eligibility(id) {
+            _ if is_unsafe => NodeVote::Unsafe,
             Eligibility::CountsFrom(from) | Eligibility::Confirmed { from, .. } if from <= now => {
                 if refusal.is_some() {
                     NodeVote::Refusing
@@ -353,7 +360,7 @@ impl fmt::Display for GroupStatus {
             write!(f, " {address}{}", if *in_sync { "" } else { " (not in sync)" })?;
         }
         match (self.confirm, &self.unconfirmed) {
-            (None, _) => f.write_str(", no confirm: a failover can give a lock two holders"),
+            (None, _) => f.write_str(", no confirm"),
             (Some(confirm), None) => write!(f, ", confirm={confirm}"),
             (Some(confirm), Some(why)) => write!(f, ", confirm={confirm}, not confirmed: {why}"),
         }
@@ -393,6 +400,7 @@ impl fmt::Display for NodeVote {
                 f.write_str("does not vote, since too few replicas confirm its primary")
             }
             Self::Refusing => f.write_str("does not vote, since it refuses writes"),
+            Self::Unsafe => f.write_str("does not vote, since its set-up is unsafe"),
             Self::SeveralServers => {
                 f.write_str("does not vote, since several servers answer in turn")
             }

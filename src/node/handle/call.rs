@@ -110,7 +110,7 @@ impl Call {
         let Some(request) = self.request.take() else { return };
         self.shared.load.end_poll(&request.operation);
         let node = self.shared.id;
-        let eligibility = self.shared.node_table.eligibility(node, at);
+        let eligibility = self.shared.node_table.eligibility_for(node, &request.operation, at);
         self.shared.add_cleanup(request.cleanup.and_then(|cleanup| {
             let weighed = cleanup.weighed(&reply, eligibility);
             cleanup.after(self.connection, &weighed, at)

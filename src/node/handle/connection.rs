@@ -94,6 +94,11 @@ impl Node {
                 NotSent::Down(status.error())
             });
         }
+        if request.operation.creates()
+            && let Some(why) = self.shared.node_table.why_unsafe(self.shared.id)
+        {
+            return Err(NotSent::Unsafe(why));
+        }
         if status.is_suspect() && request.cleanup.is_none() {
             return Err(NotSent::Suspect);
         }

@@ -1,106 +1,76 @@
 //! Carries out the [check for several servers](crate::protocol::nodes::address_check) behind one
 //! address, for a client and for `doctor`.
 //!
-//! It has a resolver and connections of its own, and writes to no state of the node. So it cannot
-//! affect the last address, the back-off or a vote.
+//! It has a resolver and connections of its own, so it cannot affect the node's last address or
+//! back-off.
 //!
 //! Each connection of the check sends the login and two commands.
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 use tokio::time::error::Elapsed;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::address::Address;
 use super::connect::dns::Resolver;
 use super::connect::open_brief;
-use super::handshake::Link;
 use super::names;
 use super::probe::info::Info;
-use super::probe::marker;
 use super::probe::reading::{MarkerValue, read_marker};
+use super::probe::{marker, stamp};
 use super::query::{Response, command, query_some, query_some_unproven};
 use super::settings::Settings;
-use crate::config::{ConnectionOptions, LONGEST_CONNECT};
-use crate::hazard::{Hazard, Lasting};
-use crate::protocol::nodes::address_check::{CheckPolicy, Effort, START_AFTER, Sample, Servers};
+use crate::config::ConnectionOptions;
+use crate::protocol::nodes::address_check::{
+    CONNECTIONS, CONNECTIONS_AT_ONCE, Sample, Servers, Verdict,
+};
 use crate::protocol::nodes::restart::Id;
 
-/// The checks of one node, across its connections.
-pub(super) struct AddressCheck {
-    policy: CheckPolicy,
-    hazard: Lasting,
-}
+/// A new connection of a client's check may take this many round trips, or this long.
+const ROUND_TRIPS_PER_SAMPLE: u32 = 8;
+const TIME_PER_SAMPLE: Duration = Duration::from_secs(1);
 
-impl AddressCheck {
-    pub(super) fn new() -> Self {
-        Self { policy: CheckPolicy::default(), hazard: Lasting::absent(Hazard::SeveralServers) }
+/// Checks the address of an `established` connection for a client, and stores a pass on the server.
+/// The samples take about `limit` at most.
+pub(super) async fn run(
+    settings: &Settings,
+    login: &Address,
+    established: &MultiplexedConnection,
+    limit: Duration,
+) -> Verdict {
+    let Settings { node, node_table, prefix, .. } = settings;
+    let round_trip = node_table.round_trip(*node).smoothed().unwrap_or_default();
+    let sampler = Sampler {
+        options: &settings.connection,
+        login,
+        prefix,
+        timeout: (ROUND_TRIPS_PER_SAMPLE * round_trip).max(TIME_PER_SAMPLE).min(limit / 2),
+    };
+    let on_established = async || {
+        timeout(settings.stall_timeout(), sampler.on_established(established)).await.ok()?
+    };
+
+    let Some(own) = on_established().await else { return Verdict::Unclear };
+    let mut others = Vec::new();
+    let _ = timeout(limit, sampler.on_new_connections(&mut others)).await;
+    let now = if own.compare(&others) == Servers::One { None } else { on_established().await };
+    let verdict = own.judge(&others, now);
+
+    if verdict == (Verdict::Passed { is_thorough: true }) {
+        let run = node_table.server_info(*node).run_id.unwrap_or_default();
+        let time = node_table.time(*node, settings.clock.now());
+        let pass = time.map(|time| stamp::set(prefix, &stamp::alone(login), &run, time));
+        // Without this record, the next client checks again.
+        let _ = timeout(settings.stall_timeout(), query_some(established, [pass])).await;
     }
-
-    /// The check of one connection, to run beside its session and to drop with it.
-    pub(super) fn beside<'a>(
-        &'a mut self,
-        settings: &'a Settings,
-        link: &Link,
-    ) -> BoxFuture<'a, Infallible> {
-        // A group has several servers on purpose, and its confirmation tells them apart.
-        if !settings.connection.checks_address || link.address.topology().is_group() {
-            return pending().boxed();
-        }
-
-        let established = link.connected.connection.clone();
-        let login = link.address.clone();
-        Box::pin(async move {
-            sleep(START_AFTER).await;
-            self.run(settings, &established, &login).boxed().await;
-            pending().await
-        })
-    }
-
-    async fn run(
-        &mut self,
-        settings: &Settings,
-        established: &MultiplexedConnection,
-        login: &Address,
-    ) {
-        let known = settings.node_table.server_info(settings.node);
-        let Some(marker) = known.marker else { return };
-        if !self.policy.begin(Id::of(&marker), self.hazard.is_present()) {
-            return;
-        }
-
-        let own = Sample {
-            marker: marker::seen(&MarkerValue::Found(marker)),
-            role: known.role,
-            replication: known.replication.map(|id| Id::of(id.as_bytes())),
-        };
-        let sampler = Sampler {
-            options: &settings.connection,
-            login,
-            prefix: &settings.prefix,
-            timeout: settings.connect_timeout.unwrap_or(LONGEST_CONNECT),
-        };
-        let Some(found) = sampler.compare(own, established, Effort::CLIENT).await else { return };
-
-        if found == Servers::Independent {
-            self.hazard.raise(
-                settings.details(),
-                "this address leads to several independent servers, and each can grant the same \
-                 lock: give every server its own address, and list them all",
-            );
-        } else {
-            self.hazard.clear();
-        }
-        let (node, address) = (settings.node, login.name());
-        tracing::debug!(%node, %address, ?found, "checked this address for several servers");
-    }
+    let address = login.name();
+    tracing::debug!(%node, %address, ?verdict, "checked this address for several servers");
+    verdict
 }
 
 /// Whether the address of an `established` connection also leads to another server of any kind.
@@ -110,7 +80,16 @@ pub(crate) async fn diagnose_address(
     established: &MultiplexedConnection,
 ) -> Option<bool> {
     let own = sampler.on_established(established).await.filter(Sample::identifies_server)?;
-    let found = sampler.compare(own, established, Effort::DOCTOR).await?;
+    let mut others = Vec::new();
+    sampler.on_new_connections(&mut others).await;
+    if others.is_empty() {
+        return None;
+    }
+
+    let found = match own.compare(&others) {
+        Servers::One => Servers::One,
+        found => own.verify(found, sampler.on_established(established).await),
+    };
     Some(found != Servers::One)
 }
 
@@ -125,34 +104,15 @@ pub(crate) struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    /// Returns `None` if no new connection has given a sample.
-    async fn compare(
-        &self,
-        own: Sample,
-        established: &MultiplexedConnection,
-        effort: Effort,
-    ) -> Option<Servers> {
-        let others = self.on_new_connections(effort).await;
-        if others.is_empty() {
-            return None;
-        }
-
-        match own.compare(&others) {
-            Servers::One => Some(Servers::One),
-            found => Some(own.verify(found, self.on_established(established).await)),
-        }
-    }
-
     /// Connects to each of the host's IP addresses in turn. If they raced, as for a regular
     /// connection, the same one could win each time.
-    async fn on_new_connections(&self, effort: Effort) -> Vec<Sample> {
+    async fn on_new_connections(&self, samples: &mut Vec<Sample>) {
         let mut targets = self.targets().await;
-        let mut samples = Vec::new();
-        let mut left = effort.connections;
+        let mut left = CONNECTIONS;
 
         while left > 0 && !targets.is_empty() {
             let round: Vec<_> =
-                targets.iter().copied().cycle().take(left.min(effort.at_once)).collect();
+                targets.iter().copied().cycle().take(left.min(CONNECTIONS_AT_ONCE)).collect();
             let next = round.len() % targets.len();
             targets.rotate_left(next);
             left -= round.len();
@@ -161,13 +121,18 @@ impl Sampler<'_> {
                 join_all(round.iter().map(|target| self.on_new_connection(*target))).await;
             for (target, result) in round.iter().zip(results) {
                 match result {
-                    Ok(sample) => samples.extend(sample),
-                    // Each further try of an address without a route would take as long.
-                    Err(_) => targets.retain(|other| other != target),
+                    Ok(Some(sample)) => samples.push(sample),
+                    // A balancer may give the next connection to a server that works.
+                    Ok(None) if targets == [*target] => {}
+                    // Leave the tries to the other addresses. One without a route would take as
+                    // long each time.
+                    Ok(None) | Err(_) => {
+                        targets.retain(|other| other != target);
+                        left += 1;
+                    }
                 }
             }
         }
-        samples
     }
 
     /// The host's IP addresses, or one `None` for a Unix socket.

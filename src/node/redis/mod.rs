@@ -49,7 +49,6 @@ use futures::FutureExt;
 use tokio::time::Instant as TokioInstant;
 use tokio_util::sync::CancellationToken;
 
-use self::address_check::AddressCheck;
 pub(crate) use self::address_check::{Sampler, diagnose_address};
 pub(crate) use self::command::batch::MAX_BATCH;
 #[cfg(feature = "testing")]
@@ -79,7 +78,6 @@ use crate::protocol::nodes::reconnect::{Failure, Reconnect};
 /// Keeps a connection to the server and serves the inbox over it, until the client is gone.
 pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: CancellationToken) {
     let _hazards = hazards_of(&settings);
-    let mut address_check = AddressCheck::new();
     let mut backoff = Reconnect::default();
     let mut connector = Connector::new(&settings);
     let mut history = History::new(&settings);
@@ -120,13 +118,8 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 logged = None;
                 last = None;
 
-                let check = address_check.beside(&settings, &link);
                 let session = Session::new(&mut inbox, link, &mut history, &settings);
-                let ended = tokio::select! {
-                    biased;
-                    ended = session.run(&shutdown) => ended,
-                    never = check => match never {},
-                };
+                let ended = session.run(&shutdown).await;
 
                 if std::mem::take(&mut history.is_name_deleted) || ended.has_left_server() {
                     connector.past.last.handle_left();

@@ -51,6 +51,12 @@ impl Settings {
             .then_some(&self.prefix)
     }
 
+    /// Whether to look for several servers behind the address. A group has several on purpose, and
+    /// its confirmation tells them apart.
+    pub(super) fn checks_address(&self) -> bool {
+        self.connection.checks_address && !self.address.topology().is_group()
+    }
+
     /// The fields that name this node in the report of a hazard.
     pub(super) fn details(&self) -> Details<'_> {
         Details::of_node(self.node, self.address.name())

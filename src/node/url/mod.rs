@@ -19,6 +19,7 @@ pub(crate) struct Parsed {
     pub(crate) info: ConnectionInfo,
     pub(crate) topology: Topology,
     pub(crate) tls_name: Option<String>,
+    pub(crate) has_query: bool,
 }
 
 /// Parses one address. Logs a warning if it has query options that have no effect.
@@ -59,7 +60,7 @@ pub(crate) fn parse(address: &str) -> Result<Parsed, String> {
 
     let tls_name = options::take_tls_name(&mut other_options, is_tls)?;
     options::check(&other_options, &info, address.contains("pass="))?;
-    Ok(Parsed { info, topology: group.finish()?, tls_name })
+    Ok(Parsed { info, topology: group.finish()?, tls_name, has_query: address.contains('?') })
 }
 
 /// The fixed description of the `redis` crate's error. The details after it may quote the input.

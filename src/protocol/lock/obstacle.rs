@@ -20,6 +20,8 @@ pub struct Obstacle {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     KeyMissing,
+    /// The client takes no locks on the node, because of its set-up.
+    Unsafe,
     /// The server's state, or that of its cluster, keeps it from writing the lock's keys.
     CannotWrite(NodeFault),
     Unconfirmed,
@@ -96,6 +98,7 @@ impl Kind {
                 Self::of_message(message).or(Some(Self::Failing))
             }
             Reply::Unknown(Unknown::Garbled(_)) => Some(Self::Failing),
+            Reply::NotSent(NotSent::Unsafe(_)) => Some(Self::Unsafe),
             Reply::NotSent(NotSent::Backlog) => Some(Self::Backlog),
             Reply::NotSent(NotSent::Down(message))
             | Reply::Unknown(Unknown::ConnectionLost(message)) => {
@@ -116,7 +119,7 @@ impl Kind {
             | WritesNeedReplicas) => Some(Self::CannotWrite(fault)),
             Unconfirmed => Some(Self::Unconfirmed),
             ReadOnly => Some(Self::Demoted),
-            fault @ (TooManyClients | Loading | Busy) => Some(Self::Unusable(fault)),
+            fault @ (TooManyClients | Loading | Busy | ReplicaLost) => Some(Self::Unusable(fault)),
             fault if fault.is_lasting() => Some(Self::Unusable(fault)),
             fault @ (Unresolved | LookupTimeout | UnknownTlsName | HangsUp | TlsHangsUp
             | TlsTimeout | HandshakeTimeout) => Some(Self::Unconnected(fault)),

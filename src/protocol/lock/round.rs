@@ -388,9 +388,10 @@ impl Round {
 
     /// Whether so many nodes permanently forbid the command that a retry cannot reach a quorum.
     pub fn is_forbidden(&self) -> bool {
-        !self
-            .quorum
-            .is_reached_without(self.nodes_where(|reply| matches!(reply, Reply::Forbidden(_))))
+        let forbidding = self.nodes_where(|reply| {
+            matches!(reply, Reply::Forbidden(_) | Reply::NotSent(NotSent::Unsafe(_)))
+        });
+        !self.quorum.is_reached_without(forbidding)
     }
 
     /// Whether a quorum would be possible if the nodes with another holder had granted. This

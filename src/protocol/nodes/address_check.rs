@@ -1,29 +1,34 @@
 //! Decides whether one address leads to several servers, as a load balancer's does.
 //!
 //! The check compares what new connections find with what an established one finds. It uses no run
-//! IDs, because each proxy of one hosted database may report its own. No vote depends on it.
+//! IDs, because each proxy of one hosted database may report its own.
+//!
+//! A client checks each server before its first lock there. A server that has passed keeps its vote
+//! when a second one joins it, since that one fails its own check.
 
 use std::time::Duration;
 
 use super::restart::{Id, MarkerSeen, Role};
 
-/// A client begins its check this long after connecting, so that a short process pays nothing.
-pub const START_AFTER: Duration = Duration::from_secs(1);
+/// How many connections a check opens. A random choice between two servers escapes one check in
+/// 65,536.
+pub const CONNECTIONS: usize = 16;
 
-/// How many connections a check opens.
-#[derive(Clone, Copy, Debug)]
-pub struct Effort {
-    pub connections: usize,
-    pub at_once: usize,
-}
+/// One connection at a time is slow on a distant server, and all at once could fill a busy one.
+pub const CONNECTIONS_AT_ONCE: usize = 4;
 
-impl Effort {
-    /// A random choice between two servers escapes one client in 256.
-    pub const CLIENT: Self = Self { connections: 8, at_once: 1 };
+/// How long a passed check, which the server stores, spares new clients theirs.
+pub const PASS_VALIDITY: Duration = Duration::from_secs(3_600);
 
-    /// It escapes one run in 65,536. One connection at a time is slow on a distant server, and all
-    /// at once could fill a busy one.
-    pub const DOCTOR: Self = Self { connections: 16, at_once: 4 };
+/// What a client's check means for its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Nothing shows another primary. If the check `is_thorough`, later clients may rely on it.
+    Passed { is_thorough: bool },
+    /// The address also leads to another primary.
+    Refused,
+    /// The client's own server has changed during the check, which must be repeated.
+    Unclear,
 }
 
 /// What one connection shows of its server.
@@ -42,7 +47,7 @@ pub enum Servers {
     /// Several, which may have the same data, as a primary and its replica do. A failover looks
     /// like this for a while, so only `doctor` reports it.
     Several,
-    /// Several with different markers, each of which grants locks.
+    /// Several with different markers or replication histories, each of which grants locks.
     Independent,
 }
 
@@ -64,13 +69,30 @@ impl Sample {
         if now == Some(self) { found } else { Servers::One }
     }
 
+    /// Judges the samples of new connections. `self` was taken before them on the established
+    /// connection, and `now` after them.
+    ///
+    /// A server that accepts no further connections passes, since it may be a healthy one at its
+    /// limit.
+    pub fn judge(self, others: &[Self], now: Option<Self>) -> Verdict {
+        match self.compare(others) {
+            Servers::One | Servers::Several => {
+                Verdict::Passed { is_thorough: others.len() >= CONNECTIONS / 2 }
+            }
+            Servers::Independent if now == Some(self) => Verdict::Refused,
+            Servers::Independent => Verdict::Unclear,
+        }
+    }
+
     fn compare_one(self, other: Self) -> Servers {
         let are_read = ![self.marker, other.marker].contains(&MarkerSeen::Unread);
         let both_grant = ![self.role, other.role].contains(&Some(Role::Replica));
+        // A server that was started from a copy of another's data has the same marker.
+        let histories_differ = differ(self.replication, other.replication);
 
-        if are_read && both_grant && self.marker != other.marker {
+        if both_grant && (histories_differ || (are_read && self.marker != other.marker)) {
             Servers::Independent
-        } else if differ(self.role, other.role) || differ(self.replication, other.replication) {
+        } else if differ(self.role, other.role) || histories_differ {
             Servers::Several
         } else {
             Servers::One
@@ -80,21 +102,6 @@ impl Sample {
 
 fn differ<T: PartialEq>(one: Option<T>, other: Option<T>) -> bool {
     one.is_some() && other.is_some() && one != other
-}
-
-/// Decides which of a client's connections to one node get a check.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CheckPolicy {
-    last_marker: Option<Id>,
-}
-
-impl CheckPolicy {
-    /// Whether to check now, on a connection that has found this marker. Each marker gets one
-    /// check, so that reconnections cost nothing. While a hazard is reported, each connection gets
-    /// one, so that the client notices the cure.
-    pub fn begin(&mut self, marker: Id, is_reported: bool) -> bool {
-        self.last_marker.replace(marker) != Some(marker) || is_reported
-    }
 }
 
 #[cfg(test)]
@@ -115,20 +122,32 @@ mod tests {
     }
 
     #[test]
-    fn only_primaries_with_different_markers_are_independent() {
+    fn only_primaries_with_different_data_are_independent() {
         let own = primary("a");
         for (other, found) in [
             (own, Servers::One),
             (Sample { marker: MarkerSeen::Unread, role: None, replication: None }, Servers::One),
             (replica("a"), Servers::Several),
             (replica("b"), Servers::Several),
-            (Sample { replication: Some(Id::of(b"a clone's")), ..own }, Servers::Several),
+            (Sample { replication: Some(Id::of(b"a clone's")), ..own }, Servers::Independent),
             (primary("b"), Servers::Independent),
             (Sample { marker: MarkerSeen::Absent, ..own }, Servers::Independent),
         ] {
             assert_eq!(own.compare(&[own, other, own]), found, "{other:?}");
             assert_eq!(other.compare(&[own]), found, "{other:?}");
         }
+    }
+
+    #[test]
+    fn a_client_refuses_only_another_primary_and_repeats_an_unclear_check() {
+        let (own, other) = (primary("a"), primary("b"));
+        let passed = |is_thorough| Verdict::Passed { is_thorough };
+
+        assert_eq!(own.judge(&[own; CONNECTIONS], Some(own)), passed(true));
+        assert_eq!(own.judge(&[own, replica("a")], Some(own)), passed(false));
+        assert_eq!(own.judge(&[], Some(own)), passed(false));
+        assert_eq!(own.judge(&[own, other], Some(own)), Verdict::Refused);
+        assert_eq!(own.judge(&[own, other], Some(other)), Verdict::Unclear);
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub mod last_address;
 pub mod lists_in_use;
 pub mod rank;
 pub mod reconnect;
+pub mod replicas;
 pub mod restart;
 pub mod set_batching;
 pub mod startup;

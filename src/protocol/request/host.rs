@@ -5,7 +5,7 @@ use crate::protocol::load::admission::Admission;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::lease::{Lease, Options};
 use crate::protocol::lock::message::{
-    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply, ServerMessage,
 };
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::rank::Ranks;
@@ -57,6 +57,16 @@ pub trait Host: NodeStates {
     /// The node's vote eligibility; `None` if it is not connected, except that a group is then
     /// unconfirmed.
     fn eligibility(&self, node: NodeId) -> Option<Eligibility>;
+
+    /// Why the client takes no locks on the node, if it does not.
+    fn why_unsafe(&self, _node: NodeId) -> Option<ServerMessage> {
+        None
+    }
+
+    /// Whether a quorum needs a node that keeps evicting keys.
+    fn is_blocked_by_evictions(&self) -> bool {
+        false
+    }
 
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;

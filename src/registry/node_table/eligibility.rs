@@ -7,6 +7,7 @@ use std::task::Waker;
 use futures::task::AtomicWaker;
 
 use super::{NodeEntry, NodeTable};
+use crate::protocol::lock::message::Operation;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Double, Eligibility, PROBE_VALIDITY};
 
@@ -66,6 +67,24 @@ impl NodeTable {
     pub(crate) fn eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let server = self.server_eligibility(node, now);
         self.confirmation(node).map_or(server, |confirmation| confirmation.apply(server, now))
+    }
+
+    /// The eligibility for the reply to `operation`, which is read at `now`.
+    pub(crate) fn eligibility_for(
+        &self,
+        node: NodeId,
+        operation: &Operation,
+        now: Instant,
+    ) -> Eligibility {
+        let eligibility = self.eligibility(node, now);
+        if !operation.creates() {
+            return eligibility;
+        }
+        // The operation was under way when the node was found to be unsafe.
+        if self.is_unsafe(node) && eligibility.counts_from().is_some() {
+            return Eligibility::UNSEEN;
+        }
+        self.cover_long_lock(operation.key(), eligibility, now)
     }
 
     /// The eligibility according to the server's probes alone. For a replicated group, this ignores

@@ -16,6 +16,8 @@ pub(crate) struct GroupInfo {
     /// confirmed.
     pub(crate) is_group: bool,
     pub(crate) confirm: Option<u8>,
+    /// Whether the address was written with options, so that advice must append one with `&`.
+    pub(crate) has_query: bool,
     /// The primary that discovery returned for the latest connection.
     pub(crate) primary: Option<Arc<str>>,
     pub(crate) replicas: Vec<Replica>,
@@ -46,11 +48,6 @@ impl Replica {
     /// promoted. Redis Software lists its real replica without a port too, but also without a host.
     pub(crate) fn is_tool(&self) -> bool {
         self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0"
-    }
-
-    /// Whether it only downloads a snapshot, as `redis-cli --rdb` does.
-    pub(crate) fn is_backup(&self) -> bool {
-        self.is_syncing && self.is_tool()
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {

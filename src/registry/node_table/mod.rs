@@ -5,7 +5,8 @@
 //! | --- | --- |
 //! | `eligibility` | whether a node's grants count, and requests for probes |
 //! | `server_info` | what each server reported, and which nodes are duplicates |
-//! | `refusals` | which nodes refuse all writes, and why |
+//! | `refusals` | which nodes refuse all writes or are unsafe, and why |
+//! | `long_locks` | the locks that outlast the restart delay |
 //! | `clocks` | the nodes' clocks, and pauses of the client's own |
 //! | `groups` | the primary, replicas and confirmation of a replicated group |
 //! | `stalls` | when the nodes have stalled, and which of them are erratic |
@@ -15,6 +16,7 @@ mod clocks;
 mod eligibility;
 mod first_use;
 mod groups;
+mod long_locks;
 mod refusals;
 mod server_info;
 mod stalls;
@@ -32,10 +34,11 @@ use self::clocks::{ClockOffset, Clocks};
 use self::eligibility::EligibilityCell;
 use self::groups::ConfirmationCell;
 pub(crate) use self::groups::{GroupInfo, Replica};
+use self::long_locks::SharedLongLocks;
 use self::refusals::Refusal;
 use self::server_info::NodeRecord;
 pub use self::server_info::Scripts;
-pub(crate) use self::server_info::{Remembered, ServerInfo};
+pub(crate) use self::server_info::{KnownSetup, Remembered, ServerInfo, can_evict};
 use self::stalls::Stalls;
 use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::restart::FirstUse;
@@ -52,6 +55,7 @@ pub(crate) struct NodeTable {
     clocks: Clocks,
     first_use: watch::Sender<FirstUse>,
     stalls: Stalls,
+    long_locks: Arc<SharedLongLocks>,
 }
 
 /// All that the table knows about one node. `docs/design.md` lists the verdicts that follow from
@@ -61,6 +65,7 @@ struct NodeEntry {
     eligibility: EligibilityCell,
     confirmation: ConfirmationCell,
     refusal: Refusal,
+    unsafe_setup: Refusal,
     is_erratic: AtomicBool,
     /// The bits of a [`RoundTrip`].
     round_trip: AtomicU64,
@@ -71,14 +76,14 @@ struct NodeEntry {
 
 impl NodeTable {
     pub(crate) fn new(quorum: Quorum) -> Arc<Self> {
-        Self::with(quorum, Clocks::new(quorum))
+        Self::with(quorum, Clocks::new(quorum), Arc::default())
     }
 
     /// Creates the table for a new set of nodes. `earlier` gives each new node's ID in this table,
     /// if it has one. Such a node keeps its evidence of data loss, so that changing the node list
     /// or a password cannot end a restart delay.
     pub(crate) fn next(&self, quorum: Quorum, earlier: &[Option<NodeId>]) -> Arc<Self> {
-        let next = Self::with(quorum, self.next_clocks(quorum));
+        let next = Self::with(quorum, self.next_clocks(quorum), self.long_locks.clone());
         for (index, earlier) in earlier.iter().enumerate() {
             if let Some(remembered) = earlier.and_then(|node| self.remembered(node)) {
                 next.remember(NodeId::new(index), remembered);
@@ -87,7 +92,7 @@ impl NodeTable {
         next
     }
 
-    fn with(quorum: Quorum, clocks: Clocks) -> Arc<Self> {
+    fn with(quorum: Quorum, clocks: Clocks, long_locks: Arc<SharedLongLocks>) -> Arc<Self> {
         Arc::new(Self {
             quorum,
             entries: (0..quorum.node_count()).map(|_| NodeEntry::default()).collect(),
@@ -96,6 +101,7 @@ impl NodeTable {
             clocks,
             first_use: watch::Sender::new(FirstUse::new(quorum)),
             stalls: Stalls::new(quorum),
+            long_locks,
         })
     }
 

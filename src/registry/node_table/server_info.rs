@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use super::NodeTable;
 use crate::protocol::lock::{Instant, NodeId};
-use crate::protocol::nodes::restart::{Double, Evidence, Id, Identity, Memory, Role, double};
+use crate::protocol::nodes::replicas::ReplicaCheck;
+use crate::protocol::nodes::restart::{
+    Double, Evictions, Evidence, Id, Identity, Memory, Role, double,
+};
 
 /// What a server reported. A field is `None` if it was not reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +27,7 @@ pub(crate) struct ServerInfo {
     pub(crate) max_memory: Option<u64>,
     /// When the probe was sent that last read the settings for persistence and eviction.
     pub(crate) settings_read: Option<Instant>,
+    pub(crate) evictions: Evictions,
     pub(crate) marker: Option<Arc<[u8]>>,
     /// The node time in microseconds since which, by its marker, it has lost nothing.
     pub(crate) marker_date: Option<u64>,
@@ -47,9 +51,7 @@ impl ServerInfo {
     /// The policy by which the server may evict keys. `None` if it evicts nothing, or does not
     /// tell.
     pub(crate) fn active_eviction(&self) -> Option<Arc<str>> {
-        self.eviction
-            .clone()
-            .filter(|policy| &**policy != "noeviction" && self.max_memory != Some(0))
+        self.eviction.clone().filter(|policy| can_evict(Some(policy), self.max_memory))
     }
 
     /// Whether a scan that reads keys changes which of them the server evicts.
@@ -62,6 +64,11 @@ impl ServerInfo {
     pub(crate) fn is_harmed_by_full_scans(&self) -> bool {
         self.is_disturbed_by_scans() && self.has_evicted && !self.allows_eviction
     }
+}
+
+/// Whether a server with this `maxmemory-policy` and `maxmemory` can evict keys.
+pub(crate) fn can_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
+    policy.is_some_and(|policy| policy != "noeviction") && max_memory != Some(0)
 }
 
 /// Whether the client may run Lua scripts on a node, given its ACL permissions and what the server
@@ -79,12 +86,24 @@ pub enum Scripts {
     Missing,
 }
 
-/// A node's evidence of data loss, which carries over to the table that `change_nodes` creates.
-#[derive(Clone, Debug)]
+/// The evidence about a node that carries over to the table that `change_nodes` creates.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Remembered {
     pub(crate) memory: Memory,
     /// The run ID that `memory` refers to.
     pub(crate) run_id: Option<Arc<str>>,
+    pub(crate) setup: KnownSetup,
+}
+
+/// What earlier checks of a node's set-up have found.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KnownSetup {
+    pub(crate) replicas: ReplicaCheck,
+    /// The address of the replica that was last seen to follow the server.
+    pub(crate) follower: Option<Arc<str>>,
+    /// The run ID of the server that has last passed the address check. It is empty if the server
+    /// tells none.
+    pub(crate) passed_run: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, Default)]

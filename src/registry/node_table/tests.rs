@@ -139,7 +139,10 @@ fn a_client_pause_during_a_node_change_is_corrected_only_once() {
 fn evidence_of_data_loss_survives_a_change_of_nodes() {
     let earlier = node_table();
     let run_id = Some(Arc::from("a"));
-    earlier.remember(node(2), Remembered { memory: Memory::new(None), run_id: run_id.clone() });
+    earlier.remember(
+        node(2),
+        Remembered { memory: Memory::new(None), run_id: run_id.clone(), ..Default::default() },
+    );
     let next = earlier.next(Quorum::of(2).unwrap(), &[Some(node(2)), None]);
     assert_eq!(next.remembered(node(0)).and_then(|remembered| remembered.run_id), run_id);
     assert!(next.remembered(node(1)).is_none() && next.remembered(node(2)).is_none());

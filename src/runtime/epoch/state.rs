@@ -225,9 +225,8 @@ impl Epoch {
         }
     }
 
-    /// Returns whether another holder's remaining TTL exceeds the restart delay, and warns of that
-    /// once. A remaining TTL is the only evidence that a client gets of the TTLs that other clients
-    /// use.
+    /// Returns whether another holder's remaining TTL exceeds the restart delay. This client's
+    /// delay then covers that lock. It also warns once, since it may not meet the next one.
     pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) -> bool {
         let holder = holder.filter(|holder| may_be_owner(&holder.value));
         let (Some(delay), Some(remaining)) =
@@ -237,6 +236,9 @@ impl Epoch {
         };
 
         let outlasts_delay = remaining > delay.min_age();
+        if outlasts_delay {
+            self.node_table.note_long_lock(key, remaining, delay, self.clock.now());
+        }
         if outlasts_delay && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
             Hazard::ShortRestartDelay.report(
                 Details {
@@ -251,6 +253,16 @@ impl Epoch {
             );
         }
         outlasts_delay
+    }
+
+    /// Whether a quorum needs a node that keeps evicting keys.
+    pub(crate) fn is_blocked_by_evictions(&self) -> bool {
+        let now = self.clock.now();
+        let keeps_evicting =
+            |node: &NodeId| self.node_table.server_info(*node).evictions.persist(now);
+        let evicting: NodeSet = self.quorum.all().filter(keeps_evicting).collect();
+        let usable: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
+        !evicting.is_empty() && !self.quorum.is_reached_by(usable - evicting)
     }
 
     /// Logs that acquires wait for the restart delay, once per outage.

@@ -1,6 +1,6 @@
 //! Words an [`Obstacle`], with what the client knows of the node. The text has no addresses.
 
-use crate::protocol::lock::message::{NodeFault, Uncounted};
+use crate::protocol::lock::message::{NodeFault, ServerMessage, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{NodeId, NodeSet};
@@ -69,6 +69,27 @@ fn shared_data_loss(obstacle: Obstacle, round: &Round, epoch: &Epoch) -> Option<
     Some(format!("{share} may have lost data: {}", causes.join("; ")))
 }
 
+/// Says why the client has refused these nodes. Nodes with the same reason share a sentence.
+pub(crate) fn describe_refused(nodes: NodeSet, epoch: &Epoch) -> String {
+    let mut reasons: Vec<(ServerMessage, Vec<String>)> = Vec::new();
+    for node in nodes {
+        let Some(mut why) = epoch.node_table.why_unsafe(node) else { continue };
+        // A user who has lost all permissions cannot use the marker either.
+        if let Some(refusal) = epoch.node_table.refusal(node) {
+            why = why.reworded(format!("{why}. It also refuses locks by itself: {refusal}"));
+        }
+        match reasons.iter_mut().find(|(known, _)| *known == why) {
+            Some((_, names)) => names.push(node.to_string()),
+            None => reasons.push((why, vec![node.to_string()])),
+        }
+    }
+    let sentence = |(why, names): &(ServerMessage, Vec<String>)| match names.as_slice() {
+        [name] => format!("{name} is refused: {why}"),
+        names => format!("each of {} is refused: {why}", names.join(", ")),
+    };
+    reasons.iter().map(sentence).collect::<Vec<_>>().join("; ")
+}
+
 fn is_flush(evidence: Evidence) -> bool {
     matches!(evidence, Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately)
 }
@@ -98,6 +119,10 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         (Kind::CannotWrite(fault) | Kind::Unusable(fault) | Kind::Unconnected(fault), ..) => {
             describe_fault(fault).unwrap_or("has failed")
         }
+        (Kind::Unsafe, ..) => match epoch.node_table.why_unsafe(node) {
+            Some(why) => return format!("{node} is refused: {why}"),
+            None => "was refused, because its set-up was unsafe",
+        },
         (Kind::Forbidden, ..) => "forbids the key, or a command that this request needs",
         // Sentinels or cluster seeds have named this server as the primary.
         (Kind::Demoted, ..) if group.primary.is_some() => {
@@ -181,6 +206,10 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
         NodeFault::LoginRefused => "has rejected the login: check the user and the password",
         NodeFault::ProtectedMode => "is in protected mode: give it a password",
         NodeFault::TooManyClients => "has too many connections: close some, or raise maxclients",
+        NodeFault::ReplicaLost => {
+            "has lost its replica, which may have replaced it: bring the replica back, or point the \
+             address at the new primary. If it was removed on purpose, restart this client"
+        }
         NodeFault::Loading => "is still loading its data",
         NodeFault::Busy => "is busy with a script: if that is stuck, run SCRIPT KILL",
         NodeFault::ReadOnly => "is a replica",

@@ -17,7 +17,7 @@ use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::lease::{Event, Lease, Options};
 use crate::protocol::lock::message::{
-    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply, ServerMessage,
 };
 use crate::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip};
 use crate::protocol::nodes::rank::Ranks;
@@ -217,15 +217,23 @@ impl RequestHost {
         progress
     }
 
-    /// Logs a lease's event. Returns a reason if the request must stop.
+    /// Logs a lease's event, and notes what it shows of other holders. Returns a reason if the request must stop.
     fn report(&self, index: usize, event: Event) -> Option<NotAcquired> {
         let key = self.lease(index)?.key();
         match event {
             // A closing client gets no new lock.
             _ if self.epoch.closes() => return Some(NotAcquired::Closed),
             Event::Failed(_) if self.epoch.has_ended() => return Some(NotAcquired::RuntimeEnded),
-            Event::Failed(failure) => tracing::debug!(%key, %failure, "not acquired"),
+            Event::Failed(failure) => {
+                for vote in self.lease(index)?.round().votes() {
+                    if let Some(Reply::Held(holder)) = vote.reply {
+                        self.epoch.check_holder_ttl(key, Some(holder));
+                    }
+                }
+                tracing::debug!(%key, %failure, "not acquired")
+            }
             Event::Held(validity) => {
+                self.epoch.node_table.forget_long_lock(key, self.now());
                 let holder = self.lease(index)?.owner();
                 tracing::debug!(
                     %key, %holder, remaining = ?validity.remaining(self.now()),
@@ -322,6 +330,14 @@ impl Host for RequestHost {
         let is_connected = matches!(*self.node(node)?.state().borrow(), State::Up | State::Suspect);
         let eligibility = self.epoch.node_table.last_eligibility(node);
         (is_connected || eligibility == Eligibility::Unconfirmed).then_some(eligibility)
+    }
+
+    fn why_unsafe(&self, node: NodeId) -> Option<ServerMessage> {
+        self.epoch.node_table.why_unsafe(node)
+    }
+
+    fn is_blocked_by_evictions(&self) -> bool {
+        self.epoch.is_blocked_by_evictions()
     }
 
     fn slowest(&self) -> RoundTrip {

@@ -221,7 +221,10 @@ async fn a_server_that_hides_its_run_id_is_reached_only_by_its_name() {
     let server = Server::start();
     server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-info"]);
     let redlock =
-        undelayed::client([by_name(server.url_with(Some("app"), Some("secret"), 0))]).await;
+        undelayed::client(
+            [by_name(server.url_with(Some("app"), Some("secret"), 0)) + "?confirm=0"],
+        )
+        .await;
     let connections = server.total_connections_received();
 
     dns.set(Lookups::Failed);

@@ -129,11 +129,8 @@ async fn a_connection_without_an_answer_ends_once_the_name_is_known_to_be_delete
 async fn a_connection_that_never_broke_outlasts_its_name_but_is_not_replaced() {
     let Some(dns) = name_server() else { return };
     let server = Server::start();
-    let (logs, _capturing) = harness::LogCapture::start();
     let builder = redquorum::Redlock::builder().node(by_name(server.url())).without_restart_delay();
     let redlock = clients::connected(builder).await;
-    // The address check looks the name up too, but its answer has no effect on the node.
-    eventually(SOON, "the address check", || logs.text().contains(clients::ADDRESS_CHECKED)).await;
     let connections = server.total_connections_received();
 
     dns.delete(NAME);

@@ -76,7 +76,7 @@ async fn no_lock_is_lost_in_many_planned_failovers() {
 async fn a_client_behind_a_proxy_keeps_its_lock_through_a_cluster_failover() {
     let Some(cluster) = Sharded::start() else { return };
     let proxy = Proxy::start(&cluster[0]);
-    let (_redlock, guard) = holder(proxy.url()).await;
+    let (_redlock, guard) = holder(proxy.url() + "?confirm=0").await;
 
     proxy.leads_to(&cluster[1]);
     cluster.fail_over(1);

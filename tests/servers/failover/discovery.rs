@@ -296,7 +296,8 @@ async fn a_promoted_replica_is_found_without_the_cluster_command() {
             .command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-cluster"]);
     }
     let redlock =
-        cluster_client(format!("redis+cluster://app:secret@{}", endpoint(&cluster[0]))).await;
+        cluster_client(format!("redis+cluster://app:secret@{}?confirm=0", endpoint(&cluster[0])))
+            .await;
 
     cluster[2].command(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"]);
     cluster[0].kill9();

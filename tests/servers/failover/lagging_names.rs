@@ -62,7 +62,7 @@ async fn a_late_client_keeps_the_new_marker(query: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_client_causes_no_second_pause() {
-    for query in ["?confirm=0", "?confirm=1", ""] {
+    for query in ["?confirm=0", "?confirm=1"] {
         println!("with {query:?}");
         a_late_client_keeps_the_new_marker(query).await;
     }

@@ -1,7 +1,7 @@
 //! `confirm` on a plain address, with failovers made by hand.
 
 use clients::{SOON, ms};
-use harness::{Group, LogCapture, Mode, Proxy, Server, eventually};
+use harness::{Group, Mode, Proxy, eventually};
 use redquorum::{AcquireError, LeaderError, NodeVote};
 
 use super::contender::Contenders;
@@ -177,7 +177,6 @@ async fn the_primary_is_confirmed_periodically_and_not_per_lock() {
         (group[0].commandstats("wait") - waits, started.elapsed().as_secs())
     };
     assert_eq!(cycles(format!("{}?confirm=0", group[0].url())).await.0, 0);
-    assert_eq!(cycles(group[0].url()).await.0, 1, "only to see whether confirm can be advised");
     assert!(!group[0].exists("redquorum:term"));
     let (waits, seconds) = cycles(confirmed(group[0].url())).await;
     assert!((2..=seconds + 3).contains(&waits), "{waits} in {seconds} s");
@@ -196,26 +195,6 @@ async fn an_idle_client_confirms_the_primary_before_its_next_request() {
 
     assert_eq!(group[0].commandstats("wait"), waits, "no traffic while idle");
     let _guard = idle.try_acquire("k").await.expect("counted at the first attempt");
-}
-
-#[tokio::test]
-async fn a_node_with_replicas_but_no_confirm_option_causes_one_warning() {
-    let (group, alone) = (Group::start(2, 0), Server::start());
-    let url = group[0].url();
-    for (url, warnings) in
-        [(format!("{url}?confirm=0"), 0), (confirmed(&url), 0), (alone.url(), 0), (url, 1)]
-    {
-        let (log, _capturing) = LogCapture::start();
-        let redlock = builder(&url)
-            .probe_interval(ms(50))
-            .without_restart_delay()
-            .build()
-            .await
-            .expect("connected");
-        tokio::time::sleep(ms(600)).await;
-        redlock.try_acquire("k").await.expect("free").release().await.expect("released");
-        assert_eq!(log.text().matches("add ?confirm=1").count(), warnings, "{url}: {}", log.text());
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -20,7 +20,10 @@ async fn restricted(cluster: &ServerSet, more: &[&str]) -> Redlock {
         .collect();
     cluster.command(&command);
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
-    clients::settled(builder(urls).prefix("app:")).await
+    // A user who cannot store the marker takes no locks, but may still try to revoke one.
+    let redlock = builder(urls).prefix("app:").build_lazy().expect("valid settings");
+    clients::all_connected(&redlock).await;
+    redlock
 }
 
 #[tokio::test]

@@ -162,7 +162,7 @@ async fn servers_in_cluster_mode_get_one_command_per_key() {
         if hidden {
             server.command(&["ACL", "SETUSER", "default", "-info"]);
         }
-        let redlock = client(cluster.urls()).await;
+        let redlock = client(vec![server.url() + if hidden { "?confirm=0" } else { "" }]).await;
         let mut guards = Vec::new();
         for i in 0..40 {
             guards.push(acquire_renewed(&redlock, &format!("k{i}")).await);

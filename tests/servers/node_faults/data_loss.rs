@@ -273,7 +273,8 @@ async fn locks_work_without_the_permissions_for_loss_detection() {
     // Each write goes to the disk before its reply. On a busy machine that may take longer than a
     // release waits.
     let _ = guard.release().await;
-    assert!(!server.exists("redquorum:beat"));
+    let run = server.info("server", "run_id").expect("a run ID");
+    assert_eq!(server.command(&["HGET", "redquorum:beat", &run]), redis::Value::Nil);
 
     server.command(&["FLUSHALL"]);
     until_status(&redlock, PROBE_INTERVAL + SOON, "the look notices it", |votes| {
@@ -451,7 +452,9 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
         };
         let (node, replica) = (start(), start());
         let address = Proxy::start(&node);
-        let build = |database: u32| delayed([format!("{}/{database}", address.url())]).ttl(longer);
+        let build = |database: u32| {
+            delayed([format!("{}/{database}?confirm=0", address.url())]).ttl(longer)
+        };
         let (known, other) = (built(|| build(0)).await, built(|| build(1)).await);
         replica.command(&["REPLICAOF", "127.0.0.1", &node.port().to_string()]);
         for redlock in [&known, &other] {

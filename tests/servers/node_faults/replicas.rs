@@ -57,8 +57,11 @@ async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
     let cluster = ServerSet::start(3);
     aged(&cluster).await;
     let marker = |server: &Server| server.get("redquorum:node");
+    // The second node is about to gain a replica, and to lose it again.
+    let mut urls = cluster.urls();
+    urls[1] += "?confirm=0";
     for seen in [true, false] {
-        let redlock = delayed(cluster.urls()).build().await.expect("nodes");
+        let redlock = delayed(urls.clone()).build().await.expect("nodes");
         until(&redlock, "all count", &[], all_count).await;
         // If no client saw it as a replica, the client learns it from the server's replication
         // history.
@@ -69,11 +72,11 @@ async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
         if let Some(redlock) = &redlock {
             let is_replica = |votes: &[NodeVote]| votes[0] == NodeVote::Replica;
             until(redlock, "the replica has no vote", &[1, 2], is_replica).await;
-            let new = delayed(cluster.urls()).build().await.expect("two nodes are a quorum");
+            let new = delayed(urls.clone()).build().await.expect("two nodes are a quorum");
             until(&new, "as the new client sees it", &[1, 2], is_replica).await;
         }
         cluster[0].command(&["REPLICAOF", "NO", "ONE"]);
-        let new = delayed(cluster.urls()).build().await.expect("two nodes are a quorum");
+        let new = delayed(urls.clone()).build().await.expect("two nodes are a quorum");
         until(&new, "all count again", &[1, 2], all_count).await;
         if let Some(redlock) = &redlock {
             until(redlock, "all count again for those who saw it", &[1, 2], all_count).await;

@@ -420,7 +420,8 @@ async fn one_server_has_one_vote() {
         server.command(&rules);
     }
     let spelt = |user: Option<&str>| {
-        let url = |server: &Server| server.url_with(user, user.map(|_| "pw"), 0);
+        let query = if user.is_some() { "?confirm=0" } else { "" };
+        let url = |server: &Server| server.url_with(user, user.map(|_| "pw"), 0) + query;
         [url(&one), url(&other), url(&one).replace("127.0.0.1", "localhost")]
     };
     for user in [None, Some("app")] {

@@ -2,9 +2,9 @@
 
 use std::thread;
 
-use clients::{ADDRESS_CHECKED, SOON, ms};
+use clients::ms;
 use harness::Quirk::{Lacks, Omits, Reports};
-use harness::{Group, Kvrocks, LogCapture, Port, Proxy, Server, ServerSet, StandIn, eventually};
+use harness::{Group, Kvrocks, LogCapture, Port, Proxy, Server, ServerSet, StandIn};
 use redquorum::Redlock;
 
 /// Starts a client every 100 ms, so that `event` meets clients before, during and after their
@@ -26,15 +26,9 @@ async fn assert_quiet(nodes: &str, event: impl FnOnce()) {
     event();
     start_clients(4).await;
 
-    // No client checks a group's address, so a later client's check shows that their time has come.
     clients::all_connected(clients.last().expect("a client")).await;
-    let witness = Server::start();
-    let _latest = Redlock::connect(witness.unix_url()).await.expect("connected");
-    let is_witness = |line: &str| line.contains(ADDRESS_CHECKED) && line.contains("unix:");
-    eventually(SOON, ADDRESS_CHECKED, || logs.text().lines().any(is_witness)).await;
-
     let text = logs.text();
-    assert_eq!(Vec::from_iter(text.lines().filter(|line| line.contains("hazard="))), [""; 0]);
+    assert_eq!(Vec::from_iter(text.lines().filter(|line| line.contains("safety=true"))), [""; 0]);
 }
 
 const SETUPS: &[(&str, fn())] = &[
@@ -107,7 +101,7 @@ const SETUPS: &[(&str, fn())] = &[
 ];
 
 #[test]
-fn a_correct_setup_draws_no_hazard() {
+fn a_correct_setup_draws_no_hazard_and_no_refusal() {
     // A thread for each, so that its failure has its name and does not hide the others.
     let fails = |(name, test): &&(&str, fn())| {
         thread::Builder::new()

@@ -1,13 +1,10 @@
 //! An unsafe set-up is named in the log and in the metrics.
 
-use std::net::Ipv4Addr;
-
-use clients::{ADDRESS_CHECKED, SOON, ms};
+use clients::{SOON, ms};
 use harness::Quirk::{Omits, Reports};
-use harness::{LogCapture, Network, Proxy, Server, StandIn, eventually};
+use harness::{LogCapture, Server, StandIn, eventually};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
-use redquorum::{Redlock, RedlockBuilder, Settings};
-use serde_json::json;
+use redquorum::{Redlock, RedlockBuilder};
 
 /// What an operator sees of this thread's clients.
 struct Monitoring {
@@ -57,13 +54,9 @@ async fn connect(url: String) -> Redlock {
 async fn a_lasting_mistake_counts_until_its_client_is_closed() {
     let server = Server::start();
     let old = StandIn::start(&[Reports("redis_version", "5.0.14"), Omits("valkey_version")]);
-    let secretive = StandIn::start(&[Omits("connected_slaves")]);
-    let timeless = StandIn::start(&[harness::Quirk::Lacks("TIME")]);
 
     for (hazard, builder) in [
         ("old-version", builder(old.url())),
-        ("has-replicas", builder(secretive.url())),
-        ("no-marker", builder(timeless.url())),
         ("insecure-tls", builder(format!("rediss://127.0.0.1:{}/#insecure", server.port()))),
         (
             "no-restart-delay",
@@ -82,36 +75,17 @@ async fn a_lasting_mistake_counts_until_its_client_is_closed() {
 }
 
 #[tokio::test]
-async fn eviction_counts_until_a_new_connection_finds_it_turned_off() {
+async fn eviction_counts_until_it_is_turned_off() {
     Monitoring::during(async |monitoring| {
         let server = Server::builder()
             .args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
             .start();
-        let proxy = Proxy::start(&server);
-        let _redlock = connect(proxy.url()).await;
+        let _allowing = connect(format!("{}?eviction=allow", server.url())).await;
+        let _redlock = connect(server.url()).await;
         monitoring.until_lasting("eviction").await;
 
         server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
-        proxy.reset();
         monitoring.until_cleared("eviction").await;
-    })
-    .await;
-}
-
-/// Redis Cloud and Azure Managed Redis list their replica in this way.
-#[tokio::test]
-async fn a_replica_without_host_and_port_counts_until_it_is_gone() {
-    Monitoring::during(async |monitoring| {
-        let node = StandIn::start(&[Reports(
-            "connected_slaves",
-            r"1\r\nslave0:ip=0.0.0.0,port=0,state=online,offset=0,lag=0",
-        )]);
-        let _redlock = connect(node.url()).await;
-        assert!(monitoring.logs.text().contains("this node has replicas"));
-        monitoring.until_lasting("has-replicas").await;
-
-        node.set_profile(&[]);
-        monitoring.until_cleared("has-replicas").await;
     })
     .await;
 }
@@ -136,62 +110,18 @@ async fn a_short_restart_delay_lasts_only_for_a_client_that_wants_the_lock() {
 }
 
 #[tokio::test]
-async fn a_balancer_before_two_servers_counts_until_it_has_only_one() {
+async fn a_refused_node_is_logged_and_has_no_vote_in_the_metrics() {
     Monitoring::during(async |monitoring| {
-        let (first, second) = (Server::start(), Server::start());
-        let balancer = Proxy::start(&first);
-        // Only the last connection of the check reaches the second server.
-        balancer.leads_to_after(8, &second);
-        let redlock = connect(balancer.url()).await;
+        let node = StandIn::start(&[Omits("connected_slaves")]);
+        let _redlock = builder(node.url()).build_lazy().expect("valid settings");
+        let has_gauge = |name: &str, value: &str| {
+            let metrics = monitoring.recorder.handle().render();
+            metrics.lines().any(|line| line.starts_with(name) && line.ends_with(value))
+        };
 
-        monitoring.until_lasting("several-servers").await;
-        let _guard = redlock.acquire("k").await.expect("the node keeps its vote");
-        assert!(first.exists("k") && !second.exists("k"));
-
-        balancer.leads_to(&first);
-        balancer.reset();
-        monitoring.until_cleared("several-servers").await;
+        eventually(SOON, "it is up", || has_gauge("redquorum_node_up{", " 1")).await;
+        assert!(has_gauge("redquorum_node_votes{", " 0"));
+        assert_eq!(monitoring.logs.text().matches("this node is refused: its INFO").count(), 1);
     })
     .await;
-}
-
-#[tokio::test]
-async fn a_name_with_the_addresses_of_two_servers_is_reported() {
-    let Some(network) = Network::enter() else { return };
-    let first = Server::start();
-    let port = first.port().to_string();
-    let _unused =
-        Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
-    network.resolve("node.redquorum.test", &[1, 2].map(|host| Ipv4Addr::new(127, 0, 0, host)));
-
-    Monitoring::during(async |monitoring| {
-        let _redlock = connect(format!("redis://node.redquorum.test:{port}")).await;
-        monitoring.until_lasting("several-servers").await;
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn the_address_check_takes_eight_connections_once_unless_it_is_turned_off() {
-    let (logs, _capturing) = LogCapture::start();
-    let until_checks = async |count| {
-        eventually(SOON, ADDRESS_CHECKED, || logs.text().matches(ADDRESS_CHECKED).count() >= count)
-            .await;
-    };
-    let server = Server::start();
-    let (spared, checked) = (Proxy::start(&server), Proxy::start(&server));
-    let settings = json!({ "nodes": spared.url(), "without_address_check": true });
-    let settings: Settings = serde_json::from_value(settings).expect("settings");
-
-    let _without = settings.builder().build().await.expect("connected");
-    let redlock = connect(checked.url()).await;
-    until_checks(1).await;
-    assert_eq!(checked.traffic().accepted, 1 + 8);
-
-    checked.reset();
-    let _guard = redlock.acquire("k").await.expect("reconnected");
-    // The checks of the earlier connections would have begun before this client's.
-    let _latest = connect(server.url()).await;
-    until_checks(2).await;
-    assert_eq!((spared.traffic().accepted, checked.traffic().accepted), (1, 2 + 8));
 }

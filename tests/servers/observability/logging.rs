@@ -184,9 +184,9 @@ async fn each_missing_permission_is_logged_once() {
             .prefix("app:")
             .ttl(TTL)
             .reply_timeout(TTL * 3 / 4)
-            .build()
-            .await
-            .expect("a node");
+            // Without some of these permissions, the node is refused.
+            .build_lazy()
+            .expect("valid settings");
         let up = || redlock.nodes()[0].health == redquorum::Health::Up;
         let connections = || logs.text().matches(" message=connected ").count();
         let permission_warnings = || {

@@ -71,7 +71,9 @@ async fn a_plain_lock_needs_few_permissions() {
             rules.push("+pttl");
         }
         user(&cluster, &rules);
-        let redlock = connected(builder(cluster.urls_as("app", "s3cret")).prefix("app:")).await;
+        // Most of these users cannot see whether a server has replicas.
+        let urls = cluster.urls_as("app", "s3cret").into_iter().map(|url| url + "?confirm=0");
+        let redlock = connected(builder(urls).prefix("app:")).await;
         round_trip(&redlock, "k").await;
         eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0).await;
         cluster.command(&["SCRIPT", "FLUSH"]);
@@ -102,7 +104,7 @@ async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_name_missing_permissions() {
     let cluster = ServerSet::start(3);
-    user(&cluster, &["~app:*", "+@all"]);
+    user(&cluster, &["~app:*", "~redquorum:*", "+@all"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
     let refused = redlock.try_acquire("elsewhere").await;
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
@@ -123,7 +125,13 @@ async fn errors_name_missing_permissions() {
         let mut rules = vec!["~*", "+@all", &without];
         rules.extend(others.iter().filter(|rule| knows(&cluster[0], rule)));
         user(&cluster, &rules);
-        let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
+        let built = builder(cluster.urls_as("app", "s3cret")).build().await;
+        if right == "GET" {
+            let error = built.expect_err("it cannot read the marker").to_string();
+            assert!(error.contains("GET and SET"), "{error}");
+            continue;
+        }
+        let redlock = built.expect("nodes");
         cluster.command(&["SLOWLOG", "RESET"]);
         match redlock.try_acquire("k").await {
             Ok(mut guard) if cluster[0].version().at_least((8, 4), (8, 1)) => {
@@ -443,16 +451,23 @@ const LOST_BESIDE_OWN_COMMANDS: [(&str, &[&str]); 3] = [
 const EVERYTHING: [&str; 11] =
     ["lock", "fenced", "line", "woken", "waits", "run", "fsync", "marker", "named", "told", "beat"];
 
+/// The nodes' addresses for this user. One without `INFO` must accept that they may have replicas.
+fn urls_of(cluster: &ServerSet, user: &str) -> Vec<String> {
+    let has_info = format!("{:?}", cluster[0].command(&["ACL", "GETUSER", user])).contains("+info");
+    let query = if has_info { "" } else { "?confirm=0" };
+    cluster.urls_as(user, "secret").into_iter().map(|url| url + query).collect()
+}
+
 /// Whether a client with a restart delay is notified at once when a node's marker is deleted, and
 /// whether every node has a probe counter.
 async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) {
-    let urls: Vec<_> =
-        cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
+    let urls = urls_of(cluster, user);
     let builder = redquorum::Redlock::builder().nodes(urls).prefix(prefix).without_wait_queue();
     // A regular probe would find the deletion too.
     let builder = builder.probe_interval(clients::NEVER);
+    // Without a marker, the nodes are refused.
     let redlock =
-        builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build().await.expect("nodes");
+        builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build_lazy().expect("valid");
     clients::all_connected(&redlock).await;
     let marker = format!("{prefix}redquorum:node");
     let marked = || cluster.iter().all(|server| server.exists(&marker));
@@ -465,14 +480,17 @@ async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) 
         cluster.command(&["DEL", &marker]);
         within(ms(2_500)).await
     };
-    (told, cluster.iter().all(|server| server.exists(&format!("{prefix}redquorum:beat"))))
+    let has_counter = |server: &Server| {
+        let run = server.info("server", "run_id").expect("a run ID");
+        server.command(&["HGET", &format!("{prefix}redquorum:beat"), &run]) != redis::Value::Nil
+    };
+    (told, cluster.iter().all(has_counter))
 }
 
 /// Tries everything as this user, under a prefix of its own, and returns what works.
 async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'static str> {
     use clients::undelayed::builder;
-    let urls: Vec<_> =
-        cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
+    let urls = urls_of(cluster, user);
     let builder = builder(urls).prefix(prefix).client_name(user).reply_timeout(ms(2_000));
     let builder = builder.connect_timeout(SOON);
     let redlock = builder.clone().build().await.expect("nodes");
@@ -770,9 +788,8 @@ async fn the_documented_acl_patterns_and_password_are_all_required() {
     };
 
     allow(&without("~"));
-    let refused = built().await.expect("nodes").try_acquire("k").await;
-    let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
-    assert!(report.to_string().contains("NOPERM"), "{report}");
+    let error = built().await.expect_err("no key may be used").to_string();
+    assert!(error.contains("ACL") && error.contains("prefix"), "{error}");
 
     allow(&without("&"));
     let redlock = built().await.expect("nodes");

@@ -131,7 +131,7 @@ async fn new_credentials_are_tried_on_the_primary_of_a_sentinel_group() {
 async fn a_broken_connection_is_replaced_while_the_new_credentials_are_refused() {
     let server = Server::start();
     let cluster = Sharded::start();
-    let in_cluster = cluster.as_ref().map(|cluster| (cluster.url(), &cluster[..]));
+    let in_cluster = cluster.as_ref().map(|cluster| (cluster.url() + "?confirm=0", &cluster[..]));
     for (url, servers) in
         [(server.url(), std::slice::from_ref(&server))].into_iter().chain(in_cluster)
     {

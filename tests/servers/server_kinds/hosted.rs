@@ -129,7 +129,8 @@ async fn an_error_about_slots_advises_a_hash_tag() {
 async fn locks_work_with_an_acl_that_denies_dangerous_commands() {
     let cluster = ServerSet::start(3);
     cluster.command(&["ACL", "SETUSER", "default", "+@all", "-@dangerous"]);
-    suite(&cluster.urls(), Supports { uptime: false, ..ALL }).await;
+    let urls = Vec::from_iter(cluster.iter().map(|server| server.url() + "?confirm=0"));
+    suite(&urls, Supports { uptime: false, ..ALL }).await;
 }
 
 #[tokio::test]

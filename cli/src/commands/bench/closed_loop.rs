@@ -198,7 +198,7 @@ async fn slow_down(
     };
 
     let port = Proxy::start(target, Mode::DelayReplies(args.slow)).await?.port();
-    let slow = info.set_addr(ConnectionAddr::Tcp("127.0.0.1".to_owned(), port));
+    let slow = config.nodes[node].through_local_port(info, port);
     let mut settings = config.settings();
     if let Some(timeout) = config.connect_timeout {
         // The proxy delays the handshake, too.

@@ -13,7 +13,7 @@ mod steps;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use redquorum::{BuildError, Redlock, RedlockBuilder};
+use redquorum::{BuildError, NodeAddress, Redlock, RedlockBuilder};
 
 use crate::config::endpoint::Endpoint;
 use crate::output::format::time;
@@ -26,7 +26,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the demo, on in-memory nodes if no address is given. Returns 0, 1 if a check failed, or 2
 /// if it could not start.
-pub async fn play(addresses: &[Endpoint]) -> u8 {
+pub async fn play(addresses: &[(NodeAddress, Endpoint)]) -> u8 {
     let began = Instant::now();
     let prefix = if addresses.is_empty() {
         String::new()
@@ -72,7 +72,7 @@ async fn tour(demo: &Demo) -> Result {
     primitives::once(demo).await
 }
 
-async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
+async fn start(addresses: &[(NodeAddress, Endpoint)], prefix: &str) -> Result<Demo> {
     let nodes = match addresses.len() {
         0 => Nodes::in_memory(),
         1 | 2 => return Err("it needs at least three nodes to show failures".into()),
@@ -89,7 +89,7 @@ async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
         nodes.len(),
         nodes.quorum()
     ));
-    for (number, endpoint) in (1..).zip(addresses) {
+    for (number, (_, endpoint)) in (1..).zip(addresses) {
         console.say(format!("n{number} {}", endpoint.name));
     }
     console.remark(match addresses {
@@ -132,7 +132,8 @@ async fn connect(console: &Console, builder: &RedlockBuilder) -> Result<Redlock>
 async fn clean_up(Demo { nodes, a, b, .. }: &Demo, prefix: &str) -> Result {
     nodes.heal();
     let closed = tokio::join!(a.close(TIMEOUT), b.close(TIMEOUT));
-    let markers = ["redquorum:node", "redquorum:lists"].map(|name| format!("{prefix}{name}"));
+    let markers = ["redquorum:node", "redquorum:lists", "redquorum:beat"]
+        .map(|name| format!("{prefix}{name}"));
     for key in markers.into_iter().chain(primitives::records(prefix)) {
         nodes.remove(&key).await;
     }

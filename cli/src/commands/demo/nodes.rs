@@ -4,13 +4,12 @@
 
 use std::cell::Cell;
 use std::error::Error;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisResult, Value};
 use redquorum::testing::{MemoryCluster, MemoryNode};
-use redquorum::{Redlock, RedlockBuilder};
+use redquorum::{NodeAddress, Redlock, RedlockBuilder};
 
 use crate::config::endpoint::Endpoint;
 use crate::proxy::{Mode, Proxy};
@@ -43,6 +42,8 @@ pub enum Node {
 /// A real server behind a proxy.
 pub struct Server {
     info: ConnectionInfo,
+    /// The proxy's address, with the server's login and options.
+    proxied: NodeAddress,
     proxy: Proxy,
     /// The connection for direct queries. It is reused because closed connections linger in the
     /// kernel's socket table, which slows down the proxies' peer checks.
@@ -59,14 +60,21 @@ impl Nodes {
     }
 
     /// The servers at these addresses, each behind a proxy.
-    pub async fn real(addresses: &[Endpoint]) -> Result<Self, Box<dyn Error>> {
+    pub async fn real(addresses: &[(NodeAddress, Endpoint)]) -> Result<Self, Box<dyn Error>> {
         let mut nodes = Vec::with_capacity(addresses.len());
-        for info in addresses.iter().map(|endpoint| endpoint.info.clone()) {
+        for (address, endpoint) in addresses {
+            let info = endpoint.info.clone();
             let ConnectionAddr::Tcp(host, port) = info.addr() else {
                 return Err("its fault proxies support only plain redis:// addresses".into());
             };
             let proxy = Proxy::start(format!("{host}:{port}"), Mode::Pass).await?;
-            nodes.push(Node::Real(Box::new(Server { info, proxy, direct: Cell::default() })));
+            let proxied = address.through_local_port(info.clone(), proxy.port());
+            nodes.push(Node::Real(Box::new(Server {
+                info,
+                proxied,
+                proxy,
+                direct: Cell::default(),
+            })));
         }
         Ok(Self { nodes, cluster: None })
     }
@@ -81,7 +89,7 @@ impl Nodes {
             .without_restart_delay()
             .connect_timeout(CONNECT_TIMEOUT);
         self.nodes.iter().fold(builder, |builder, node| match node {
-            Node::Real(server) => builder.node(server.proxied()),
+            Node::Real(server) => builder.node(&server.proxied),
             Node::Memory(_) => builder,
         })
     }
@@ -163,13 +171,6 @@ impl Node {
 }
 
 impl Server {
-    /// The server's connection details, with the address replaced by the proxy's.
-    fn proxied(&self) -> ConnectionInfo {
-        let localhost = SocketAddr::from(([127, 0, 0, 1], self.proxy.port()));
-        let addr = ConnectionAddr::Tcp(localhost.ip().to_string(), localhost.port());
-        self.info.clone().set_addr(addr)
-    }
-
     /// Sends a command directly to the server, bypassing the proxy.
     async fn query(&self, command: &str, key: &[u8]) -> RedisResult<Value> {
         let mut command = redis::cmd(command);

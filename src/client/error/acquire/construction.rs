@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::AcquireError;
 use crate::client::error::NodeTroubles;
 use crate::client::error::hint;
-use crate::client::report::replies::Report;
+use crate::client::report::replies::{DelayCause, Report};
 use crate::protocol::lock::lease::{Failure, Params};
 use crate::protocol::lock::message::Key;
 use crate::protocol::lock::{Instant, NodeId};
@@ -112,12 +112,17 @@ impl AcquireError {
         }
 
         // Any keys are then those of other requests, which must fail too.
-        if let Some(cause) = hint::misrouted(epoch) {
+        if let Some(cause) = hint::refused_nodes(epoch).or_else(|| hint::misrouted(epoch)) {
             return Self::NoQuorum { key, report: report.with_hint(Some(cause)) };
         }
 
-        report.is_too_young = matches!(failed.failure, Failure::TooYoung { .. });
-        let report = report.with_hint(hint::of(failed, params, epoch));
+        let mut evictions = None;
+        if matches!(failed.failure, Failure::TooYoung { .. }) {
+            evictions = hint::evictions(failed, epoch);
+            report.delay =
+                Some(if evictions.is_some() { DelayCause::Eviction } else { DelayCause::Other });
+        }
+        let report = report.with_hint(evictions.or_else(|| hint::of(failed, params, epoch)));
         match failed.failure {
             Failure::Contended => {
                 let holder = failed.round.majority_holder();

@@ -6,7 +6,7 @@ use super::AcquireError;
 use crate::client::error::hint::RAISE_TTL;
 use crate::client::error::{RUNTIME_ENDED, with_answers};
 use crate::client::report::format::rounded;
-use crate::client::report::replies::Report;
+use crate::client::report::replies::{DelayCause, Report};
 use crate::protocol::lock::message::Key;
 
 impl fmt::Display for AcquireError {
@@ -61,6 +61,15 @@ impl fmt::Display for AcquireError {
                     f,
                     "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, need \
                      {needed}"
+                )?;
+            }
+            Self::NodesTooYoung { key, report, .. }
+                if report.delay == Some(DelayCause::Eviction) =>
+            {
+                write!(
+                    f,
+                    "lock \"{key}\" not acquired: a node grants no locks until it has evicted \
+                     nothing for a whole restart delay"
                 )?;
             }
             Self::NodesTooYoung { key, remaining, .. } => {

@@ -112,12 +112,16 @@ pub(super) async fn run(
     check_role(connection, settings, address, &probe.info).await?;
     findings.log.note_missing(&permissions.missing);
     if address.topology().confirm.is_none() && !probe.info.replicas.is_empty() {
-        findings.hazards.lacks_confirm = !supports_confirm(connection).await?;
+        findings.note_confirm_support(supports_confirm(connection).await?);
     }
 
     findings.handle_probe(&probe);
     findings.handle_writes(&probe.writes, address);
     findings.share_lists(&mut probe, &settings.lists_in_use);
+    if let Some(why) = findings.lost_replica() {
+        return Err(Aborted::Unusable(Failed::refused(why)));
+    }
+    query_some(connection, [findings.record_evictions(&probe, &settings.prefix)]).await?;
 
     let needs_marker = findings.needs_marker();
     if needs_marker {

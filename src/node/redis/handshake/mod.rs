@@ -7,6 +7,7 @@ mod visit;
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::select;
@@ -16,6 +17,7 @@ use self::credentials::{Fetch, warn_not_renewed};
 pub(super) use self::visit::Link;
 use self::visit::Visit;
 use super::address::Address;
+use super::address_check;
 use super::connect::Dialer;
 use super::connect::dns::Resolver;
 use super::connect::events::next_event;
@@ -23,6 +25,7 @@ use super::group::discovery::Locator;
 use super::probe::findings::Findings;
 use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
+use crate::protocol::nodes::address_check::Verdict;
 use crate::protocol::nodes::attempt::{Attempt, Event, Past};
 use crate::protocol::nodes::reconnect::Failed;
 
@@ -101,6 +104,31 @@ impl Connector {
             );
             peer.unanswered = Some(self.resolver.clone());
         }
+
+        if settings.checks_address() && findings.needs_address_check() {
+            // A check that used up the attempt's time would keep a distant client from starting.
+            let limit = timeout.saturating_sub(started.elapsed()) / 2;
+            check_address(&mut link, settings, findings, limit).await?;
+        }
         Ok(link)
     }
+}
+
+/// Looks for other servers behind the address of a new connection, which carries no locks yet.
+async fn check_address(
+    link: &mut Link,
+    settings: &Settings,
+    findings: &mut Findings,
+    limit: Duration,
+) -> Result<(), Failed> {
+    let Link { connected, address, .. } = link;
+    let check = address_check::run(settings, address, &connected.connection, limit);
+    match connected.io.run(check.boxed()).await {
+        Verdict::Passed { .. } => findings.handle_address_check(true),
+        Verdict::Refused => findings.handle_address_check(false),
+        Verdict::Unclear => {
+            return Err(Failed::away("the server changed during the check of its address".into()));
+        }
+    }
+    Ok(())
 }

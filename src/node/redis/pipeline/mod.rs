@@ -29,6 +29,7 @@ use super::address::Address;
 use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
 use super::probe::lists;
+use super::probe::witness::Witness;
 use super::probe::writes::LockReplies;
 use super::query::command;
 use super::redact;
@@ -81,6 +82,8 @@ pub(super) struct Pipeline<'a> {
     pub(super) wants_probe: bool,
     /// What acquires have shown since the session last took this.
     pub(super) lock_replies: LockReplies,
+    /// What to read behind each write that may grant a lock.
+    pub(super) witness: Witness,
     /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to
     /// that command is then no proof of a grant.
     distrusts_set_get: bool,
@@ -107,6 +110,7 @@ impl<'a> Pipeline<'a> {
             late,
             wants_probe: false,
             lock_replies: LockReplies::default(),
+            witness: Witness::default(),
             distrusts_set_get: false,
             wire,
             pending,
@@ -131,8 +135,34 @@ impl<'a> Pipeline<'a> {
 
     /// Ends the current write with its `PING`, and sends it, even if it has no other command.
     pub(super) fn end_write(&mut self) {
+        let witness = self.witness_of_write();
+        for command in witness.commands(&self.settings.prefix) {
+            self.wire.next.add_command(command);
+        }
         self.pending.push_back(Pending::EndOfWrite);
-        self.wire.flush();
+        self.wire.flush(witness);
+    }
+
+    /// The part of the witness that the current write needs.
+    fn witness_of_write(&self) -> Witness {
+        let mut needed = Witness::default();
+        if !self.witness.is_needed() {
+            return needed;
+        }
+        for pending in self.pending.iter().rev() {
+            let operation = match pending {
+                Pending::EndOfWrite => break,
+                Pending::Call(call, _) => call.operation(),
+                _ => None,
+            };
+            if operation.is_some_and(Operation::creates) {
+                return self.witness;
+            }
+            if operation.is_some_and(Operation::extends) {
+                needed = self.witness.of_extensions();
+            }
+        }
+        needed
     }
 
     /// Adds a housekeeping command, whose integer reply is ignored.

@@ -18,17 +18,21 @@ use redis::{Pipeline, RedisResult, Value};
 use tokio::time::Instant as TokioInstant;
 
 use crate::node::redis::numbered_ping::{NumberedPing, Unproven};
+use crate::node::redis::probe::witness::Witness;
 
 /// Commands that were sent together. Their replies are read when the last one has arrived.
 struct Write {
     replies: BoxFuture<'static, RedisResult<Vec<Value>>>,
     ping: NumberedPing,
+    witness: Witness,
     sent: TokioInstant,
 }
 
 /// The replies to one write, without that to its `PING`.
 pub(in crate::node::redis) struct Replies {
     pub(in crate::node::redis) values: Result<Vec<Value>, Unproven>,
+    /// What the last of the values reply to.
+    pub(in crate::node::redis) witness: Witness,
     pub(in crate::node::redis) sent: TokioInstant,
 }
 
@@ -53,22 +57,23 @@ impl Wire {
         }
     }
 
-    /// Queues the collected commands on the connection, followed by a numbered `PING`.
-    pub(super) fn flush(&mut self) {
+    /// Queues the collected commands on the connection, followed by a numbered `PING`. Their last
+    /// ones are those of `witness`.
+    pub(super) fn flush(&mut self, witness: Witness) {
         self.ping = self.ping.next();
         self.next.add_command(self.ping.command());
-        self.write();
+        self.write(witness);
     }
 
     /// Queues the collected commands as the connection's last ones. Their replies are never read,
     /// so they need no `PING`.
     pub(super) fn flush_last(&mut self) {
         if !self.next.is_empty() {
-            self.write();
+            self.write(Witness::default());
         }
     }
 
-    fn write(&mut self) {
+    fn write(&mut self, witness: Witness) {
         let next = Pipeline::with_capacity(self.next.len());
         let commands = std::mem::replace(&mut self.next, next);
         let mut connection = self.connection.clone();
@@ -82,7 +87,12 @@ impl Wire {
         {
             replies = Box::pin(std::future::ready(result));
         }
-        self.writes.push_back(Write { replies, ping: self.ping, sent: TokioInstant::now() });
+        self.writes.push_back(Write {
+            replies,
+            ping: self.ping,
+            witness,
+            sent: TokioInstant::now(),
+        });
     }
 
     /// When the oldest write in flight was sent.
@@ -92,11 +102,15 @@ impl Wire {
 
     /// The replies to the oldest write.
     pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<RedisResult<Replies>> {
-        let Some(Write { replies, ping, sent }) = self.writes.front_mut() else {
+        let Some(Write { replies, ping, witness, sent }) = self.writes.front_mut() else {
             return Poll::Pending;
         };
         let result = ready!(replies.as_mut().poll(cx));
-        let result = result.map(|values| Replies { values: ping.verify(values), sent: *sent });
+        let result = result.map(|values| Replies {
+            values: ping.verify(values),
+            witness: *witness,
+            sent: *sent,
+        });
         self.writes.pop_front();
         Poll::Ready(result)
     }

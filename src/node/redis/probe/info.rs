@@ -67,6 +67,17 @@ impl Info {
         info
     }
 
+    /// Finds `evicted_keys` in a reply to `INFO stats`. It is read for every grant, so this skips the
+    /// other fields.
+    pub(crate) fn evicted_keys_in(stats: &Value) -> Option<u64> {
+        let text = match stats {
+            Value::BulkString(bytes) => str::from_utf8(bytes).ok()?,
+            Value::SimpleString(text) | Value::VerbatimString { text, .. } => text,
+            _ => return None,
+        };
+        text.lines().find_map(|line| line.strip_prefix("evicted_keys:"))?.trim().parse().ok()
+    }
+
     /// The server's process, if it tells its run ID.
     pub(crate) fn run(&self) -> Option<Id> {
         self.run_id.as_ref().map(|run| Id::of(run.as_bytes()))

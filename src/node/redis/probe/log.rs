@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::reading::{MarkerValue, Probe};
 use crate::hazard::{Details, Hazard};
 use crate::metrics;
 use crate::node::redis::permissions::{USES, lost_feature};
@@ -40,6 +41,7 @@ struct Last {
     /// Whether the node has had a vote after any probe.
     has_voted: bool,
     refuses_writes: bool,
+    refuses_marker: bool,
     /// When the node was last seen to refuse writes.
     refusal_at: Option<Instant>,
     /// When an acquire last got an unknown error.
@@ -95,6 +97,31 @@ impl Log {
             tracing::warn!(
                 %node, %address, forbidden,
                 "this node forbids commands; each is listed with what the client loses without it"
+            );
+        }
+    }
+
+    /// Logs that the client has refused the node for this reason, or accepts it again.
+    pub(super) fn refused(&self, why: Option<&ServerMessage>) {
+        let Self { node, address, .. } = self;
+        match why {
+            Some(why) => {
+                tracing::warn!(safety = true, refused = true, %node, %address, "this node is refused: {why}");
+            }
+            None => tracing::info!(%node, %address, "this node is no longer refused"),
+        }
+    }
+
+    /// Logs once that the node has no marker, although the client may write one and has tried.
+    pub(super) fn marker(&mut self, probe: &Probe) {
+        let Self { node, address, last, .. } = self;
+        if probe.marker != MarkerValue::Absent {
+            last.refuses_marker = false;
+        } else if probe.follows_write && !std::mem::replace(&mut last.refuses_marker, true) {
+            tracing::warn!(
+                %node, %address,
+                "this node refuses to store redquorum:node, the key by which clients notice a \
+                 flush, and grants no locks until it does"
             );
         }
     }

@@ -14,4 +14,6 @@ pub(super) mod marker;
 pub(super) mod old_connections;
 pub(super) mod reading;
 pub(super) mod schedule;
+pub(super) mod stamp;
+pub(super) mod witness;
 pub(super) mod writes;

@@ -1,12 +1,14 @@
 //! One probe: a round trip that reads a server's identity, time, marker and counters.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisResult, Value};
 
 use super::canary::{self, Canary};
 use super::info::Info;
+use super::stamp::{self, Stamp};
 use super::writes::{self, Writes};
 use super::{counter, lists};
 use crate::clock::Clock;
@@ -37,6 +39,12 @@ pub(crate) struct Plan {
     pub(crate) replaces: Option<Arc<[u8]>>,
     pub(crate) canary: Canary,
     pub(crate) checks_canary: bool,
+    /// Whether to read the memory settings, which can change while the server runs.
+    pub(crate) reads_memory: bool,
+    /// Whether to read the count of evictions, and its record.
+    pub(crate) reads_evictions: bool,
+    /// The command that reads the record of the last address check.
+    pub(crate) reads_pass: Option<Cmd>,
     /// The prefix for a trial write, if no other write shows whether the server accepts them.
     pub(crate) tries_write: Option<Arc<[u8]>>,
 }
@@ -74,6 +82,10 @@ pub(crate) struct Probe {
     /// those.
     pub(crate) doubts: u64,
     pub(crate) writes: Writes,
+    /// Since when the server has had its count of evictions.
+    pub(crate) evicted: Stamp,
+    /// When the server last passed the check of this address.
+    pub(crate) pass: Stamp,
     /// The commands that the server refused to this user.
     pub(crate) forbidden: Vec<&'static str>,
 }
@@ -112,11 +124,15 @@ pub(crate) async fn read(
         prefix.map(lists::get),
         // Ask on every probe, because a proxy may have switched the connection to another server.
         Some(command!("INFO", "replication")),
+        prefix.filter(|_| plan.reads_evictions).map(|prefix| stamp::get(prefix, stamp::EVICTED)),
+        plan.reads_pass.clone(),
+        // Read the settings before the count, which then includes all that earlier ones have evicted.
+        (reads_settings || plan.reads_memory).then(|| command!("INFO", "memory")),
+        // Read the count before `TIME`, so that it already had this value at that time.
+        (whole || plan.reads_evictions).then(|| command!("INFO", "stats")),
         Some(command!("TIME")),
         Some(command!("INFO", "server")),
         reads_settings.then(|| command!("INFO", "persistence")),
-        reads_settings.then(|| command!("INFO", "memory")),
-        whole.then(|| command!("INFO", "stats")),
         // Use a single pattern for the settings, because servers before Redis 7.0 accept only one.
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
         plan.tries_write.as_deref().map(writes::trial),
@@ -130,11 +146,13 @@ pub(crate) async fn read(
         marker,
         record,
         replication,
+        evicted,
+        pass,
+        memory,
+        stats,
         time,
         server,
         persistence,
-        memory,
-        stats,
         config,
         trial,
     ] = query_some(connection, commands).await?;
@@ -142,6 +160,8 @@ pub(crate) async fn read(
     let mut probe = Probe::received(plan, sent, clock);
     probe.has_settings = reads_settings;
     probe.writes = Writes::of_trial(trial.as_ref());
+    probe.evicted = Stamp::of(evicted);
+    probe.pass = Stamp::of(pass);
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
     probe.probe_count = probe_count
         .and_then(|probe_count| counter::parse(probe_count, READ_COUNTER, &mut probe.forbidden));
@@ -180,6 +200,25 @@ impl Probe {
             doubts: plan.doubts,
             ..Self::default()
         }
+    }
+
+    /// For how long the server has had its count of evictions, if a client has recorded that.
+    pub(super) fn evictions_unchanged_for(&self) -> Option<Duration> {
+        self.evicted.age_of(&self.evictions_fact()?, self.time)
+    }
+
+    /// The command that records the count of evictions, unless the server has that record. Only the
+    /// first new client after an eviction then waits for a whole restart delay.
+    pub(super) fn record_evictions(&self, prefix: &[u8]) -> Option<Cmd> {
+        if self.info.evicted_keys? == 0 || self.evictions_unchanged_for().is_some() {
+            return None;
+        }
+        Some(stamp::set(prefix, stamp::EVICTED, &self.evictions_fact()?, self.time?))
+    }
+
+    fn evictions_fact(&self) -> Option<String> {
+        let run = self.info.run_id.as_deref().unwrap_or_default();
+        Some(format!("{run}:{}", self.info.evicted_keys?))
     }
 
     pub(super) fn take_marker(

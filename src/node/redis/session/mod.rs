@@ -66,7 +66,7 @@ impl History {
         let Settings { node, address, node_table, delay, clock, .. } = settings;
         let mut findings =
             Findings::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
-        findings.set_topology(address.topology());
+        findings.set_address(address);
         let (late, old_connections, long_values) = Default::default();
         Self { findings, late, old_connections, long_values, login: None, is_name_deleted: false }
     }
@@ -141,6 +141,7 @@ impl<'a> Session<'a> {
             connection.clone(),
             negotiated.tracked,
         );
+        pipeline.witness = prober.witness();
         if negotiated.defers_checks {
             pipeline.push_checks();
             prober.count_first();
@@ -293,7 +294,13 @@ impl<'a> Session<'a> {
             self.inbox.clear_suspect();
 
             match replies.values {
-                Ok(values) => self.pipeline.handle_replies(values, &self.link.address)?,
+                Ok(mut values) => {
+                    if replies.witness.is_needed() {
+                        let testimony = replies.witness.take_replies(&mut values);
+                        self.prober.handle_testimony(testimony, &self.link.address)?;
+                    }
+                    self.pipeline.handle_replies(values, &self.link.address)?
+                }
                 Err(Unproven::Refused(error)) => {
                     self.pipeline.handle_refused_ping(&error, &self.link.address)
                 }
@@ -367,6 +374,7 @@ impl<'a> Session<'a> {
                 ProbeEvent::Reconnect(reconnection) => return Err(reconnection.into()),
             }
         }
+        self.pipeline.witness = self.prober.witness();
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
     }
 
@@ -396,6 +404,7 @@ impl<'a> Session<'a> {
         }
 
         self.prober.tick(now, self.pipeline.capabilities);
+        self.prober.recheck_address(&self.link.address, now);
         self.inbox.report_vote(self.settings.clock.now());
         if let Some(monitor) = &mut self.monitor {
             monitor.tick(&self.link)?;

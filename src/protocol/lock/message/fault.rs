@@ -16,6 +16,8 @@ pub enum NodeFault {
     Sentinel,
     /// The address cannot work as written, for another reason.
     Misconfigured,
+    /// The client takes no locks on the server, because they could get two holders.
+    Unsafe,
     LoginRefused,
     /// The server's TLS certificate is valid, but not for the host or the `tls_name`.
     CertificateName,
@@ -57,6 +59,8 @@ pub enum NodeFault {
     Busy,
     /// The server lacks a held key, but may not be its group's primary.
     Unconfirmed,
+    /// The address has no `confirm`, and the replica that the server had gained has left it.
+    ReplicaLost,
     Unresolved,
     LookupTimeout,
     NobodyListens,

@@ -78,7 +78,7 @@ impl Reply {
         match self {
             Self::Refused(message)
             | Self::Forbidden(message)
-            | Self::NotSent(NotSent::Down(message))
+            | Self::NotSent(NotSent::Down(message) | NotSent::Unsafe(message))
             | Self::Unknown(Unknown::ConnectionLost(message) | Unknown::Error(message)) => {
                 Some(message.fault())
             }
@@ -351,6 +351,8 @@ impl fmt::Debug for HolderValue {
 pub enum NotSent {
     /// There is no connection, because of this error.
     Down(ServerMessage),
+    /// The client takes no locks on the node, for this reason.
+    Unsafe(ServerMessage),
     /// The node has stopped replying, and gets no new calls until it replies again.
     Suspect,
     /// The client has too many attempts in flight, or too many calls to this node.
@@ -364,6 +366,7 @@ impl fmt::Display for NotSent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Down(why) => write!(f, "not connected ({why})"),
+            Self::Unsafe(_) => f.write_str("its set-up is unsafe, not asked"),
             Self::Suspect => f.write_str("silent for some time, not asked"),
             Self::Backlog => f.write_str("too many requests waiting, not asked"),
             Self::Closed => f.write_str("client closed, not asked"),

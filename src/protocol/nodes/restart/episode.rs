@@ -31,7 +31,11 @@ impl Episode {
         let Some(cause) = cause else { return false };
         let is_follow_up = matches!(
             cause,
-            Evidence::MarkedLately | Evidence::Young | Evidence::Undated | Evidence::WentBack
+            Evidence::MarkedLately
+                | Evidence::Young
+                | Evidence::Undated
+                | Evidence::WentBack
+                | Evidence::Evicted
         );
         if is_delayed && (is_follow_up || now.since(self.reported_at) < SAME_EVENT_WINDOW) {
             return false;

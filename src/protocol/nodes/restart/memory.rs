@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::coverage::{Snapshot, is_loss_covered};
 use super::probe_counter::{ProbeCounter, State};
 use super::{
-    Eligibility, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading, RestartDelay, Role, Run,
-    UPTIME_ROUNDING,
+    Eligibility, EvictionCount, Evictions, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading,
+    RestartDelay, Role, Run, UPTIME_ROUNDING,
 };
 use crate::protocol::lock::{Drift, Instant};
 
@@ -34,10 +34,11 @@ const ALTERNATION_HOLDOFF: Duration = Duration::from_secs(60);
 ///
 /// The memory age is the smallest of three values: the uptime minus 1 s, the age of the marker, and
 /// the time since this client detected a possible loss. A restart, a changed role, marker or
-/// replication history, a rollback and a clock step each count as a possible loss.
+/// replication history, a rollback, an eviction and a clock step each count as a possible loss.
 ///
-/// A restart does not count as a loss if both runs fsync every write, the marker is unchanged, the
-/// probe counter is intact, and the new run began within a minute after the last probe.
+/// A restart does not count as a loss if both runs fsync every write, the old one could not evict,
+/// the marker is unchanged, the probe counter is intact, and the new run began within a minute
+/// after the last probe.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Memory {
     delay: Option<RestartDelay>,
@@ -60,6 +61,7 @@ pub struct Memory {
     role: Option<Role>,
     marker: Option<Marker>,
     probe_counter: ProbeCounter,
+    evictions: Evictions,
     last_probe_sent: Option<Instant>,
     /// The node's clock at the last probe that read it.
     clock: Option<ClockSample>,
@@ -161,11 +163,29 @@ impl Memory {
             self.primary_time = before.time;
         }
         self.last_probe_sent = Some(reading.sent);
+        self.evictions.are_possible = reading.can_evict.unwrap_or(self.evictions.are_possible);
+        let evicted =
+            reading.evictions.and_then(|count| self.handle_evictions(count, reading.received));
+
         let delay = self.delay?;
         if ahead {
             self.step.delay_until = reading.received.after(delay.min_age);
         }
-        self.postpone_vote(&bound, reading.received).or(ahead.then_some(Evidence::ClockSet))
+        let cause = self.postpone_vote(&bound, reading.received);
+        evicted.or(cause).or(ahead.then_some(Evidence::ClockSet))
+    }
+
+    /// Applies the server's count of evictions. Call it before the replies to earlier commands are
+    /// counted. Returns the reason if this postpones the node's vote.
+    pub fn handle_evictions(&mut self, count: EvictionCount, now: Instant) -> Option<Evidence> {
+        let from = self.evictions.handle_count(count, self.delay?.min_age, now)?;
+        let age = Some(count.unchanged_for);
+        self.postpone_vote(&AgeBound { age, cause: Evidence::Evicted, is_hidden: false }, from)
+    }
+
+    /// What is known of the node's evictions.
+    pub fn evictions(&self) -> Evictions {
+        self.evictions
     }
 
     /// Applies the result of incrementing the probe counter, a value on the node that every probe
@@ -336,6 +356,9 @@ impl Memory {
         let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
             || self.uptime_shows_restart(reading);
         let state = self.probe_counter.handle_read(run.and_then(|run| run.id), reading.probe_count);
+        if restarted {
+            self.evictions.handle_restart();
+        }
 
         let mut is_durable_restart = false;
         if let Some(run) = reading.run {
@@ -347,8 +370,14 @@ impl Memory {
                 || (state == State::Intact
                     && !replaced
                     && self.started_soon_after_probe(run, reading));
-            let kept_data =
-                run.id.is_some() && run.durable && was_durable && same_marker && is_continuous;
+            // A restart resets the count of evictions, and so hides the last ones.
+            let hides_evictions = restarted && self.evictions.are_possible;
+            let kept_data = run.id.is_some()
+                && run.durable
+                && was_durable
+                && same_marker
+                && is_continuous
+                && !hides_evictions;
             is_durable_restart = restarted && kept_data;
 
             if restarted && !kept_data {

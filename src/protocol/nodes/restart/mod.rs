@@ -13,6 +13,8 @@
 //! | `memory` | The memory age of one node, from its probes |
 //! | `adoption`, `marker_policy`, `coverage` | Whether a node without a marker is new; when a marker is replaced |
 //! | `probe_counter` | Whether a node's data was rolled back |
+//! | `evictions` | Whether a node has evicted a key, and whether it keeps doing so |
+//! | `long_locks` | The longer delay for a lock that was seen to outlast the client's own |
 //! | `episode` | Which symptoms of data loss belong to one event, for the log |
 //! | `identity` | Which nodes are the same server, or have a replicated marker |
 //! | `client_clock` | Whether a clock jump was the node's or the client's |
@@ -26,7 +28,9 @@ mod adoption;
 mod client_clock;
 mod coverage;
 mod episode;
+mod evictions;
 mod identity;
+mod long_locks;
 mod loss_watch;
 mod marker_policy;
 mod memory;
@@ -40,7 +44,9 @@ use std::time::Duration;
 pub use self::adoption::{Adoption, FirstUse};
 pub use self::client_clock::{ClientClock, Jump, Paused};
 pub use self::episode::Episode;
+pub use self::evictions::{EvictionCount, Evictions};
 pub use self::identity::{Double, Identity, double};
+pub use self::long_locks::LongLocks;
 pub use self::loss_watch::LossWatch;
 pub use self::marker_policy::{CONNECTIONS_PER_REWRITE, MarkerPolicy, marker_date};
 pub use self::memory::{CLOCK_SETTLES, Memory};
@@ -140,6 +146,10 @@ pub struct Reading {
     /// Whether the canary, a no-op script, is loaded. If so, clients have already used this server
     /// process as a primary.
     pub has_served: Option<bool>,
+    /// Whether the server's settings let it evict keys. This and `evictions` are `None` if the
+    /// address allows that.
+    pub can_evict: Option<bool>,
+    pub evictions: Option<EvictionCount>,
 }
 
 /// Servers count uptime from the beginning of the second in which they started, so it can be up to
@@ -178,6 +188,8 @@ impl Reading {
             former: None,
             probe_count: None,
             has_served: None,
+            can_evict: None,
+            evictions: None,
         }
     }
 }
@@ -205,6 +217,8 @@ pub enum Evidence {
     MarkerChanged,
     /// The node's clock was stepped, which makes keys expire early or late.
     ClockSet,
+    /// The node has evicted a key, which may have been a lock.
+    Evicted,
 }
 
 impl fmt::Display for Evidence {
@@ -222,6 +236,7 @@ impl fmt::Display for Evidence {
             Self::MarkerLost => "the ID that clients store on it is gone, as after FLUSHALL",
             Self::MarkerChanged => "the ID that clients store on it has changed, as after FLUSHALL",
             Self::ClockSet => "its clock has jumped",
+            Self::Evicted => "it has evicted keys",
         })
     }
 }

@@ -24,12 +24,13 @@ const GRACE_FOR_ADVICE: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 pub struct Snapshot {
     pub quorum: Quorum,
+    /// The connected nodes, without those that the client has refused as unsafe.
     pub up: NodeSet,
     /// The nodes whose first connection attempt is under way.
     pub connecting: NodeSet,
     /// The nodes that have refused a login which cannot change.
     pub refused: NodeSet,
-    /// The nodes whose address cannot work as written.
+    /// The nodes whose address cannot work as written, or whose set-up is unsafe.
     pub misconfigured: NodeSet,
     /// The replicas that share their data with another listed node.
     pub replicas: NodeSet,

@@ -11,7 +11,7 @@ use super::spec::{Role, Spec};
 use super::{Host, RequestEvent, Retries, Retry};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Event, Failure};
-use crate::protocol::lock::message::Reply;
+use crate::protocol::lock::message::{NotSent, Reply};
 use crate::protocol::lock::{Instant, NodeSet};
 use crate::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::waiting::signal::Signals;
@@ -371,6 +371,12 @@ impl KeyRequest {
                     queued.handle_failed_claim(self.index, &failed.round, spec, role, host);
                 }
 
+                // The round may have ended before it asked all nodes whose refusal is certain.
+                for node in failed.round.pending() {
+                    if let Some(why) = host.why_unsafe(node) {
+                        failed.round.record(node, Reply::NotSent(NotSent::Unsafe(why)), failed.at);
+                    }
+                }
                 if failure == Failure::Contended
                     && failed.round.discount_holders(|node| host.eligibility(node))
                 {
@@ -456,6 +462,9 @@ impl KeyRequest {
                 }
                 Step::Sleep(_) => return host.drop_lease(self.index),
                 Step::CheckAvailability => {
+                    if host.is_blocked_by_evictions() {
+                        self.strategy.handle_endless_delay();
+                    }
                     let availability = availability(spec, host);
                     host.handle_event(RequestEvent::Availability(availability));
                     self.strategy.handle_availability(availability, host.random(), host.now());

@@ -60,3 +60,17 @@ fn a_request_in_the_backlog_gets_its_whole_wait_too() {
     assert!(run.request.has_place());
     assert_ends_at(run, 8_000);
 }
+
+#[test]
+fn the_delay_of_nodes_that_keep_evicting_adds_nothing() {
+    let client = Client { eligibility: Eligibility::CountsFrom(at(3_000)), ..Client::new(&[]) };
+    let mut run = client.start(lock(DEFAULT));
+    run.run_until(2_000);
+    run.client.keeps_evicting = true;
+    run.client.eligibility = Eligibility::CountsFrom(at(9_000));
+
+    run.run_until(4_999);
+    assert_eq!(run.failure(), None);
+    run.run_until(5_000);
+    assert!(matches!(run.failure(), Some((_, Failure::TooYoung { .. }, _))));
+}

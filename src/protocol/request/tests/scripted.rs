@@ -39,6 +39,7 @@ pub struct Client {
     pub suspect: NodeSet,
     pub disconnected: NodeSet,
     pub eligibility: Eligibility,
+    pub keeps_evicting: bool,
     pub slowest: RoundTrip,
     pub cohorts: Cohorts,
     pub listening: Option<Owner>,
@@ -64,6 +65,7 @@ impl Client {
             suspect: NodeSet::EMPTY,
             disconnected: NodeSet::EMPTY,
             eligibility: Eligibility::COUNTS,
+            keeps_evicting: false,
             slowest: RoundTrip::default(),
             cohorts: Cohorts::new(ClientId::default()),
             listening: None,
@@ -139,6 +141,10 @@ impl Host for Client {
 
     fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
         (!self.disconnected.contains(node)).then_some(self.eligibility)
+    }
+
+    fn is_blocked_by_evictions(&self) -> bool {
+        self.keeps_evicting
     }
 
     fn delay(&self, _: NodeId) -> Option<Delay> {

@@ -208,8 +208,8 @@ pub struct WaitStrategy {
 }
 
 impl Failed {
-    /// Whether retrying is pointless, because too many nodes have exhausted fencing counters or
-    /// forbid the commands.
+    /// Whether retrying is pointless, because too many nodes have exhausted fencing counters, forbid
+    /// the commands, or are unsafe.
     pub fn is_final(&self) -> bool {
         self.tokens_exhausted() || self.failure == Failure::Unavailable && self.round.is_forbidden()
     }
@@ -326,6 +326,14 @@ impl WaitStrategy {
     pub fn handle_delay(&mut self, end: Instant) {
         self.delay_end = self.delay_end.max(end);
         self.change_wait(self.wait, self.started);
+    }
+
+    /// Takes back the time that restart delays have added to a [`Wait::AfterDelay`], because the
+    /// present one may never end.
+    pub fn handle_endless_delay(&mut self) {
+        if let Wait::AfterDelay { limit, .. } = self.wait {
+            self.change_wait(Wait::AfterDelay { limit, for_delays: Duration::ZERO }, self.started);
+        }
     }
 
     /// Whether the last attempt failed for another reason than contention.

@@ -150,6 +150,10 @@ counters! {
     Killed,
     /// A node was flushed while it ran.
     Flushed,
+    /// A server has evicted a lock's key.
+    Evicted,
+    /// A client has learnt of an eviction from the reading behind a grant.
+    EvictionSeenBehindGrant,
     /// All nodes were flushed at the same moment.
     FlushedTogether,
     /// A client received an invalidation of a node's marker.

@@ -6,6 +6,7 @@ pub mod batches;
 pub mod broadcast;
 pub mod cleanups;
 pub mod confirmations;
+pub mod evictions;
 pub mod fencing;
 pub mod follow_ups;
 pub mod forgotten;

@@ -61,6 +61,8 @@ pub struct Probed {
     pub known_since: TrueTime,
     /// The node's last known run, and the value of its probe counter.
     pub probe_counter: Option<ProbeCount>,
+    /// The marker at the last probe.
+    pub marker: Option<MarkerSeen>,
 }
 
 impl Probed {
@@ -92,7 +94,9 @@ impl Probes {
         let mut draw = Draw::new(seed ^ 0x6c6f_6f6b_7321);
         let told = match injected_bug {
             Some(Bug::FlushUnheard) => true,
-            Some(Bug::EligibilityNeverExpires | Bug::StandstillUnnoticed) => false,
+            Some(
+                Bug::EligibilityNeverExpires | Bug::StandstillUnnoticed | Bug::OnlyProbesSeeFlushes,
+            ) => false,
             _ => draw.chance(700),
         };
         let share = if plan.calm || injected_bug.is_some_and(Bug::is_about_groups) {
@@ -224,7 +228,9 @@ impl World {
     }
 
     fn take_reading(&mut self, link: usize, reading: &Reading) {
-        let reading = self.falsify_reading(*reading);
+        let can_evict = Some(self.plan.evictions);
+        let reading = self.falsify_reading(Reading { can_evict, ..*reading });
+        self.links[link].probed.marker = Some(reading.marker);
         let memory = &mut self.links[link].memory;
         if let Some(cause) = memory.handle_reading(&reading) {
             self.counters.add(Seen::TooYoung);
@@ -265,8 +271,13 @@ impl World {
             return;
         }
         let link = self.link_of(line.client, line.node);
-        self.links[link].probed.doubts += 1;
         self.counters.add(Seen::ToldOfLoss);
+        self.doubt(link);
+    }
+
+    /// Suspends a node's vote until a new probe has checked its marker.
+    pub fn doubt(&mut self, link: usize) {
+        self.links[link].probed.doubts += 1;
         self.probe(link);
     }
 
@@ -405,11 +416,16 @@ impl World {
     pub fn flush_all(&mut self) {
         self.counters.add(Seen::FlushedTogether);
         for server in 0..self.servers.len() {
-            if self.servers[server].answers() && !self.servers[server].membership.is_replica {
-                self.forget(server);
-                if self.probes.told {
-                    self.tell_of_loss(server);
-                }
+            self.flush(server);
+        }
+    }
+
+    /// Flushes one server, if it runs as a primary.
+    pub fn flush(&mut self, server: usize) {
+        if self.servers[server].answers() && !self.servers[server].membership.is_replica {
+            self.forget(server);
+            if self.probes.told {
+                self.tell_of_loss(server);
             }
         }
     }

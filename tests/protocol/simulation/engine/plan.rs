@@ -78,7 +78,7 @@ pub struct Plan {
     pub bad_timing: PerMille,
     /// The share of nodes that fsync every write, and so vote at once after a crash.
     pub durable: PerMille,
-    /// Another client deletes keys of locks. Invariants that cannot be true then are not checked.
+    /// The servers can evict the keys of locks, and are flushed while they run.
     pub evictions: bool,
     /// The share of sets whose connection has a fault at that moment.
     pub ambush: PerMille,

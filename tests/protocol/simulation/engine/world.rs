@@ -242,7 +242,9 @@ impl World {
     pub fn new(seed: u64, injected_bug: Option<Bug>, trace: Trace) -> Self {
         let mut draw = Draw::new(seed);
         let mut plan = Plan::draw(&mut draw, injected_bug);
-        plan.evictions &= injected_bug.is_none();
+        if let Some(bug) = injected_bug {
+            plan.evictions = matches!(bug, Bug::OnlyProbesSeeEvictions | Bug::OnlyProbesSeeFlushes);
+        }
         plan.free_sets = batches::draw_free_sets(seed, injected_bug);
         if injected_bug == Some(Bug::HeadsNeverGiveWay) {
             plan.other_markers = PerMille(500);
@@ -367,21 +369,9 @@ impl World {
     }
 
     /// Records a checker's violation, if its invariant applies. While a bug is injected, only that
-    /// bug's invariant applies. With `evictions`, the invariants that cannot hold then do not
-    /// apply.
+    /// bug's invariant applies.
     pub fn demand(&mut self, invariant: Invariant, finding: Finding) {
         let Err(detail) = finding else { return };
-        let excused = self.plan.evictions
-            && matches!(
-                invariant,
-                Invariant::MutualExclusion
-                    | Invariant::ShownDeadlineHolds
-                    | Invariant::TransferIsContinuous
-                    | Invariant::ValidityIsCovered
-                    | Invariant::TokensRise
-                    | Invariant::TokenStandsAtQuorum
-                    | Invariant::JobStartsOnlyIfDue
-            );
         // A successor may have a key or a queue entry whose deletion was not replicated, and may
         // lack a revocation.
         let is_lost_in_failover = self.groups.has_failed_over
@@ -393,9 +383,8 @@ impl World {
                     | Invariant::PlaceIsKept
                     | Invariant::RevokedIsNotExtended
             );
-        let counts = self
-            .injected_bug
-            .map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
+        let counts =
+            self.injected_bug.map_or(!is_lost_in_failover, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
             note!(self, "VIOLATION of {invariant:?}: {detail}");
             let goes_on = invariant.is_shortfall() && self.injected_bug.is_none();

@@ -49,6 +49,10 @@ bugs! {
     CopyUnnoticed => MutualExclusion,
     /// Clients ignore the invalidation that a flush sends.
     FlushUnheard => MutualExclusion,
+    /// Clients do not read the count of evictions behind a grant.
+    OnlyProbesSeeEvictions => MutualExclusion,
+    /// Clients without invalidations do not read the marker behind a grant.
+    OnlyProbesSeeFlushes => MutualExclusion,
     /// The result of a probe never expires.
     EligibilityNeverExpires => MutualExclusion,
     /// Clients do not notice that they were paused together with their clock.

@@ -51,10 +51,9 @@ pub enum Fault {
     Revoke,
     /// A foreign client's value takes a free key, on one node or wherever it can.
     Foreign,
-    /// Another client deletes a lock's key. No lock survives that, so it occurs only in plans with
-    /// `evictions`.
+    /// A full server evicts a lock's key. It occurs only in plans with `evictions`.
     Evict,
-    /// A node is flushed while it runs. No lock survives that either.
+    /// A node is flushed while it runs, in the same plans.
     Flush,
     /// A client's wall clock steps. Harmless, since the protocol never reads it.
     WallStep,
@@ -123,6 +122,8 @@ impl World {
             }
             Some(Bug::OneTombstoneSuffices) if self.draw.chance(500) => Fault::Revoke,
             Some(Bug::ClockSleeps) if self.draw.chance(200) => Fault::Pause,
+            Some(Bug::OnlyProbesSeeEvictions) if self.draw.chance(500) => Fault::Evict,
+            Some(Bug::OnlyProbesSeeFlushes) if self.draw.chance(800) => Fault::Flush,
             _ if self.plan.evictions && self.draw.chance(300) => {
                 self.draw.pick(&[Fault::Evict, Fault::Evict, Fault::Evict, Fault::Flush])
             }
@@ -164,10 +165,7 @@ impl World {
             Fault::Unpolled => self.stop_polling(),
             Fault::Revoke => self.revoke(client),
             Fault::Flush => {
-                self.servers[server].forget();
-                self.fencing.counters_lost();
-                self.forget_queues(node);
-                self.forget_term(server);
+                self.flush(server);
                 self.counters.add(Seen::Flushed);
             }
             Fault::Foreign if self.draw.chance(500) => {
@@ -181,10 +179,7 @@ impl World {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
                 self.put_foreign(server, key, duration);
             }
-            Fault::Evict => {
-                let key = self.draw.below(self.keys.len() as u64) as usize;
-                self.servers[server].store.remove(&self.keys[key]);
-            }
+            Fault::Evict => self.evict(server),
             Fault::WallStep => self.step_wall_clock(client, duration),
             Fault::ServerStep => self.servers[server].clock.step(duration as i64),
         }

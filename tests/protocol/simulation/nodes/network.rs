@@ -17,6 +17,7 @@ use super::server::Presence;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::client::confirmations::Confirmations;
+use crate::simulation::client::evictions::Testimony;
 use crate::simulation::client::probes::Probed;
 use crate::simulation::engine::clock::{MILLI, TrueTime};
 use crate::simulation::engine::draw::PerMille;
@@ -132,6 +133,7 @@ pub struct Call {
     pub truly_granted: bool,
     /// What a group's primary reported about its replicas, if the call waits for them.
     pub acks: Option<Acks>,
+    pub testimony: Option<Testimony>,
 }
 
 impl Connection {
@@ -211,6 +213,7 @@ impl World {
             reply,
             truly_granted: false,
             acks: None,
+            testimony: None,
         });
         if !self.join_batch(call) {
             self.write(call);
@@ -309,6 +312,7 @@ impl World {
     /// A node replies. The reply travels back, unless the connection has ended or loses it.
     pub fn respond(&mut self, call: usize) {
         let connection = self.calls[call].connection;
+        self.testify(call);
         self.replicate_eventually(self.connections[connection].server);
         let line = &self.connections[connection];
         if line.closed || line.broken || line.mute {
@@ -332,6 +336,7 @@ impl World {
         if self.connections[connection].closed {
             return;
         }
+        self.take_testimony(call);
         if let Some(batch) = self.batch_of(call) {
             return self.answer_batch(connection, batch);
         }

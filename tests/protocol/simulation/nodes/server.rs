@@ -19,6 +19,7 @@ use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::checks::queue_witness::Change;
 use crate::simulation::checks::request_invariants::gate_refuses_readers;
 use crate::simulation::checks::witness::FIRST_CALL;
+use crate::simulation::client::evictions::Evicted;
 use crate::simulation::engine::clock::{Clock, MILLI, TrueTime};
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
@@ -73,7 +74,8 @@ pub struct Server {
     pub deletes_natively: bool,
     /// Nobody may publish on it.
     pub forbids_wake_ups: bool,
-    /// When it last lost its memory.
+    pub evicted: Evicted,
+    /// When it last lost its memory, or a part of it.
     pub lost_memory: Option<TrueTime>,
     /// When it comes back.
     pub down_until: TrueTime,
@@ -111,6 +113,7 @@ impl Server {
             presence: Presence::Up,
             mood: Mood::Well,
             unread: Vec::new(),
+            evicted: Evicted::default(),
             lost_memory: None,
             down_until: 0,
             is_replaced_until: 0,
@@ -162,6 +165,7 @@ impl Server {
         // If a replacement server restarts before any client has probed it, clients mistake it for
         // the old one. The design assumes that this does not happen.
         self.durable &= self.is_replaced_until <= now;
+        self.evicted = Evicted::default();
         self.run += 1;
     }
 
@@ -180,8 +184,7 @@ impl Server {
             uptime: Some(Duration::from_secs(uptime)),
             durable: self.durable,
         };
-        let found = |since| MarkerSeen::Found(Marker { id: id(self.marker), since });
-        let marker = self.marked.map_or(MarkerSeen::Absent, found);
+        let marker = self.marker();
         let kept = known.map(|run| self.probe_counters.get(&run).copied().unwrap_or_default());
         // Until then the server looks like a promoted replica to new clients: it has a marker, but
         // no canary script.
@@ -193,11 +196,16 @@ impl Server {
             probe_count: kept,
             former: is_copy.then(|| Id::of(b"its primary's")),
             has_served: Some(!is_copy),
+            evictions: Some(self.evicted.read(time)),
             ..Reading::nothing(read, read)
         };
-        let since = *self.marked.get_or_insert(time);
-        let marker = MarkerSeen::Found(Marker { id: id(self.marker), since });
-        [first, Reading { run: None, marker, probe_count: None, ..first }]
+        self.marked.get_or_insert(time);
+        [first, Reading { run: None, marker: self.marker(), probe_count: None, ..first }]
+    }
+
+    pub fn marker(&self) -> MarkerSeen {
+        let id = Id::of(&self.marker.to_le_bytes());
+        self.marked.map_or(MarkerSeen::Absent, |since| MarkerSeen::Found(Marker { id, since }))
     }
 
     /// Increments the probe counter of the current run.
@@ -219,6 +227,7 @@ impl Server {
     pub fn is_another_run(&mut self) {
         self.run += 1;
         self.started = None;
+        self.evicted = Evicted::default();
     }
 
     /// What the node shows under a key at `now`.

@@ -20,6 +20,7 @@ pub fn advice_on_refusal(fault: NodeFault) -> &'static str {
         NodeFault::NoDatabase => {
             "name a database that the server has, such as 0, in the address of every client"
         }
+        NodeFault::Unsafe => "follow that advice, in every client",
         NodeFault::Loading => "wait until it has loaded its data",
         NodeFault::Busy => {
             "wait for the script. If its application can do without it, end it with SCRIPT KILL"

@@ -84,7 +84,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "too-many-replicas",
         Danger,
-        Unaffected,
+        PossibleCause,
         Needs::Nothing,
         group::too_many_replicas,
         "if the network splits the group, each part can have a primary with enough replicas, and \
@@ -154,8 +154,9 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         memory::eviction,
-        "when it is full, it can evict a held lock, which then gets a second holder. It can also \
-         evict the record that a job has run"
+        "when it is full, it can evict a held lock. Clients then take no locks here, or with \
+         eviction=allow give that lock a second holder. It can also evict the record that a job has \
+         run"
     ),
     check!(
         "memory-full",
@@ -338,11 +339,11 @@ pub const CHECKS: &[Check] = &[
     check!(
         "has-replicas",
         Warning,
-        Unaffected,
+        PossibleCause,
         Needs::Info("role"),
         replication::has_replicas,
         "if a replica is promoted, the old and the new primary can each grant a lock, which then \
-         has two holders"
+         has two holders. So new clients refuse this node"
     ),
     check!(
         "no-failover",

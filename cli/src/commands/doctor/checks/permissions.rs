@@ -192,8 +192,8 @@ impl Loss {
                  served out of order"
             }
             Self::DataLossDetection => {
-                "plain locks still work, but clients can miss that this node has lost data. A lock \
-                 can then get two holders"
+                "clients can miss that this node has lost data, so that a lock gets two holders. \
+                 Without INFO or TIME, they may refuse the node for that reason"
             }
         }
     }

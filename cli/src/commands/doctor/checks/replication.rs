@@ -124,7 +124,7 @@ pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
     const WITHOUT_CONFIRM: &str = "use independent servers instead. If you accept that a failover \
                                    can give a lock two holders, use fencing tokens, and end the \
-                                   address with ?confirm=0 to silence this warning";
+                                   address with ?confirm=0";
 
     each_node(survey, |index, endpoint, server| {
         if survey.confirm(index).is_some() {
@@ -152,7 +152,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             Fix::advise(format!(
                 "add ?confirm={confirm} to this address in every client. Locks are then granted \
                  only while at least {} can be reached. If no replica can ever be promoted, \
-                 ?confirm=0 silences this warning, without preventing two holders",
+                 add ?confirm=0, which does not prevent two holders",
                 count(confirm, "replica")
             ))
         } else {

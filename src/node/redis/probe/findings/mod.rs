@@ -1,18 +1,27 @@
 //! Feeds probe results to the protocol's [`Memory`], and publishes the resulting vote eligibility
 //! in the [`NodeTable`].
 
+mod evictions;
 mod refusals;
 mod server;
+mod setup;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use redis::Value;
+
+use self::setup::Setup;
 use super::canary::Canary;
 use super::counter::Count;
 use super::hazards::ServerHazards;
+use super::info::Info;
 use super::log::Log;
 use super::reading::{Plan, Probe};
+use super::stamp;
+use super::witness::{Testimony, Witness};
 use crate::clock::Clock;
+use crate::node::redis::address::Address;
 use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::settings::Settings;
 use crate::node::topology::Topology;
@@ -32,6 +41,9 @@ pub(crate) struct Findings {
     clock: Clock,
     /// Whether the client has a restart delay.
     has_delay: bool,
+    allows_eviction: bool,
+    /// Whether the server reports a change of the marker on this connection.
+    is_tracked: bool,
     memory: Memory,
     markers: MarkerPolicy,
     server_info: ServerInfo,
@@ -45,7 +57,8 @@ pub(crate) struct Findings {
     /// points to the new primary.
     is_demoted: bool,
     refusals: refusals::Refusals,
-    pub(crate) hazards: ServerHazards,
+    setup: Setup,
+    hazards: ServerHazards,
     pub(crate) log: Log,
 }
 
@@ -57,14 +70,16 @@ impl Findings {
         delay: Option<RestartDelay>,
         clock: Clock,
     ) -> Self {
-        let Remembered { memory, run_id } = node_table
+        let Remembered { memory, run_id, setup } = node_table
             .remembered(node)
-            .unwrap_or(Remembered { memory: Memory::new(delay), run_id: None });
+            .unwrap_or(Remembered { memory: Memory::new(delay), ..Remembered::default() });
         Self {
             node,
             node_table,
             clock,
             has_delay: delay.is_some(),
+            allows_eviction: false,
+            is_tracked: false,
             memory: memory.with_delay(delay),
             markers: MarkerPolicy::default(),
             server_info: ServerInfo { run_id, ..ServerInfo::default() },
@@ -73,16 +88,22 @@ impl Findings {
             demotion: Demotion::default(),
             is_demoted: false,
             refusals: Default::default(),
+            setup: Setup::new(setup),
             hazards: ServerHazards::new(node, address.clone()),
             log: Log::new(node, address),
         }
     }
 
-    /// Applies the address's replication settings. Called once, before the first probe.
-    pub(crate) fn set_topology(&mut self, topology: &Topology) {
+    /// Applies the address's options. Called once, before the first probe.
+    pub(crate) fn set_address(&mut self, address: &Address) {
+        let topology = address.topology();
+        self.setup.set_address(address);
+        self.allows_eviction = topology.allows_eviction;
+
         let is_group = topology.is_group();
         self.node_table.update_group(self.node, |group| {
-            (group.is_group, group.confirm) = (is_group, topology.confirm)
+            (group.is_group, group.confirm) = (is_group, topology.confirm);
+            group.has_query = address.option_separator() == '&';
         });
         if is_group {
             self.memory.expect_failovers();
@@ -111,6 +132,11 @@ impl Findings {
             // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH`
             // may have removed it.
             checks_canary: whole || (self.has_delay && self.may_leave_canary()),
+            reads_memory: self.counts_evictions(),
+            reads_evictions: self.counts_evictions()
+                && (whole || self.memory.evictions().are_possible()),
+            reads_pass: (whole && settings.checks_address())
+                .then(|| stamp::get(&settings.prefix, &stamp::alone(&settings.address))),
             tries_write: (whole || needs_trial).then(|| settings.prefix.clone()),
         }
     }
@@ -153,6 +179,8 @@ impl Findings {
 
         self.update_server_info(probe);
         self.update_replicas(probe);
+        self.update_setup(probe);
+        self.is_tracked = probe.tracked.unwrap_or(self.is_tracked && !probe.whole);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
         self.publish(cause);
         let began = if self.has_delay { probe.sent } else { Instant::FAR_FUTURE };
@@ -163,15 +191,47 @@ impl Findings {
             std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
         if self.has_delay && !self.is_replica() {
-            self.hazards.marker(probe);
+            self.log.marker(probe);
         }
         self.hazards.version(&probe.info);
-        self.hazards.eviction(self.server_info.active_eviction());
+        self.hazards.eviction(self.server_info.active_eviction().filter(|_| !self.allows_eviction));
         self.log.vote(
             self.memory.eligibility(),
             cause.filter(|_| !has_jumped).or(earlier),
             probe.received,
         );
+    }
+
+    /// What to read behind each write that may grant a lock.
+    pub(crate) fn witness(&self) -> Witness {
+        Witness {
+            evictions: self.memory.evictions().need_watching(),
+            marker: self.has_delay && !self.is_tracked,
+            replicas: self.setup.known.replicas.needs_watching(),
+        }
+    }
+
+    /// Applies what was read behind a write. Call it before that write's replies are counted.
+    pub(crate) fn handle_testimony(&mut self, testimony: Testimony, address: &Address) {
+        if let Some(stats) = &testimony.stats {
+            self.handle_stats(stats);
+        }
+        if let Some(reply) = &testimony.marker {
+            let found =
+                if let Value::BulkString(marker) = reply { Some(&marker[..]) } else { None };
+            if found != self.server_info.marker.as_deref() {
+                self.node_table.doubt(self.node);
+            }
+        }
+        if let Some(replication) = &testimony.replication {
+            let info = Info::of([replication], address);
+            if info.role == Some(Role::Replica) {
+                // Only a probe handles a change of role.
+                self.node_table.doubt(self.node);
+            } else {
+                self.handle_replication(&info);
+            }
+        }
     }
 
     pub(crate) fn handle_count(&mut self, count: &Count) {
@@ -186,12 +246,17 @@ impl Findings {
     }
 
     fn publish(&mut self, cause: Option<Evidence>) {
+        self.server_info.evictions = self.memory.evictions();
         self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.node_table.note(self.node, self.server_info.clone());
         self.node_table.remember(
             self.node,
-            Remembered { memory: self.memory, run_id: self.server_info.run_id.clone() },
+            Remembered {
+                memory: self.memory,
+                run_id: self.server_info.run_id.clone(),
+                setup: self.setup.known.clone(),
+            },
         );
     }
 

@@ -5,23 +5,13 @@ use std::sync::Arc;
 use super::Findings;
 use crate::node::redis::probe::marker;
 use crate::node::redis::probe::reading::{MarkerValue, Probe};
-use crate::protocol::nodes::restart::{Id, Reading, Role, Run, UPTIME_ROUNDING};
+use crate::protocol::nodes::restart::{Id, Reading, Run, UPTIME_ROUNDING};
 
 impl Findings {
     pub(super) fn update_replicas(&mut self, probe: &Probe) {
-        let info = &probe.info;
-        let is_forbidden = probe.forbidden.contains(&"INFO");
-        let is_unknown = info.may_hide_replicas() && (probe.whole || is_forbidden);
-        if is_unknown && self.node_table.group(self.node).confirm.is_none() {
-            self.hazards.unknown_replicas(is_forbidden);
-        }
-        let Some(role) = info.role else { return };
-        let confirm = self.node_table.update_group(self.node, |group| {
-            group.replicas.clone_from(&info.replicas);
-            group.confirm
-        });
-        if confirm.flatten().is_none() && role == Role::Primary {
-            self.hazards.unconfirmed_replicas(info);
+        if probe.info.role.is_some() {
+            let replicas = &probe.info.replicas;
+            self.node_table.update_group(self.node, |group| group.replicas.clone_from(replicas));
         }
     }
 
@@ -35,8 +25,6 @@ impl Findings {
         let known = &mut self.server_info;
         if probe.whole || probe.has_settings {
             known.append_only = info.append_only;
-            known.eviction = info.eviction.clone();
-            known.max_memory = info.max_memory;
             known.settings_read = Some(probe.sent);
         }
         if probe.whole {
@@ -45,6 +33,11 @@ impl Findings {
             known.uptime = None;
             known.role = None;
             known.replication = None;
+        }
+
+        if probe.whole || probe.has_settings || info.eviction.is_some() {
+            known.eviction = info.eviction.clone();
+            known.max_memory = info.max_memory;
         }
 
         known.uptime = info.uptime.map(|uptime| (uptime, probe.received)).or(known.uptime);
@@ -105,6 +98,8 @@ impl Findings {
             former: info.former.as_ref().map(id),
             probe_count: probe.probe_count,
             has_served: probe.has_served,
+            can_evict: self.can_evict(probe),
+            evictions: self.eviction_count(probe),
             ..Reading::nothing(probe.sent, probe.received)
         }
     }

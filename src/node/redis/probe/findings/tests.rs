@@ -120,7 +120,7 @@ fn a_node_without_a_marker_is_reported() {
         (MarkerValue::Absent, true, 2),
     ] {
         findings.handle_probe(&Probe { marker, follows_write, ..probe("a", "master", "") });
-        assert_eq!(warnings.count("redquorum:node, the key"), count);
+        assert_eq!(warnings.count("redquorum:node, "), count);
     }
 }
 
@@ -195,19 +195,24 @@ fn a_periodic_probe_notices_another_server_process() {
 fn a_replica_without_a_marker_is_not_reported() {
     let (warnings, _listening) = Warnings::listen();
     delayed().handle_probe(&Probe { marker: MarkerValue::Unread, ..probe("a", "slave", "") });
-    assert_eq!(warnings.count("redquorum:node, the key"), 0);
+    assert_eq!(warnings.count("redquorum:node"), 0);
 }
 
 #[test]
-fn replicas_without_confirm_are_reported_once_and_backups_never() {
+fn replicas_without_confirm_are_reported_once_and_tools_never() {
     let (warnings, _listening) = Warnings::listen();
-    let mut findings = delayed();
     let replica = "slave0:ip=10.0.0.2,port=1,state=online,offset=70,lag=0";
-    for (listed, count) in
-        [("", 0), ("slave0:ip=10.0.0.2,port=0,state=wait_bgsave", 0), (replica, 1), (replica, 1)]
-    {
-        findings.handle_probe(&with_info(probe("a", "master", "x:0"), listed));
-        assert_eq!(warnings.count("this node has replicas"), count, "{listed}");
+    for (listed, count) in [
+        ("connected_slaves:0", 0),
+        ("slave0:ip=10.0.0.2,port=0,state=wait_bgsave", 0),
+        ("slave0:ip=10.0.0.2,port=0,state=online,offset=70,lag=0", 0),
+        (replica, 1),
+    ] {
+        let mut findings = delayed();
+        for _ in 0..2 {
+            findings.handle_probe(&with_info(probe("a", "master", "x:0"), listed));
+        }
+        assert_eq!(warnings.count("this node is refused"), count, "{listed}");
     }
 }
 
@@ -217,7 +222,7 @@ fn a_server_that_hides_its_replication_is_reported_once() {
     let mut findings = delayed();
     for _ in 0..2 {
         findings.handle_probe(&probe("a", "", "x:0"));
-        assert_eq!(warnings.count("cannot check this node for replicas"), 1);
+        assert_eq!(warnings.count("hides whether it has replicas"), 1);
     }
 }
 
@@ -232,7 +237,7 @@ fn a_primary_that_reports_its_role_but_not_its_replicas_is_reported() {
         let (warnings, _listening) = Warnings::listen();
         let probe = Probe { info: Info::default(), ..probe("a", "", "x:0") };
         delayed().handle_probe(&with_info(probe, text));
-        assert_eq!(warnings.count("cannot check this node for replicas"), count, "{text}");
+        assert_eq!(warnings.count("hides whether it has replicas"), count, "{text}");
     }
 }
 
@@ -381,7 +386,7 @@ fn a_canary_without_a_marker_shows_that_a_server_is_not_new() {
 fn an_address_with_confirm_needs_confirmation_and_no_warning_about_replicas() {
     let (warnings, _listening) = Warnings::listen();
     let mut findings = delayed();
-    findings.set_topology(Address::parse("redis://192.0.2.1?confirm=1").unwrap().topology());
+    findings.set_address(&Address::parse("redis://192.0.2.1?confirm=1").unwrap());
 
     findings.handle_probe(&probe("a", "", "x:0"));
     findings.handle_probe(&with_info(
@@ -478,7 +483,7 @@ fn eviction_is_logged_only_once_there_is_a_memory_limit() {
     for (limit, count) in [(0, 0), (1_000_000, 1)] {
         let info = format!("maxmemory:{limit}\nmaxmemory_policy:volatile-lru");
         findings.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
-        assert_eq!(warnings.count("may evict"), count, "{limit}");
+        assert_eq!(warnings.count("can evict"), count, "{limit}");
     }
 }
 
@@ -493,7 +498,7 @@ fn each_eviction_policy_is_logged_once() {
             probe("a", "master", "x:0"),
             &format!("maxmemory_policy:{policy}"),
         ));
-        assert_eq!(warnings.count("may evict"), count, "{policy}");
+        assert_eq!(warnings.count("can evict"), count, "{policy}");
     }
 }
 
@@ -504,9 +509,9 @@ fn confirm_is_advised_only_where_it_can_work() {
     {
         let (warnings, _listening) = Warnings::listen();
         let mut findings = delayed();
-        findings.hazards.lacks_confirm = lacks_confirm;
+        findings.note_confirm_support(!lacks_confirm);
         let info = format!("slave0:ip=b,port=1,state=online,offset=7\n{id}");
         findings.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
-        assert_eq!(warnings.count("add ?confirm=1"), expected);
+        assert_eq!(warnings.count("Add ?confirm=1"), expected);
     }
 }

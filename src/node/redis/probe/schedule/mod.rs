@@ -16,15 +16,18 @@ use super::counter::{self, Count};
 use super::findings::Findings;
 use super::old_connections::{self, OldConnections};
 use super::reading::{self, Probe};
+use super::witness::{Testimony, Witness};
 use super::writes::LockReplies;
 use super::{lists, marker};
 use crate::node::redis::address::Address;
+use crate::node::redis::address_check;
 use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::query::{query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
+use crate::protocol::nodes::address_check::Verdict;
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::DEMOTED_PRIMARY_TIMEOUT;
 use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
@@ -41,6 +44,11 @@ const MARKER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How far the wall clock and the client's clock may diverge between ticks before a pause is
 /// suspected.
 const MAX_CLOCK_DIVERGENCE: Duration = Duration::from_secs(1);
+
+/// An address that has led to several servers is checked again after this many probe intervals.
+const PROBES_PER_ADDRESS_CHECK: u32 = 6;
+
+const REPLICA_LOST: Reconnection = Elsewhere("the primary has lost its replica");
 
 /// A probe result that the session must act on.
 pub(crate) enum ProbeEvent {
@@ -65,6 +73,7 @@ enum Done {
     Counted(Option<Count>),
     CopiedMarkerDeleted(bool),
     ScriptsAllowed(bool),
+    AddressChecked(Verdict),
     /// Whether the old connection with this ID is closed; `None` if the server cannot tell.
     OldConnection(u64, Option<bool>),
 }
@@ -74,6 +83,7 @@ struct Due {
     probe: TokioInstant,
     marker: TokioInstant,
     permissions: TokioInstant,
+    address_check: TokioInstant,
     /// When to check next whether old connections are closed, and the delay before the check after
     /// that.
     old_connections: (TokioInstant, Duration),
@@ -130,6 +140,7 @@ impl<'a> Prober<'a> {
                 probe,
                 marker: now,
                 permissions: next,
+                address_check: next_address_check(settings, now),
                 old_connections: (now, OLD_CONNECTION_PAUSE),
             },
             last: (now, clock.now()),
@@ -166,6 +177,36 @@ impl<'a> Prober<'a> {
 
     pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
         self.findings.handle_lock_replies(replies);
+    }
+
+    /// What to read behind each write that may grant a lock.
+    pub(crate) fn witness(&self) -> Witness {
+        self.findings.witness()
+    }
+
+    /// Applies what was read behind a write. After an error, that write's replies must not count.
+    pub(crate) fn handle_testimony(
+        &mut self,
+        testimony: Testimony,
+        address: &Address,
+    ) -> Result<(), Reconnection> {
+        self.findings.handle_testimony(testimony, address);
+        if self.findings.lost_replica().is_some() { Err(REPLICA_LOST) } else { Ok(()) }
+    }
+
+    /// Repeats the check of an address that has led to several servers, to notice a cure. `login`
+    /// has the credentials that the server has accepted.
+    pub(crate) fn recheck_address(&mut self, login: &Address, now: TokioInstant) {
+        let is_due = self.findings.has_several_servers() && self.due.address_check <= now;
+        if !is_due || self.job.is_some() {
+            return;
+        }
+        let (settings, login) = (self.settings, login.clone());
+        self.due.address_check = next_address_check(settings, now);
+        self.begin(|connection| async move {
+            let check = address_check::run(settings, &login, &connection, PROBE_INTERVAL);
+            Ok(Done::AddressChecked(check.boxed().await))
+        });
     }
 
     /// Call this before sending requests. If the last probe is too old for the node's votes to
@@ -294,6 +335,9 @@ impl<'a> Prober<'a> {
                         "the node is a replica, and its address may lead to the primary by now",
                     )));
                 }
+                if self.findings.lost_replica().is_some() {
+                    return Some(ProbeEvent::Reconnect(REPLICA_LOST));
+                }
 
                 self.follow_up(&probe, now);
                 return self.findings.name().map(ProbeEvent::Named);
@@ -313,6 +357,10 @@ impl<'a> Prober<'a> {
             Done::ScriptsAllowed(true) => {
                 return Some(ProbeEvent::Reconnect(Anywhere("scripts may be used again")));
             }
+            // A few samples do not outweigh the earlier finding.
+            Done::AddressChecked(Verdict::Passed { is_thorough: true }) => {
+                self.findings.handle_address_check(true);
+            }
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
                 return self
@@ -325,13 +373,14 @@ impl<'a> Prober<'a> {
             }
             Done::CopiedMarkerDeleted(false)
             | Done::ScriptsAllowed(false)
+            | Done::AddressChecked(_)
             | Done::OldConnection(_, Some(false)) => {}
         }
         None
     }
 
     /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe
-    /// counter, the node lists and the canary script.
+    /// counter, the node lists, the count of evictions and the canary script.
     fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
         self.due.probe = next_probe(self.findings, self.due.probe, now);
         self.mark_if_due(now);
@@ -343,6 +392,7 @@ impl<'a> Prober<'a> {
         let change = settings.lists_in_use.change(settings.node, settings.clock.now());
         let mut writes =
             change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
+        writes.extend(self.findings.record_evictions(probe, &settings.prefix));
         if probe.has_canary == Some(false) && self.findings.may_leave_canary() {
             writes.push(Canary::of(settings).load());
         }
@@ -409,6 +459,10 @@ fn next_probe(findings: &Findings, planned: TokioInstant, now: TokioInstant) -> 
     } else {
         planned
     }
+}
+
+fn next_address_check(settings: &Settings, now: TokioInstant) -> TokioInstant {
+    now + PROBES_PER_ADDRESS_CHECK * settings.connection.probe_interval
 }
 
 /// Whether the wall clock went backwards, or diverged from the client's clock, between two

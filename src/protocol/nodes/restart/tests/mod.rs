@@ -2,6 +2,7 @@ use super::*;
 use crate::protocol::lock::message::{Holder, Reply, Uncounted};
 use crate::protocol::lock::{NodeId, Quorum};
 
+mod evictions;
 mod late_clients;
 mod markers;
 

@@ -1,0 +1,194 @@
+//! Whether a primary may vote, if its address does not say how many replicas must confirm it.
+//!
+//! A promoted replica can grant a lock that the old primary still extends. The client does not
+//! choose `confirm` itself, because locks then stop whenever a replica is away, and only the
+//! operator knows whether anything promotes it. So it refuses such a server at the start.
+//!
+//! A replica that joins later must not stop a running service. The client goes on, but only while a
+//! replica follows the server: one that has left may have replaced it.
+
+use super::restart::Id;
+
+/// What an address says about `confirm`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Confirm {
+    #[default]
+    Absent,
+    /// The default of a Sentinel address, which is safe for twice as many replicas.
+    Implied(u8),
+    /// The operator has chosen a number.
+    Written,
+}
+
+/// The replicas that a primary lists. Tools that can never be promoted are not among them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Replicas {
+    /// The primary's process, if it tells its run ID.
+    pub run: Option<Id>,
+    /// Whether there may be replicas that it does not list.
+    pub are_hidden: bool,
+    pub listed: usize,
+    /// Those that have acknowledged nothing for some seconds.
+    pub silent: usize,
+    pub in_sync: usize,
+}
+
+/// Whether a primary's replicas allow it to vote.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Verdict {
+    #[default]
+    Safe,
+    /// Refused: it has this many replicas, which its address does not provide for.
+    Unconfirmed(usize),
+    /// Refused: it does not tell whether it has replicas.
+    Hidden,
+    /// Refused: the replicas for which it was refused have left.
+    LeftBeforeUse,
+    /// The client has used it, and now no replica follows it. That is an outage.
+    Deserted,
+}
+
+/// The `confirm` with which two primaries of a group cannot both be confirmed.
+pub fn safe_confirm(replicas: usize) -> usize {
+    replicas.div_ceil(2)
+}
+
+/// Judges the replicas of one node, across connections and changes of the node list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReplicaCheck {
+    /// Whether the node has been found safe once. It is never refused after that.
+    is_accepted: bool,
+    /// The latest reading that showed a replica which could have been promoted since.
+    followed: Option<Replicas>,
+    needs_watching: bool,
+}
+
+impl ReplicaCheck {
+    /// Applies a reading of a server that is no replica itself.
+    pub fn handle_primary(&mut self, confirm: Confirm, replicas: Replicas) -> Verdict {
+        let verdict = match confirm {
+            Confirm::Absent if self.is_accepted => self.judge_in_use(replicas),
+            Confirm::Absent => self.judge_new(replicas),
+            Confirm::Implied(acks) if !self.is_accepted => judge_sentinel(acks, replicas),
+            Confirm::Implied(_) | Confirm::Written => {
+                self.followed = None;
+                Verdict::Safe
+            }
+        };
+        self.is_accepted |= verdict == Verdict::Safe;
+        self.needs_watching = confirm == Confirm::Absent
+            && self.is_accepted
+            && (replicas.listed > 0 || self.was_followed(replicas));
+        verdict
+    }
+
+    /// Records that the server is a replica, whose replies do not count anyway.
+    pub fn handle_replica(&mut self) {
+        self.needs_watching = false;
+    }
+
+    /// Whether the replicas must be read behind each write that may grant or extend a lock.
+    pub fn needs_watching(&self) -> bool {
+        self.needs_watching
+    }
+
+    /// A silent replica counts, because a primary that is cut off lists its successor so.
+    fn judge_new(&mut self, replicas: Replicas) -> Verdict {
+        if replicas.listed > 0 {
+            self.followed = Some(replicas);
+            Verdict::Unconfirmed(replicas.listed)
+        } else if replicas.are_hidden {
+            Verdict::Hidden
+        } else if self.was_followed(replicas) {
+            Verdict::LeftBeforeUse
+        } else {
+            Verdict::Safe
+        }
+    }
+
+    fn judge_in_use(&mut self, replicas: Replicas) -> Verdict {
+        if replicas.in_sync > 0 {
+            self.followed = Some(replicas);
+            Verdict::Safe
+        } else if self.was_followed(replicas) {
+            Verdict::Deserted
+        } else {
+            Verdict::Safe
+        }
+    }
+
+    fn was_followed(&self, replicas: Replicas) -> bool {
+        self.followed.is_some_and(|earlier| earlier.run == replicas.run)
+    }
+}
+
+/// A silent replica does not count, because its replacement may be listed beside it.
+fn judge_sentinel(acks: u8, replicas: Replicas) -> Verdict {
+    let alive = replicas.listed.saturating_sub(replicas.silent);
+    if safe_confirm(alive) > usize::from(acks) {
+        Verdict::Unconfirmed(alive)
+    } else {
+        Verdict::Safe
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replicas(in_sync: usize, silent: usize) -> Replicas {
+        let run = Some(Id::of(b"run"));
+        Replicas { run, are_hidden: false, listed: in_sync + silent, silent, in_sync }
+    }
+
+    fn verdicts<const N: usize>(confirm: Confirm, readings: [Replicas; N]) -> [Verdict; N] {
+        let mut check = ReplicaCheck::default();
+        readings.map(|reading| check.handle_primary(confirm, reading))
+    }
+
+    #[test]
+    fn a_new_node_is_refused_if_its_address_does_not_provide_for_its_replicas() {
+        let hidden = Replicas { are_hidden: true, ..replicas(0, 0) };
+        for (confirm, found, expected) in [
+            (Confirm::Absent, replicas(0, 0), Verdict::Safe),
+            (Confirm::Absent, replicas(2, 0), Verdict::Unconfirmed(2)),
+            (Confirm::Absent, replicas(0, 1), Verdict::Unconfirmed(1)),
+            (Confirm::Absent, hidden, Verdict::Hidden),
+            (Confirm::Implied(1), replicas(2, 1), Verdict::Safe),
+            (Confirm::Implied(1), replicas(3, 0), Verdict::Unconfirmed(3)),
+            (Confirm::Written, replicas(5, 0), Verdict::Safe),
+            (Confirm::Written, hidden, Verdict::Safe),
+        ] {
+            assert_eq!(verdicts(confirm, [found]), [expected], "{confirm:?}, {found:?}");
+        }
+    }
+
+    #[test]
+    fn a_refused_primary_stays_refused_when_its_replica_leaves() {
+        assert_eq!(
+            verdicts(Confirm::Absent, [replicas(1, 0), replicas(0, 0)]),
+            [Verdict::Unconfirmed(1), Verdict::LeftBeforeUse]
+        );
+    }
+
+    #[test]
+    fn a_primary_that_has_gained_a_replica_counts_only_while_one_follows_it() {
+        use Verdict::{Deserted, Safe};
+        let syncing = Replicas { listed: 1, ..replicas(0, 0) };
+        let restarted = Replicas { run: Some(Id::of(b"next")), ..replicas(0, 0) };
+        let [none, one, silent] = [replicas(0, 0), replicas(1, 0), replicas(0, 1)];
+
+        assert_eq!(
+            verdicts(Confirm::Absent, [none, syncing, none, one, silent, one, none, restarted]),
+            [Safe, Safe, Safe, Safe, Deserted, Safe, Deserted, Safe]
+        );
+    }
+
+    #[test]
+    fn a_sentinel_group_in_use_may_grow() {
+        assert_eq!(
+            verdicts(Confirm::Implied(1), [replicas(3, 0), replicas(2, 0), replicas(3, 0)]),
+            [Verdict::Unconfirmed(3), Verdict::Safe, Verdict::Safe]
+        );
+    }
+}

@@ -1,0 +1,191 @@
+//! A server evicts a held lock.
+
+use clients::{SOON, ms, until_status};
+use harness::{Server, ServerSet, eventually};
+use redquorum::NodeVote;
+
+use super::*;
+
+#[tokio::test]
+async fn an_evicted_lock_gets_no_second_holder() {
+    let server = cache();
+    let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
+    let guard = holder.acquire("k").await.expect("free");
+
+    evict(&server);
+    assert!(!server.exists("k"));
+    assert_no_second_holder(&guard, &rival).await;
+}
+
+#[tokio::test]
+async fn nor_does_it_get_one_that_has_just_started() {
+    let servers = [(); 3].map(|()| cache());
+    let urls = servers.each_ref().map(Server::url);
+    let guard = client(&urls).await.acquire("k").await.expect("free");
+
+    servers.iter().for_each(evict);
+    assert_no_second_holder(&guard, &client(&urls).await).await;
+}
+
+#[tokio::test]
+async fn an_evicted_permit_or_read_lock_is_not_given_away() {
+    let server = cache();
+    let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
+    let permit = holder.semaphore("s", 1).acquire().await.expect("free");
+    let reader = holder.rw_lock("rw").read().await.expect("free");
+
+    evict(&server);
+    tokio::join!(
+        async {
+            let _second = rival.semaphore("s", 1).acquire().await.expect("the permit ends");
+            assert!(!permit.is_valid());
+        },
+        async {
+            let _writer = rival.rw_lock("rw").write().await.expect("the read lock ends");
+            assert!(!reader.is_valid());
+        }
+    );
+}
+
+#[tokio::test]
+async fn a_restart_does_not_hide_an_eviction_on_a_durable_server() {
+    let server = Server::builder()
+        .aof()
+        .args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
+        .start();
+    let rival = builder([server.url()]).ttl(4 * TTL).build().await.expect("connected");
+    assert_serves(&rival).await;
+
+    evict(&server);
+    server.restart();
+    let run = server.info("server", "run_id");
+    eventually(SOON, "it reconnects", || rival.nodes()[0].run_id.as_deref() == run.as_deref())
+        .await;
+    assert!(matches!(rival.nodes()[0].vote, NodeVote::TooYoung { .. }));
+}
+
+#[tokio::test]
+async fn a_server_that_begins_to_evict_while_the_client_runs_is_watched() {
+    let server = Server::start();
+    let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
+
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    server.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    let policy = || rival.nodes()[0].eviction_policy.clone();
+    eventually(SOON, "a probe", || policy().as_deref() == Some("volatile-lru")).await;
+
+    let guard = holder.acquire("k").await.expect("free");
+    evict(&server);
+    assert_no_second_holder(&guard, &rival).await;
+}
+
+#[tokio::test]
+async fn a_cache_that_keeps_evicting_grants_nothing_unless_its_address_allows_that() {
+    let server = cache();
+    let url = format!("{}?confirm=0", server.url());
+    let redlock = client([&url]).await;
+    evict(&server);
+
+    let evicting = async {
+        loop {
+            tokio::time::sleep(ms(100)).await;
+            evict(&server);
+        }
+    };
+    let error = tokio::select! {
+        result = redlock.lock("k").wait(2 * TTL).into_future() => result.expect_err("evictions"),
+        () = evicting => unreachable!(),
+    };
+    let advice = error.to_string();
+    assert!(advice.contains("n1 has evicted keys") && advice.contains("noeviction"), "{advice}");
+    assert!(!format!("{error:#}").contains("normal on first use"), "{error:#}");
+
+    let allowing = client([as_advised(&url, &advice, "eviction=allow")]).await;
+    evict(&server);
+    assert_serves_at_once(&allowing).await;
+
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    assert_serves(&redlock).await;
+}
+
+#[tokio::test]
+async fn a_cache_with_room_serves_at_once() {
+    let server = cache();
+    assert_serves_at_once(&client([server.url()]).await).await;
+}
+
+#[tokio::test]
+async fn only_the_first_client_after_an_eviction_waits() {
+    let server = cache();
+    evict(&server);
+
+    let first = client([server.url()]).await;
+    assert!(matches!(first.nodes()[0].vote, NodeVote::TooYoung { .. }));
+    assert_serves(&first).await;
+    first.close(SOON).await;
+
+    assert_serves_at_once(&client([server.url()]).await).await;
+}
+
+#[tokio::test]
+async fn a_reset_of_the_statistics_costs_one_delay_at_most() {
+    let server = cache();
+    evict(&server);
+    let redlock = client([server.url()]).await;
+    assert_serves(&redlock).await;
+
+    server.command(&["CONFIG", "RESETSTAT"]);
+    assert_serves(&redlock).await;
+    assert_serves_at_once(&client([server.url()]).await).await;
+}
+
+#[tokio::test]
+async fn one_full_node_of_three_or_five_costs_only_its_own_vote() {
+    for others in [2, 4] {
+        let (full, others) = (cache(), ServerSet::start(others));
+        let redlock = client([full.url()].into_iter().chain(others.urls())).await;
+        clients::all_connected(&redlock).await;
+
+        evict(&full);
+        assert_serves_at_once(&redlock).await;
+        let has_no_vote = |votes: &[NodeVote]| matches!(votes[0], NodeVote::TooYoung { .. });
+        until_status(&redlock, SOON, "the full node waits", has_no_vote).await;
+    }
+}
+
+#[tokio::test]
+async fn a_held_lock_is_renewed_while_other_keys_are_evicted() {
+    let server = Server::builder()
+        .args(["--maxmemory", "8mb", "--maxmemory-policy", "volatile-ttl"])
+        .start();
+    let redlock = client([server.url()]).await;
+    let guard = redlock.lock("k").keep_alive().await.expect("free");
+
+    // The policy evicts the key that expires first.
+    server.command(&["PEXPIRE", "k", "600000"]);
+    server.command(&["SET", "cached", &"x".repeat(1 << 20), "PX", "60000"]);
+    let used: u64 = server.info("memory", "used_memory").expect("INFO").parse().expect("bytes");
+    server.command(&["CONFIG", "SET", "maxmemory", &(used - (1 << 18)).to_string()]);
+    eventually(SOON, "the page is evicted", || !server.exists("cached")).await;
+    server.command(&["CONFIG", "SET", "maxmemory", "8mb"]);
+
+    let _other = redlock.acquire("other").await.expect("after the delay");
+    assert!(guard.is_valid());
+}
+
+/// Only a server that can evict is asked for its count.
+#[tokio::test]
+async fn a_lock_costs_a_further_command_only_on_a_server_that_can_evict() {
+    for (server, further) in [(Server::start(), 0), (cache(), 1)] {
+        let redlock = builder([server.url()]).ttl(ms(60_000)).build().await.expect("connected");
+        assert_serves(&redlock).await;
+
+        let before = server.commandstats("info");
+        for number in 0..100 {
+            let guard = redlock.acquire(format!("k{number}")).await.expect("free");
+            guard.release().await.expect("released");
+        }
+        // Probes and this test send a few of their own.
+        assert_eq!((server.commandstats("info") - before) / 100, further);
+    }
+}

@@ -1,0 +1,113 @@
+//! One address that leads to several independent servers.
+
+use std::net::Ipv4Addr;
+
+use clients::{SOON, all_count, ms, until_status};
+use futures::future::join_all;
+use harness::{Network, Proxy, Server, ServerSet};
+use redquorum::{NodeVote, Settings};
+use serde_json::json;
+
+use super::*;
+
+#[tokio::test]
+async fn a_balancer_before_two_servers_is_refused_also_on_their_first_day() {
+    for servers in [ServerSet::start(2), ServerSet::just_started(2)] {
+        let balancer = Proxy::balancer(&[&servers[0], &servers[1]]);
+        let reason = refusal(builder([balancer.url()])).await;
+        assert!(reason.contains("several independent servers"), "{reason}");
+        assert!(reason.contains("`without_address_check`"), "{reason}");
+
+        assert_serves(&client(servers.urls()).await).await;
+        let settings =
+            json!({ "nodes": balancer.url(), "ttl": "2s", "without_address_check": true });
+        let settings: Settings = serde_json::from_value(settings).expect("settings");
+        assert_serves(&settings.builder().build().await.expect("accepted")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_refused_client_notices_that_the_second_server_has_gone() {
+    let (first, second) = (Server::start(), Server::start());
+    let balancer = Proxy::start(&first);
+    // Only the last connection of the check reaches the second server.
+    balancer.leads_to_after(16, &second);
+    let lazy = builder([balancer.url()]).probe_interval(ms(200)).build_lazy().expect("valid");
+    until_status(&lazy, SOON, "it is refused", |votes| votes == [NodeVote::Unsafe]).await;
+
+    balancer.leads_to(&first);
+    until_status(&lazy, SOON, "it votes", all_count).await;
+    assert_serves(&lazy).await;
+}
+
+#[tokio::test]
+async fn a_server_that_has_passed_keeps_its_vote_when_a_second_one_joins() {
+    let (first, second) = (Server::start(), Server::start());
+    let balancer = Proxy::start(&first);
+    let running = client([balancer.url()]).await;
+
+    balancer.leads_to_after(1, &second);
+    assert_serves_at_once(&client([balancer.url()]).await).await;
+    assert_serves_at_once(&running).await;
+
+    balancer.leads_to_after(1, &first);
+    let error = builder([balancer.url()]).build().await.expect_err("on the second server");
+    assert!(matches!(error, BuildError::UnsafeNodes { .. }), "{error:#}");
+}
+
+#[tokio::test]
+async fn a_name_is_refused_only_if_its_records_lead_to_two_servers() {
+    let Some(network) = Network::enter() else { return };
+    let first = Server::builder().args(["--bind", "127.0.0.1", "127.0.0.3"]).start();
+    let port = first.port().to_string();
+    let _second =
+        Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
+    let url = format!("redis://node.redquorum.test:{port}");
+    let records =
+        |hosts: &[u8]| hosts.iter().map(|host| Ipv4Addr::new(127, 0, 0, *host)).collect::<Vec<_>>();
+
+    network.resolve("node.redquorum.test", &records(&[1, 2]));
+    let reason = refusal(builder([&url])).await;
+    assert!(reason.contains("several independent servers"), "{reason}");
+
+    network.resolve("node.redquorum.test", &records(&[1, 3, 4]));
+    assert_serves(&client([&url]).await).await;
+}
+
+#[tokio::test]
+async fn only_the_first_client_of_an_hour_opens_further_connections() {
+    let server = Server::start();
+    let proxy = Proxy::start(&server);
+    let first = client([proxy.url()]).await;
+    assert_eq!(proxy.traffic().accepted, 1 + 16);
+    client([proxy.url()]).await.close(SOON).await;
+    assert_eq!(proxy.traffic().accepted, 2 + 16);
+
+    let field = format!("alone:127.0.0.1:{}", proxy.port());
+    let run = server.info("server", "run_id").expect("a run ID");
+    server.command(&["HSET", "redquorum:beat", &field, &format!("{run}:1")]);
+    proxy.reset();
+    assert_serves(&first).await;
+    assert_eq!(proxy.traffic().accepted, 3 + 16, "a reconnection to the same server");
+
+    let _later = client([proxy.url()]).await;
+    assert_eq!(proxy.traffic().accepted, 4 + 2 * 16);
+}
+
+#[tokio::test]
+async fn twenty_clients_start_on_a_server_with_room_for_just_them() {
+    // The harness has a connection too.
+    let server = Server::builder().args(["--maxclients", "21"]).start();
+    for redlock in join_all((0..20).map(|_| client([server.url()]))).await {
+        assert_serves(&redlock).await;
+    }
+}
+
+#[tokio::test]
+async fn a_check_that_would_outlast_the_connect_timeout_is_cut_short() {
+    let server = Server::start();
+    let proxy = Proxy::start(&server);
+    proxy.slow_connect(ms(1_000));
+    let distant = builder([proxy.url()]).connect_timeout(ms(4_000));
+    assert_serves(&distant.build().await.expect("connected")).await;
+}
