@@ -8,15 +8,14 @@ use redquorum::{Redlock, RedlockBuilder};
 
 /// A builder for a client of the nodes in `NODES`: addresses separated by blanks, or `compose` for
 /// those of docker-compose.yml. Without `NODES` it uses five nodes in memory, so the examples need
-/// no server.
+/// no server. On real servers, a prefix keeps the locks apart from other data.
 pub fn builder() -> RedlockBuilder {
     let nodes = std::env::var("NODES").unwrap_or_default();
+    let real = Redlock::builder().prefix("example:").without_restart_delay();
     match nodes.trim() {
         "" => MemoryCluster::new(5).builder(),
-        "compose" => Redlock::builder()
-            .without_restart_delay()
-            .nodes((7101..=7105).map(|port| format!("redis://127.0.0.1:{port}"))),
-        nodes => Redlock::builder().without_restart_delay().nodes(nodes.split_whitespace()),
+        "compose" => real.nodes((7101..=7105).map(|port| format!("redis://127.0.0.1:{port}"))),
+        nodes => real.nodes(nodes.split_whitespace()),
     }
 }
 

@@ -75,7 +75,8 @@ pub use setup::builder::RedlockBuilder;
 ///     redquorum::Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
 ///
 /// // Waits for the lock, renews it during the work, and releases it.
-/// redlock.lock("invoice:4711").run_to_completion(async |_guard| pay_if_unpaid(4711).await).await?;
+/// let work = async |_guard| pay_if_unpaid(4711).await;
+/// redlock.lock("lock:invoice:4711").run_to_completion(work).await?;
 /// # Ok(())
 /// # }
 /// ```

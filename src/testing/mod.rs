@@ -427,7 +427,7 @@ impl MemoryNode {
         self.server.set_age(age);
     }
 
-    /// Deletes one key, as an eviction does. Returns whether it existed.
+    /// Deletes one key, as `DEL` does, without counting an eviction. Returns whether it existed.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]

@@ -18,8 +18,8 @@ async fn keep_rates_fresh(redlock: Redlock) {
 
 async fn refresh_if_due(redlock: Redlock, now: SystemTime) -> anyhow::Result<Once<()>> {
     let period = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / INTERVAL.as_secs();
-    let job = redlock.lock("refresh").once_per(period.to_string(), 3 * INTERVAL).without_waiting();
-    job.run(async |_guard| refresh_rates().await).await
+    let job = redlock.lock("lock:refresh").once_per(period.to_string(), 3 * INTERVAL);
+    job.without_waiting().run(async |_guard| refresh_rates().await).await
 }
 
 // The code above is the sample of `docs/jobs.md`, without its stand-in for the work.

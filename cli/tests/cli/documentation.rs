@@ -122,12 +122,11 @@ impl Home {
 
     /// Holds the page's lock until the result is dropped.
     fn held(&self) -> Running {
-        let holder = spawn(cli(&self.cluster, &["run", "nightly-report", "--", "sleep", "600"]));
+        let holder = spawn(cli(&self.cluster, &["run", "lock:report", "--", "sleep", "600"]));
         eventually("the lock is held", || {
-            self.cluster.iter().all(|node| node.exists("nightly-report"))
+            self.cluster.iter().all(|node| node.exists("lock:report"))
         });
-        let record =
-            || self.cluster[0].get("{nightly-report}:redquorum:holder").unwrap_or_default();
+        let record = || self.cluster[0].get("{lock:report}:redquorum:holder").unwrap_or_default();
         eventually("the holder is published", || {
             record().contains(&format!("pid {} ", holder.pid()))
         });
@@ -156,8 +155,8 @@ fn status_output_matches_the_manual() {
     );
     let home = Home::with(ServerSet::start(3));
     let holder = home.held();
-    let waiter = spawn(cli(&home.cluster, &["run", "nightly-report", "--", "true"]));
-    let line = "{nightly-report}:redquorum:line";
+    let waiter = spawn(cli(&home.cluster, &["run", "lock:report", "--", "true"]));
+    let line = "{lock:report}:redquorum:line";
     eventually("it waits in the queue", || home.cluster.iter().any(|node| node.exists(line)));
     let (calls, printed) = console("redquorum status");
     assert_alike(&out(&home.shell(&calls)), &printed);
@@ -315,11 +314,13 @@ fn the_recipes_run_a_job_once() {
 
 /// Cron mails any output.
 #[test]
-fn the_documented_cron_line_is_silent_on_a_standby() {
-    let home = Home::with(durable_node());
-    let call = block(JOBS, "crontab\n", "redquorum").replace("30 20 * * * /usr/local/bin/", "");
-    assert_eq!(out(&home.shell(&call)), "report\n");
-    assert_eq!(out(&home.shell(&call)), "");
+fn the_documented_cron_lines_are_silent_on_a_standby() {
+    for page in [JOBS, README] {
+        let home = Home::with(durable_node());
+        let (_, call) = block(page, "crontab\n", "redquorum").split_once("/bin/").expect("a path");
+        assert_eq!(out(&home.shell(call)), "report\n");
+        assert_eq!(out(&home.shell(call)), "");
+    }
 }
 
 #[test]
@@ -391,7 +392,8 @@ fn the_documented_remote_job_is_not_started_again_after_max_hold() {
 fn job_history_matches_the_manual() {
     let home = Home::new();
     for (day, command) in [(30, "false"), (31, "false"), (31, "true")] {
-        home.shell(&format!("redquorum run --once 2026-01-{day} nightly-report -- {command}"));
+        let job = "--prefix prod: nightly-report";
+        home.shell(&format!("redquorum run --once 2026-01-{day} {job} -- {command}"));
     }
     let (call, printed) = block(JOBS, "console\n$ ", "redquorum status").split_once('\n').unwrap();
     let untimed =

@@ -19,7 +19,7 @@ use crate::runtime::epoch::watched::Lost;
 /// ```no_run
 /// async fn report(nodes: &str) -> Result<(), redquorum::Error> {
 ///     let redlock = redquorum::Redlock::connect(nodes).await?;
-///     redlock.acquire("report").await?.release().await?;
+///     redlock.acquire("lock:report").await?.release().await?;
 ///     Ok(())
 /// }
 /// ```

@@ -345,16 +345,16 @@ fn no_key() -> Failure {
 }
 
 const MORE: &str = "\
-Example: redquorum run --schedule @daily billing -- ./billing.sh
+Example: redquorum run --schedule @daily lock:billing -- ./billing.sh
 --help has the rest: semaphores, readers, signals, TLS and exit codes.";
 
 const RUN_EXAMPLES: &str = "\
 Examples:
-  redquorum run backup -- tar czf /backup/data.tgz /data
-  redquorum run --wait 0 cron:billing -- ./billing.sh          # not twice at a time
-  redquorum run --wait forever leader -- ./serve.sh            # stand by
-  redquorum run --schedule @daily bill -- ./bill.sh            # once a day
-  redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
+  redquorum run lock:backup -- tar czf /backup/data.tgz /data
+  redquorum run --wait 0 lock:billing -- ./billing.sh          # not twice at a time
+  redquorum run --wait forever lock:leader -- ./serve.sh       # stand by
+  redquorum run --schedule @daily lock:bill -- ./bill.sh       # once a day
+  redquorum run --fenced lock:job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
 
 Exit codes: the command's own, 128+n if signal n ended it, and of redquorum:
   75 held by another   69 no quorum   76 lost   79 no attempt left
