@@ -19,7 +19,7 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
             task.join_next().await.context("no task")??
         });
 
-        // Shutdown ends only this wait. If `lead` has started, it goes on in its own task.
+        // At shutdown, a standby stops here. A leader's work goes on until `lead` returns.
         if let Some(Err(error)) = shutdown.run_until_cancelled(leading).await {
             eprintln!("not leading: {error:#}");
             sleep(Duration::from_secs(1)).await;
