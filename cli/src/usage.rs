@@ -11,6 +11,7 @@ use crate::output::format::{escape_controls, may_be_secret};
 use crate::output::{Output, Verbosity, print_json_error, stderr};
 
 const NONBLOCK_HINT: &str = "-n is short for --nodes; for the -n of flock, use --nonblock";
+const NO_WAIT_HINT: &str = "to fail at once if the lock is held, use --nonblock";
 const REVOKE_HINT: &str = "to end a lock by its name, use `redquorum revoke KEY`; `release` takes \
                            the file that `acquire` wrote";
 const INTERVAL_HINT: &str =
@@ -108,8 +109,8 @@ fn report(mut error: clap::Error) -> u8 {
     }
     mask_input(&mut error);
     let hint = hint(&error);
-    if hint == Some(INTERVAL_HINT) {
-        // clap would suggest `--once`, with which the job never runs again.
+    if matches!(hint, Some(INTERVAL_HINT | NO_WAIT_HINT)) {
+        // clap would suggest `--once`, with which the job never runs again, or `-- --no-wait`.
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Suggested);
     }
@@ -190,6 +191,8 @@ fn hint(error: &clap::Error) -> Option<&'static str> {
         Some(NONBLOCK_HINT)
     } else if is_about("--once-") || is_about("--once_") {
         Some(INTERVAL_HINT)
+    } else if is_about("--no-wait") || is_about("--nowait") || is_about("--no-block") {
+        Some(NO_WAIT_HINT)
     } else if tries_to_unlock() {
         Some(REVOKE_HINT)
     } else if has_argument("run") && !std::env::args_os().any(|arg| arg == "--") {

@@ -69,11 +69,8 @@ pub enum InvalidRequest {
     },
     /// The TTL is longer than the client allows.
     #[error(
-        "the TTL {ttl:?} is above the maximum {maximum:?}: long work needs no long TTL, because \
-         the client renews the lock. If you do need one, raise the builder's `ttl` or \
-         `max_ttl`, which also lengthens the restart delay; all clients of the lock need that \
-         delay first. In tests only, `without_restart_delay` lifts the default maximum: a lock can \
-         then have two holders"
+        "the TTL {ttl:?} is above the maximum {maximum:?}: a lock is renewed, so long work needs no \
+         long TTL. To allow one, first raise `max_ttl` on every client of the lock"
     )]
     TtlTooLong {
         /// The TTL given.

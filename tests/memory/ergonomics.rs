@@ -295,7 +295,7 @@ async fn errors_that_a_test_meets_on_new_nodes_name_the_way_out() {
     let through_anyhow =
         format!("{:#}", anyhow::Error::from(redquorum::Error::from(timed_out.clone())));
     assert_eq!(through_anyhow, format!("{timed_out:#}"));
-    for error in [too_long.to_string(), format!("{too_young:#}"), through_anyhow] {
+    for error in [format!("{too_long:#}"), format!("{too_young:#}"), through_anyhow] {
         assert!(error.contains("tests") && error.contains("`without_restart_delay`"), "{error}");
     }
 }

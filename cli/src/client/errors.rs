@@ -7,7 +7,7 @@ use redquorum::{
     RevokeError,
 };
 
-use super::lock_view::{LockView, State};
+use super::lock_view::{LockView, NOT_OURS, State};
 use crate::config::is_login_refused;
 use crate::exit::{Failure, Kind};
 use crate::output::advice::RAISE_TTL;
@@ -121,12 +121,15 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
             format!("gave up after {}: {}", time(*waited), summarize(last, has_readers))
         }
         AcquireError::NoQuorum { report, .. } => {
-            format!("{error}; {}", node_errors(report, false).join("; "))
+            [vec![error.to_string()], node_errors(report, false)].concat().join("; ")
         }
         AcquireError::NodesTooYoung { report, .. } => {
             [vec![error.to_string()], node_errors(report, true)].concat().join("; ")
         }
         AcquireError::Held { key, report } if report.is_plain_refusal() => match report.holder() {
+            Some(holder) if report.is_foreign() => {
+                format!("the key of lock \"{key}\" has {holder}, {NOT_OURS}")
+            }
             Some(holder) => format!("{error}: {holder}"),
             None if has_readers => format!("lock \"{key}\" is held by readers"),
             None => error.to_string(),
@@ -147,6 +150,8 @@ fn node_errors(report: &Report, is_delay_reported: bool) -> Vec<String> {
     let is_expected = |outcome: &Outcome| match outcome {
         Outcome::Granted | Outcome::Held { .. } | Outcome::Pending => true,
         Outcome::TooYoung { .. } => is_delay_reported,
+        // With one node, the error's hint has said why it has no vote.
+        Outcome::NonVoting(_) => report.nodes().len() == 1 && report.hint().is_some(),
         _ => false,
     };
     let node_errors = (1..).zip(report.nodes()).filter(|(_, node)| !is_expected(&node.outcome));
@@ -176,9 +181,11 @@ fn classify(error: &AcquireError) -> (Kind, String) {
             "run `redquorum doctor`, then start the job again; if this attempt counted, that \
              needs --again",
         ),
-        AcquireError::VolatileRecords { .. } => {
-            (Kind::Config, "run `redquorum doctor` for the commands that correct each node")
-        }
+        AcquireError::VolatileRecords { .. } => (
+            Kind::Config,
+            "run `redquorum doctor` before you change a server: a restart with appendonly \
+ yes newly in its configuration loses its data",
+        ),
         AcquireError::AttemptsExhausted { .. } => (
             Kind::AttemptsExhausted,
             "check what that attempt did; --again runs the job once more (name a past period with \

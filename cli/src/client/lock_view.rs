@@ -11,6 +11,10 @@ use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
 use crate::output::json::HolderDetails;
 
+/// Follows the description of a foreign value that may be a lock's.
+pub const NOT_OURS: &str =
+    "which redquorum did not write: it is another library's lock, or an application's data";
+
 /// The values of [`LockState`] that the output has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -221,11 +225,34 @@ impl LockView {
         if self.state() == State::Unknown { format!("not known: {situation}") } else { situation }
     }
 
+    /// What the key has, if that is not redquorum's and nobody has revoked it.
+    fn foreign_value(&self) -> Option<String> {
+        let (state, _) = self.majority_holder().filter(|_| !self.inspection.is_revoked())?;
+        let value = state.holder.as_deref()?;
+        if state.has_other_type {
+            Some(value.to_owned())
+        } else if !state.is_foreign {
+            None
+        } else if self.looks_like_lock() {
+            Some(format!("{value}, {NOT_OURS}"))
+        } else {
+            Some(format!("{value}, which looks like no lock's: check --prefix and the name"))
+        }
+    }
+
     /// Who holds the lock and who waits, or else what keeps the nodes from telling.
     pub fn situation(&self) -> String {
         let mut waiting = self.waiters().to_string();
         if self.waiters().seen > 0 && self.is_writer_waiting() {
             waiting += "; a writer holds back new readers";
+        }
+
+        if let Some((value, expiry)) = self.foreign_value().zip(self.remaining()) {
+            let expiry = match expiry {
+                Expiry::In(left) => format!("expires in {}", time(left)),
+                Expiry::Never => expiry.describe(),
+            };
+            return format!("its key has {value}. The key {expiry}, {waiting}");
         }
 
         let answered = self.answered();

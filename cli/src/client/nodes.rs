@@ -24,6 +24,9 @@ const MIN_GRACE: Duration = Duration::from_millis(150);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// How long to wait for a client to read a marker again that another client has just written.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The client name used by read-only commands and probes.
 pub const OBSERVER_NAME: &str = "redquorum-look";
 
@@ -272,6 +275,20 @@ pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
 /// attempt.
 pub async fn try_all_nodes(redlock: &Redlock) {
     while is_connecting(redlock) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits briefly for connected nodes whose marker is not known. Any write of a marker suspends the
+/// node's vote until the client has read it again, and clients rewrite healthy markers.
+pub async fn until_markers_are_read(redlock: &Redlock) {
+    let is_unread = |node: &NodeStatus| {
+        node.health == Health::Up
+            && node.refusal.is_none()
+            && node.vote == NodeVote::TooYoung { remaining: None }
+    };
+    let began = Instant::now();
+    while began.elapsed() < MARKER_TIMEOUT && redlock.nodes().iter().any(is_unread) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

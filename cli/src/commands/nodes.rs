@@ -8,7 +8,7 @@ use redquorum::{Health, NodeList, NodeVote};
 use crate::client::data_ages::DataAges;
 use crate::client::nodes::{
     NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, topology_error,
-    try_all_nodes, vote,
+    try_all_nodes, until_markers_are_read, vote,
 };
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
@@ -91,6 +91,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     for _ in 0..SAMPLES {
         let _ = redlock.inspect("redquorum-nodes").await;
     }
+    until_markers_are_read(&redlock).await;
     let nodes = probe_nodes(&config, &redlock).await;
     redlock.close(Duration::ZERO).await;
     let needed = nodes.len() / 2 + 1;
@@ -160,11 +161,14 @@ fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
         let needed = list.len() / 2 + 1;
         if voting < needed {
             let what = format!("{voting} of {} {role} can vote, need {needed}", list.len());
-            let next = if list.iter().all(|node| node.outage().is_none()) {
+            let next = if list.iter().any(|node| node.outage().is_some()) {
+                "`redquorum doctor` shows what is wrong and how to fix it"
+            } else if list.iter().any(|node| node.status.has_evicted) {
+                "a node has evicted keys, and votes once it has evicted none for a whole restart \
+                 delay. If it goes on, run `redquorum doctor`"
+            } else {
                 "wait: this is normal on first use and after a server's start. If it lasts, run \
                  `redquorum doctor`"
-            } else {
-                "`redquorum doctor` shows what is wrong and how to fix it"
             };
             return Err(Failure::new(Kind::NoQuorum, what).next(next));
         }

@@ -75,8 +75,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         Err(error) => return Err(error.into()),
     };
 
+    // The user may have typed an application's secret, so no output repeats a foreign value.
+    let is_own = is_own_format(original(holder));
+    let shown = if is_own { holder } else { found.shown_value().unwrap_or("a foreign value") };
     let mut restore_commands = Vec::new();
-    if !is_own_format(original(holder)) {
+    if !is_own {
         restore_commands
             .extend(endpoints.iter().map(|node| node.restore_revoked(stored_key.as_bytes())));
     }
@@ -84,22 +87,20 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if output.json {
         output.value(&json::Revoke {
             key,
-            holder: holder.to_owned(),
+            holder: shown.to_owned(),
             free_in_ms: millis(free_in),
             delete_commands: deletion.commands,
             restore_commands,
         })?;
     } else {
-        let who = found.who().unwrap_or_else(|| holder.to_owned());
+        let who = found.who().unwrap_or_else(|| shown.to_owned());
         let text = format!("lock \"{key}\" is free in {}: revoked from {who}", time(free_in));
         output.line(escape_controls(&text) + "\n")?;
         deletion.show(output)?;
         if !restore_commands.is_empty() {
-            let advice = format!(
-                "\nThe value {holder} is not redquorum's. If it is an application's data and no \
-                 lock, these commands restore it:"
-            );
-            show_commands(output, &advice, &restore_commands)?;
+            let advice = "\nThe value is not redquorum's. If it is an application's data and no lock, \
+                          these commands restore it:";
+            show_commands(output, advice, &restore_commands)?;
         }
     }
     Ok(exit::OK)
@@ -207,7 +208,6 @@ struct Deletion {
 impl Deletion {
     fn of(endpoints: &[Endpoint], key: &str, found: &LockView, holder: &str) -> Self {
         let owner = original(holder);
-        let is_owner = owner.len() == 32 && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (risk, value) = match found.details().readers {
             Some(_) => (
                 "These commands free the lock at once. A writer can then start beside any reader \
@@ -217,7 +217,7 @@ impl Deletion {
             None => (
                 "If the holder is dead, these commands free the lock at once. If it is not, there \
                  can be two holders:",
-                format!("revoked:{}", if is_owner { owner } else { "" }),
+                format!("revoked:{}", if is_own_format(owner) { owner } else { "" }),
             ),
         };
         Self {

@@ -88,6 +88,15 @@ impl Endpoint {
         format!("redis-cli {address}{user}{password}")
     }
 
+    /// Advice to give the node's address this `confirm`, in words that fit its query.
+    pub fn set_confirm(&self, confirm: usize) -> String {
+        if self.node.has_confirm() {
+            format!("write confirm={confirm} in the address")
+        } else {
+            format!("add {}confirm={confirm} to the address", self.node.option_separator())
+        }
+    }
+
     /// The ACL user as which the client is logged in.
     pub fn user(&self) -> &str {
         // Without a password the client does not log in. Do not show the user name then, because

@@ -134,7 +134,7 @@ fn unsafe_settings_are_reported() {
         (&[("maxmemory-policy", "allkeys-lru", "noeviction")][..], exit::WARNING, "eviction-armed"),
         (
             &[("maxmemory", "100mb", "0"), ("maxmemory-policy", "volatile-ttl", "noeviction")],
-            exit::DANGER,
+            exit::WARNING,
             "eviction",
         ),
         (&[("maxmemory", &nearly, "0")], exit::DANGER, "memory-full"),
@@ -190,7 +190,7 @@ fn forged_fencing_counters_are_reported() {
     }
     let (_, _, value) = diagnose(&cluster.urls(), &[]);
     let fix = value["findings"][0]["mend"].as_str().expect("words");
-    assert!(fix.contains("another name"), "{fix}");
+    assert!(fix.contains("delete the counter on all nodes"), "{fix}");
 }
 
 /// Nodes that are down, reject the login, or are too few.
@@ -265,9 +265,12 @@ fn invalid_node_lists_are_reported() {
     eventually("it is in step", || {
         cluster[2].info("replication", "master_link_status").as_deref() == Some("up")
     });
+    // Clients refuse the primary too, so that no quorum is left.
+    assert_found(&cluster.urls(), &[], exit::DANGER, &["no-primary", "no-majority"]);
     // It is a copy, and its primary has a replica: that is one fault, not three.
-    assert_found(&cluster.urls(), &[], exit::DANGER, &["replica"]);
-    let (_, _, value) = diagnose(&cluster.urls(), &[]);
+    let urls = [format!("{}?confirm=0", cluster[0].url()), cluster[1].url(), cluster[2].url()];
+    assert_found(&urls, &[], exit::DANGER, &["replica"]);
+    let (_, _, value) = diagnose(&urls, &[]);
     assert!(
         value["findings"][0]["what"].as_str().is_some_and(|what| what.ends_with(&port)),
         "{value:#}"
@@ -388,7 +391,7 @@ fn equal_findings_are_merged_in_the_text_but_not_in_json() {
     for merged in ["n2 grants no locks", "n2, n3, n4, n5 has appendonly no"] {
         assert_eq!(text.matches(&format!("each of n1, {merged}")).count(), 1, "{text}");
     }
-    assert!(cluster.iter().all(|server| text.contains(&format!("-p {}", server.port()))), "{text}");
+    assert!(cluster.iter().all(|server| text.contains(&format!(":{}", server.port()))), "{text}");
     assert_eq!(value["findings"].as_array().map(Vec::len), Some(7), "{value:#}");
 }
 
@@ -397,7 +400,8 @@ fn availability_depends_only_on_whether_nodes_grant() {
     let only = ["--only", "availability"];
     let group = harness::Group::stable(2, 0);
     group[0].command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    assert_found(&[group[0].url()], &[&only[..], &["--no-restart-delay"]].concat(), 0, &[]);
+    let accepted = format!("{}?confirm=0", group[0].url());
+    assert_found(&[accepted], &[&only[..], &["--no-restart-delay"]].concat(), 0, &[]);
 
     // Neither hidden settings nor another danger hide an outage, or count as one.
     let server =
@@ -611,7 +615,8 @@ fn a_failed_replay_is_reported_with_the_rule_that_prevents_it() {
 
     let (ended, names, value) = diagnosis();
     assert!(ended != 0 && names.contains("failed-replay") && !server.exists("a"), "{value}");
-    assert!(value.to_string().contains("user default off ~* &* +@all"), "{value}");
+    assert!(value.to_string().contains("The default user"), "{value}");
+    assert!(include_str!("../../../docs/acl.md").contains("user default off ~* &* +@all"));
 }
 
 #[test]
@@ -917,25 +922,26 @@ fn kvrocks_is_not_reported_as_an_outdated_redis() {
 /// Every new client waits for such a server, so the doctor's own restart delay says nothing of an
 /// outage.
 #[test]
-fn a_server_that_hides_its_age_is_available() {
-    for rule in ["-info", "-time"] {
-        let servers = ServerSet::start(1);
-        servers.command(&["ACL", "SETUSER", "default", rule]);
-        assert_found(&servers.urls(), &["--only", "availability"], 0, &[]);
-        assert_found(
-            &servers.urls(),
-            &["--only", "too-young", "--ttl", "1h"],
-            exit::WARNING,
-            &["too-young"],
-        );
-    }
+fn a_server_that_hides_its_uptime_is_available() {
+    let server = Server::start();
+    server.command(&["ACL", "SETUSER", "default", "-info"]);
+    let urls = [format!("{}?confirm=0", server.url())];
+
+    assert_found(&urls, &["--only", "availability"], 0, &[]);
+    assert_found(&urls, &["--only", "too-young", "--ttl", "1h"], exit::WARNING, &["too-young"]);
 }
 
 #[test]
-fn a_proxy_that_hides_the_age_in_its_own_words_is_available() {
+fn a_proxy_that_withholds_commands_in_its_own_words_is_judged_as_clients_judge_it() {
     const ERROR: &str = "ERR not in your plan";
     for profile in [&[Quirk::Rejects(&["INFO"], ERROR)], &[Quirk::Rejects(&["TIME"], ERROR)]] {
         let hosted = StandIn::start(profile);
-        assert_found(&[hosted.url()], &["--only", "availability"], 0, &[]);
+        let urls = [format!("{}?confirm=0", hosted.url())];
+
+        let run = run_to_end(cli_with(&urls, &["run", "--ttl", "2s", "job", "--", "true"]));
+        let (ended, _, value) = diagnose(&urls, &["--only", "availability"]);
+
+        let expected = if code(&run) == exit::CONFIG { exit::DANGER } else { 0 };
+        assert_eq!(ended, expected, "{run:?}: {value:#}");
     }
 }

@@ -70,22 +70,15 @@ fn shells() -> Vec<&'static str> {
 struct Plant {
     fault: &'static str,
     commands: &'static [&'static [&'static str]],
-    /// The affected user, if the commands change ACL permissions instead of settings.
-    user: Option<&'static str>,
-    prefix: &'static str,
 }
 
 const fn setting(fault: &'static str, commands: &'static [&'static [&'static str]]) -> Plant {
-    Plant { fault, commands, user: None, prefix: "" }
+    Plant { fault, commands }
 }
 
 const USER: &str = "a$p&p";
 
-const fn permission(fault: &'static str, commands: &'static [&'static [&'static str]]) -> Plant {
-    Plant { fault, commands, user: Some(USER), prefix: "app:" }
-}
-
-const PLANTS: [Plant; 15] = [
+const PLANTS: [Plant; 7] = [
     setting("eviction-armed", &[&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]]),
     setting(
         "eviction",
@@ -95,31 +88,19 @@ const PLANTS: [Plant; 15] = [
         ],
     ),
     setting("needs-replicas", &[&["CONFIG", "SET", "min-replicas-to-write", "1"]]),
-    setting("fsync", &[&["CONFIG", "SET", "appendfsync", "everysec"]]),
-    setting("fsync-on-rewrite", &[&["CONFIG", "SET", "no-appendfsync-on-rewrite", "yes"]]),
-    setting("aof-load-truncated", &[&["CONFIG", "SET", "aof-load-truncated", "yes"]]),
     setting("idle-timeout", &[&["CONFIG", "SET", "timeout", "2"]]),
-    setting("no-append-only-file", &[&["CONFIG", "SET", "appendonly", "no"]]),
     setting(
         "fencing-counter",
         &[&["ZADD", "{a *?[b]! c}:redquorum:fence", "8999999999999996", "n"]],
     ),
     setting("memory-full", &[&["CONFIG", "SET", "maxmemory", "512kb"]]),
     setting("few-clients-left", &[&["CONFIG", "SET", "maxclients", "12"]]),
-    permission(
-        "line-command-refused",
-        &[&["ACL", "SETUSER", USER, "-publish", "-zrank", "-client|setname"]],
-    ),
-    permission("line-command-refused", &[&["ACL", "SETUSER", USER, "resetchannels"]]),
-    permission("no-tracking", &[&["ACL", "SETUSER", USER, "-client|tracking"]]),
-    permission("lock-command-refused", &[&["ACL", "SETUSER", USER, "resetkeys", "~other:*"]]),
 ];
 
 /// Three nodes, one of which has the fault, and their URLs.
 struct Planted {
     cluster: ServerSet,
     urls: Vec<String>,
-    prefix: &'static str,
     /// Idle connections, if those are the fault.
     _clients: Vec<TcpStream>,
 }
@@ -129,16 +110,7 @@ impl Planted {
         let builder = || good().args(["--repl-diskless-sync-delay", "0"]);
         let server = |_| if with_file { builder().config_file() } else { builder() };
         let cluster = ServerSet::start_with(3, server);
-        let mut urls = cluster.urls();
-        if let Some(user) = plant.user {
-            let permissions = [
-                "ACL", "SETUSER", user, "reset", "on", ">s3cret", "~*", "&*", "+@all", "-@admin",
-                "-acl",
-            ];
-            // What a client needs that belongs to those commands.
-            cluster[1].command(&[&permissions[..], &["+config|get", "+client|list"]].concat());
-            urls[1] = cluster[1].url_with(Some(user), Some("s3cret"), 0);
-        }
+        let urls = cluster.urls();
         let clients = if plant.fault == "few-clients-left" { 8 } else { 0 };
         let connect = |_| TcpStream::connect(("127.0.0.1", cluster[1].port())).expect("connect");
         let _clients = (0..clients).map(connect).collect();
@@ -148,14 +120,13 @@ impl Planted {
         if with_file {
             cluster[1].command(&["CONFIG", "REWRITE"]);
         }
-        Self { cluster, urls, prefix: plant.prefix, _clients }
+        Self { cluster, urls, _clients }
     }
 
     /// Without the restart delay, which follows many a fix.
     #[track_caller]
     fn findings(&self) -> (BTreeSet<String>, Value) {
-        let (_, found, value) =
-            diagnose(&self.urls, &["--no-restart-delay", "--prefix", self.prefix]);
+        let (_, found, value) = diagnose(&self.urls, &["--no-restart-delay"]);
         (found, value)
     }
 }
@@ -169,9 +140,6 @@ fn edit_configuration(server: &Server, finding: &Value) {
     for command in finding["commands"][0].as_str().expect("a command").split(" && ") {
         if let Some((_, setting)) = command.split_once(" CONFIG SET ") {
             lines.push(setting.to_owned());
-        } else if let Some((_, rules)) = command.split_once(&format!(" SETUSER '{USER}'")) {
-            let user = lines.iter_mut().find(|line| line.starts_with(&format!("user {USER} ")));
-            user.expect("a rule").push_str(&rules.replace('\'', ""));
         }
     }
     std::fs::write(path, lines.join("\n") + "\n").expect("write the file");
@@ -191,24 +159,10 @@ fn fix(plant: &Plant, shell: &str, with_file: bool) {
     assert!(found.is_empty(), "{} in {shell}: {value:#}", plant.fault);
     if with_file {
         edit_configuration(&planted.cluster[1], finding);
-        // A server refuses to shut down while it writes its first append-only file.
-        let is_zero = |field| planted.cluster[1].info("persistence", field).as_deref() == Some("0");
-        eventually("the file is written", || {
-            is_zero("aof_rewrite_scheduled") && is_zero("aof_rewrite_in_progress")
-        });
         planted.cluster[1].restart();
         let (found, value) = planted.findings();
         assert!(found.is_empty(), "{} after a restart: {value:#}", plant.fault);
     }
-}
-
-/// The faults that this server version supports. The ACL faults need Redis 7.
-fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
-    let able = Server::start().version().at_least((7, 0), (0, 0));
-    if !able {
-        harness::skip_version("the ACL fixes need Redis 7");
-    }
-    PLANTS.iter().enumerate().filter(move |(_, plant)| able || plant.user.is_none())
 }
 
 /// Fixes every third fault, beginning with number `first`. Three tests share the faults so that
@@ -217,7 +171,7 @@ fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
 fn fix_every_third_fault(first: usize) {
     harness::no_late_replies("hundreds of round trips in a row");
     let shells = shells();
-    for (number, plant) in plants().filter(|(number, _)| number % 3 == first) {
+    for (number, plant) in PLANTS.iter().enumerate().filter(|(number, _)| number % 3 == first) {
         fix(plant, shells[number / 3 % shells.len()], number % 2 == 0);
     }
 }
@@ -244,7 +198,7 @@ fn suggested_commands_work_in_every_shell() {
     let shells = shells();
     assert_eq!(shells.len(), 3, "sh, bash and zsh are needed: {shells:?}");
     let mut fixed = 0;
-    for (_, plant) in plants().take(harness::soak_size(PLANTS.len() as u64)) {
+    for plant in PLANTS.iter().take(harness::soak_size(PLANTS.len() as u64)) {
         for shell in &shells {
             for with_file in [false, true] {
                 fix(plant, shell, with_file);
@@ -261,11 +215,13 @@ fn suggested_commands_work_in_every_shell() {
 fn each_pasted_command_prompts_for_its_own_password() {
     let cluster = ServerSet::start_with(3, |_| good());
     cluster[1].command(&["ACL", "SETUSER", USER, "reset", "on", ">s3cret", "~*", "&*", "+@all"]);
-    // The fix for this sets two settings, the second of which is checked below.
-    cluster[1].command(&["CONFIG", "SET", "appendfsync", "everysec"]);
-    cluster[1].command(&["CONFIG", "SET", "aof-load-truncated", "yes"]);
-    let urls =
-        [cluster[0].url(), cluster[1].url_with(Some(USER), Some("s3cret"), 0), cluster[2].url()];
+    // One finding then has a command for each of these servers.
+    cluster[2].command(&["ACL", "SETUSER", USER, "reset", "on", ">s3cret", "~*", "&*", "+@all"]);
+    for server in &cluster[1..] {
+        server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    }
+    let as_user = |server: &Server| server.url_with(Some(USER), Some("s3cret"), 0);
+    let urls = [cluster[0].url(), as_user(&cluster[1]), as_user(&cluster[2])];
     let mut doctor = cli_without_nodes(&["--no-restart-delay", "doctor", "--clocks", "10ms"]);
     doctor.env("REDQUORUM_NODES", urls.join(","));
     let shown = out(&run_to_end(doctor));
@@ -289,7 +245,9 @@ fn each_pasted_command_prompts_for_its_own_password() {
         terminal.type_in("Enter");
     }
     eventually("both commands have run", || {
-        format!("{:?}", cluster[1].command(&["CONFIG", "GET", "aof-load-truncated"])).contains("no")
+        cluster.iter().all(|server| {
+            server.info("memory", "maxmemory_policy").as_deref() == Some("noeviction")
+        })
     });
 }
 
@@ -310,9 +268,9 @@ fn suggested_commands_work_over_tls() {
     let urls = [cluster[0].url(), cluster[1].url(), encrypted.url()];
     let flags = ["--tls-roots", file.to_str().expect("a path")];
     assert_eq!(diagnose(&urls, &flags).1, BTreeSet::new());
-    encrypted.command(&["CONFIG", "SET", "appendfsync", "everysec"]);
+    encrypted.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     let (_, found, value) = diagnose(&urls, &flags);
-    assert_eq!(found, BTreeSet::from(["fsync".to_owned()]), "{value:#}");
+    assert_eq!(found, BTreeSet::from(["eviction-armed".to_owned()]), "{value:#}");
     pasted("sh", &value["findings"][0]);
     assert_eq!(diagnose(&urls, &flags).1, BTreeSet::new());
     // Without the root certificate, the server is reported as unreachable because of its
@@ -346,7 +304,9 @@ fn a_server_without_config_gets_advice_instead_of_commands() {
 #[test]
 fn suggested_commands_promote_a_replica_and_reset_its_marker() {
     for (shell, with_file) in shells().into_iter().zip([true, false, true]) {
-        let planted = Planted::new(&setting("replica", &[]), with_file);
+        let mut planted = Planted::new(&setting("replica", &[]), with_file);
+        // Otherwise clients would refuse the primary too.
+        planted.urls[0] += "?confirm=0";
         let nodes = &planted.cluster;
         // The markers are there.
         assert_eq!(code(&run_to_end(cli(nodes, &["run", "job", "--", "true"]))), 0);
@@ -360,6 +320,24 @@ fn suggested_commands_promote_a_replica_and_reset_its_marker() {
         let (found, value) = planted.findings();
         assert!(found.iter().all(|fault| fault == "promoted"), "{shell}: {value:#}");
     }
+}
+
+/// Deleting the marker makes sense only on a server that has been detached.
+#[test]
+fn a_chain_of_commands_stops_at_an_error_reply() {
+    let mut planted = Planted::new(&setting("replica", &[]), false);
+    planted.urls[0] += "?confirm=0";
+    let nodes = &planted.cluster;
+    nodes[1].command(&["CONFIG", "SET", "replica-read-only", "no"]);
+    nodes[1].follow(&nodes[0]);
+    nodes[0].until_replicas(1);
+    let (_, _, value) = diagnose(&planted.urls, &["--only", "replica"]);
+    nodes[1].command(&["ACL", "SETUSER", "default", "-replicaof"]);
+
+    let chain = value["findings"][0]["commands"][0].as_str().expect("a command");
+    let output = Command::new("sh").args(["-c", chain]).output().expect("a shell");
+
+    assert!(!output.status.success() && nodes[1].exists("redquorum:node"), "{chain}: {output:?}");
 }
 
 /// Covers a replica that is not in the node list, and a node with a copy of another's data.

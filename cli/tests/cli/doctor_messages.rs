@@ -74,7 +74,7 @@ fn a_forgotten_prefix_gets_no_command_that_opens_every_key() {
     assert!(forgotten.headlines == 1 && !forgotten.text.contains("SETUSER"), "{}", forgotten.text);
 
     let mistyped = doctor(&urls, &["--prefix", "ap:"]);
-    assert_in_order(&mistyped.text, &["fix:", "--prefix", "cost:", "SETUSER", "'~ap:*'"]);
+    assert_in_order(&mistyped.text, &["fix:", "--prefix", "add ~ap:* ", "docs/acl.md"]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_replica_gets_the_address_of_its_primary_and_no_command() {
 fn the_first_use_of_a_group_gives_one_finding_that_calls_it_normal() {
     let group = Group::start(3, 1);
 
-    let report = doctor(&[group.url()], &["--ttl", "10m"]);
+    let report = doctor(&[group.url()], &["--ttl", "10m", "--ignore", "no-append-only-file"]);
 
     assert_in_order(&report.text, &["normal on first use", "run doctor again in"]);
     assert_eq!((report.code, report.headlines), (exit::DANGER, 1), "{}", report.text);
@@ -101,14 +101,14 @@ fn the_first_use_of_a_group_gives_one_finding_that_calls_it_normal() {
 }
 
 #[test]
-fn a_flush_is_not_called_normal() {
+fn a_flush_is_named_as_a_possible_cause_of_a_wait() {
     let servers = ServerSet::start_with(1, |_| good());
     call(&servers, "run job -- true", 0);
     servers.command(&["FLUSHALL"]);
 
     let Report { text, .. } = doctor(&servers.urls(), &["--ttl", "10m"]);
 
-    assert!(text.contains("cause is a FLUSHALL") && !text.contains("normal"), "{text}");
+    assert!(text.contains("look for a FLUSHALL"), "{text}");
 }
 
 #[test]
@@ -151,10 +151,13 @@ fn a_closed_port_gives_one_finding_but_fails_each_check() {
 #[test]
 fn shared_advice_stands_once_below_the_findings() {
     let server = cache("1gb");
-    server.command(&["CONFIG", "SET", "appendfsync", "everysec"]);
+    server.command(&["CONFIG", "SET", "timeout", "2"]);
 
     let Report { text, .. } = doctor(&[server.url()], &[]);
 
-    assert_in_order(&text, &["[eviction]", "[fsync]", "slows", "[one-node]", "CONFIG REWRITE"]);
+    assert_in_order(
+        &text,
+        &["[eviction]", "[idle-timeout]", "cost:", "[one-node]", "CONFIG REWRITE"],
+    );
     assert_eq!(text.matches("CONFIG REWRITE").count(), 1, "{text}");
 }

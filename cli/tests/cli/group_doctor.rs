@@ -127,7 +127,8 @@ fn the_suggested_failover_ttl_depends_on_server_settings() {
     ]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync-delay", "7"]);
-    let parts = ["TTL of 29s", "down-after-milliseconds 5000", "repl-diskless-sync-delay 7"];
+    let parts =
+        ["about 16 s", "TTL of 30s", "down-after-milliseconds 5000", "repl-diskless-sync-delay 7"];
     assert_finds(&group.url(), &[], "failover-ttl", &parts);
     group[0].command(&["SETRANGE", "ballast", "110000000", "."]);
     group[0].command(&["WAIT", "2", "0"]);
@@ -149,7 +150,12 @@ fn the_suggested_failover_ttl_depends_on_server_settings() {
 fn relevant_cluster_settings_are_reported() {
     let Some(cluster) = Sharded::start() else { return };
     let (url, args) = (format!("{}?confirm=1", cluster.url()), ["--prefix", Sharded::PREFIX]);
-    assert_finds(&url, &args, "failover-ttl", &["TTL of 18s", "cluster-node-timeout 4000"]);
+    assert_finds(
+        &url,
+        &args,
+        "failover-ttl",
+        &["about 10 s", "TTL of 30s", "cluster-node-timeout 4000"],
+    );
     assert_finds(&url, &args, "full-coverage", &["cluster-require-full-coverage"]);
 
     cluster[1..3]
@@ -226,17 +232,17 @@ fn doctor_suggests_the_confirm_option_only_where_it_works() {
     }
 
     let hidden = StandIn::start(&[Quirk::Omits("role"), Quirk::Omits("connected_slaves")]);
-    assert!(text(&hidden.url(), &run).contains("cannot check this node for replicas"));
+    assert!(text(&hidden.url(), &run).contains("hides whether it has replicas"));
     assert!(!text(&format!("{}?confirm=0", hidden.url()), &run).contains("replicas"));
 }
 
 /// Azure Cache reports only its role.
 #[test]
-fn a_primary_that_hides_its_replicas_gets_a_warning_until_the_risk_is_accepted() {
+fn a_primary_that_hides_its_replicas_is_refused_until_the_risk_is_accepted() {
     let hosted = StandIn::start(&[Quirk::Omits("connected_slaves"), Quirk::Omits("master_repl")]);
     let run = ["--no-restart-delay", "run", "job", "--", "true"];
-    assert!(text(&hosted.url(), &run).contains("cannot check this node for replicas"));
-    assert_finds(&hosted.url(), &[], "has-replicas", &["warning", "hides", "confirm=0"]);
+    assert!(text(&hosted.url(), &run).contains("hides whether it has replicas"));
+    assert_finds(&hosted.url(), &[], "has-replicas", &["danger", "hides", "confirm=0"]);
 
     let accepted = format!("{}?confirm=0", hosted.url());
     assert!(!text(&accepted, &run).contains("replicas"));

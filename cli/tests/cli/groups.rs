@@ -33,7 +33,8 @@ fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
         "{nodes:#}"
     );
     assert_eq!(node["group"]["replicas"].as_array().map(Vec::len), Some(2));
-    let (code_when_healthy, found, diagnosis) = diagnose(&urls, &[]);
+    let (code_when_healthy, found, diagnosis) =
+        diagnose(&urls, &["--ignore", "no-append-only-file"]);
     assert_eq!(
         (code_when_healthy, Vec::from_iter(found)),
         (0, ["failover-ttl", "group"].map(String::from).to_vec()),
@@ -80,8 +81,10 @@ fn run_and_doctor_accept_a_cluster_shard_as_a_node() {
     let first =
         run_to_end(cli_with(&urls, &[&["run"], &args[..], &["job", "--", "true"]].concat()));
     assert_eq!(code(&first), 0, "{first:?}");
-    let (code, found, diagnosis) =
-        diagnose(&urls, &["--restart-delay", "5s", "--ttl", "5s", "--prefix", Sharded::PREFIX]);
+    let (code, found, diagnosis) = diagnose(
+        &urls,
+        &[&args[..], &["--restart-delay", "5s", "--ignore", "no-append-only-file"]].concat(),
+    );
     let notes = ["failover-ttl", "full-coverage", "group"].map(String::from).to_vec();
     assert_eq!((code, Vec::from_iter(found)), (0, notes), "{diagnosis:#}");
 }

@@ -63,7 +63,7 @@ fn doctor_does_not_take_a_hidden_memory_limit_for_none() {
         Lacks("CONFIG"),
     ]);
 
-    assert!(is_danger(node.url(), "eviction"));
+    assert!(diagnose(&[node.url()], &["--only", "eviction"]).1.contains("eviction"));
 }
 
 #[tokio::test]

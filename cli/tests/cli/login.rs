@@ -11,7 +11,7 @@ fn run_and_doctor_present_a_client_certificate() {
     }
     let server = good().tls().start();
     server.command(&["CONFIG", "SET", "tls-auth-clients", "yes"]);
-    server.command(&["CONFIG", "SET", "appendfsync", "no"]);
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     // The server's own certificate is signed by the authority that it trusts.
     let [roots, cert, key] = ["ca.pem", "server.pem", "server.key"]
         .map(|name| server.ca().with_file_name(name).display().to_string());
@@ -23,13 +23,14 @@ fn run_and_doctor_present_a_client_certificate() {
     assert_eq!(code(&run(&urls, &flags[..2])), exit::NO_QUORUM);
     assert_eq!(code(&run(&urls, &flags[..4])), exit::CONFIG);
     assert_eq!(code(&run(&urls, &flags)), 0);
-    let (_, _, report) = diagnose(&urls, &[&flags[..], &["--only", "fsync"]].concat());
+    let (_, _, report) = diagnose(&urls, &[&flags[..], &["--only", "eviction-armed"]].concat());
     pasted("sh", &report["findings"][0]);
 
     let unverified = [format!("{}#insecure", server.url())];
     let output = run(&unverified, &flags[2..]);
     assert!(code(&output) == 0 && err(&output).contains("warning"), "{output:?}");
-    let (code, _, report) = diagnose(&unverified, &[&flags[2..], &["--only", "fsync"]].concat());
+    let (code, _, report) =
+        diagnose(&unverified, &[&flags[2..], &["--only", "eviction-armed"]].concat());
     assert_eq!(code, 0, "{report:#}");
 }
 

@@ -30,6 +30,7 @@ mod launch;
 mod login;
 mod loss;
 mod network;
+mod observations;
 mod outages;
 mod parts;
 mod prefixed_names;

@@ -37,7 +37,7 @@ fn revoke_shows_how_to_restore_a_value_that_may_be_no_lock() {
     assert_eq!(again["restore_commands"].as_array().unwrap().len(), 3);
 
     let (before, restoring) = printed.split_once("restore").expect("advice");
-    assert!(before.contains(token), "{printed}");
+    assert!(before.contains("a foreign value") && !printed.contains(token), "{printed}");
     for _ in 0..2 {
         paste(restoring);
         assert_eq!(servers.values("session"), vec![Some(token.to_owned()); 3]);

@@ -452,6 +452,12 @@ impl Report {
         self.holder_value().is_some_and(HolderValue::is_shared)
     }
 
+    /// Whether redquorum did not write the holder's value, for the CLI.
+    #[doc(hidden)]
+    pub fn is_foreign(&self) -> bool {
+        self.holder_value().is_some_and(HolderValue::is_foreign)
+    }
+
     /// Whether the holder was revoked, for the CLI.
     #[doc(hidden)]
     pub fn is_revoked(&self) -> bool {

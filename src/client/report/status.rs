@@ -68,6 +68,9 @@ pub struct NodeStatus {
     /// Why the node is down or refuses writes, for the CLI.
     #[doc(hidden)]
     pub fault: Option<NodeFault>,
+    /// Whether the node is in its restart delay because it has evicted keys, for the CLI.
+    #[doc(hidden)]
+    pub has_evicted: bool,
 }
 
 /// The primary and replicas of a [replicated group](crate::docs::failover), as of the client's last
@@ -254,6 +257,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         eviction,
         scripts,
         marker_date,
+        evictions,
         ..
     } = epoch.node_table.server_info(id);
     let why_unsafe = epoch.node_table.why_unsafe(id);
@@ -314,6 +318,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         round_trip: epoch.node_table.round_trip(id).smoothed(),
         fault: state.fault().or(refusal.as_ref().map(ServerMessage::fault)),
         group: GroupStatus::of(group),
+        has_evicted: evictions.delay_grants(now),
     }
 }
 

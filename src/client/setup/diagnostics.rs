@@ -45,6 +45,12 @@ impl NodeAddress {
     pub fn has_confirm(&self) -> bool {
         self.address().topology().is_some_and(|topology| topology.confirm.is_some())
     }
+
+    /// The character with which a further option is appended to the address.
+    #[doc(hidden)]
+    pub fn option_separator(&self) -> char {
+        self.address().as_redis().map_or('?', |address| address.option_separator())
+    }
 }
 
 impl RedlockBuilder {

@@ -37,6 +37,14 @@ impl Failed {
                 );
                 return Self::refused(reason);
             }
+            // The server's own text is about the syntax of `HELLO`.
+            NodeFault::LoginRefused if !address.has_password() => {
+                let text = format!(
+                    "{}: it needs a login, but got no password (in an address, that follows a colon)",
+                    error.code().unwrap_or("NOAUTH")
+                );
+                return Self::refused(message.reworded(text));
+            }
             NodeFault::Other if hangs_up && address.is_plain_tcp() => NodeFault::HangsUp,
             NodeFault::Other if hangs_up && address.is_tls() => NodeFault::TlsHangsUp,
             fault => fault,
@@ -53,12 +61,12 @@ impl Failed {
                  the server demand a client certificate?)"
             }
             NodeFault::UnknownTlsName => {
-                " (use the server's host name, or add ?tls_name=NAME to the address)"
+                " (use the server's host name, or set tls_name=NAME in the address's query)"
             }
             NodeFault::NeedsTls => " (begin the address with rediss://)",
             NodeFault::NotTls => " (the reply is not in TLS)",
             NodeFault::CertificateName => {
-                " (if this is the right server, add ?tls_name=NAME to the address)"
+                " (if this is the right server, set tls_name=NAME in the address's query)"
             }
             _ => "",
         };

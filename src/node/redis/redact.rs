@@ -24,6 +24,15 @@ impl ServerMessage {
             None => own_words.to_owned(),
         }
     }
+
+    /// Whether a setting's value is a number or one of the server's own keywords. Masking a short
+    /// password in such a value would change its meaning, and give the password away.
+    pub fn is_setting_keyword(value: &str) -> bool {
+        let policy = value.strip_prefix("allkeys-").or_else(|| value.strip_prefix("volatile-"));
+        value.parse::<u64>().is_ok()
+            || matches!(value, "yes" | "no" | "always" | "everysec" | "noeviction")
+            || matches!(policy, Some("lru" | "lfu" | "lrm" | "random" | "ttl"))
+    }
 }
 
 /// Cuts off the arguments that an "unknown command" error quotes.

@@ -225,21 +225,23 @@ impl Epoch {
         }
     }
 
-    /// Returns whether another holder's remaining TTL exceeds the restart delay. This client's
-    /// delay then covers that lock. It also warns once, since it may not meet the next one.
+    /// Lets this client's restart delay cover a lock whose remaining TTL exceeds it. Returns whether
+    /// that lock is redquorum's. It then also warns once, since it may not meet the next one.
     pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) -> bool {
-        let holder = holder.filter(|holder| may_be_owner(&holder.value));
-        let (Some(delay), Some(remaining)) =
-            (self.delay, holder.and_then(|holder| holder.remaining))
-        else {
+        let Some(holder) = holder.filter(|holder| may_be_owner(&holder.value)) else {
             return false;
         };
-
-        let outlasts_delay = remaining > delay.min_age();
-        if outlasts_delay {
-            self.node_table.note_long_lock(key, remaining, delay, self.clock.now());
+        let (Some(delay), Some(remaining)) = (self.delay, holder.remaining) else { return false };
+        if remaining <= delay.min_age() {
+            return false;
         }
-        if outlasts_delay && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
+
+        self.node_table.note_long_lock(key, remaining, delay, self.clock.now());
+        // Another library's lock looks like a session's token, whose TTL is no restart delay.
+        if holder.value.is_foreign() {
+            return false;
+        }
+        if !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
             Hazard::ShortRestartDelay.report(
                 Details {
                     key: Some(key),
@@ -252,7 +254,7 @@ impl Epoch {
                  give the lock to a second holder",
             );
         }
-        outlasts_delay
+        true
     }
 
     /// Whether a quorum needs a node that keeps evicting keys.

@@ -59,7 +59,7 @@ fn shared_data_loss(obstacle: Obstacle, round: &Round, epoch: &Epoch) -> Option<
         format!("{} of {} nodes ({})", nodes.len(), epoch.quorum.node_count(), names.join(", "));
     if known.iter().all(|evidence| is_flush(*evidence)) {
         // The CLI chooses its advice by these words.
-        return Some(format!("{share} have lost data, as after FLUSHALL"));
+        return Some(format!("{share} have lost data, as after FLUSHALL or a failover"));
     }
     let cause = |node| match evidence(node) {
         Some(evidence) => format!("{node}, since {evidence}"),
@@ -165,6 +165,9 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
             return format!("{node} may have lost data, since {evidence}");
         }
         (Kind::TooYoung, _, None) => "may have lost data",
+        (Kind::Unconfirmed, Some(why), _) if group.replicas.is_empty() => {
+            return format!("{node} lists no connected replica, and is not confirmed: {why}");
+        }
         (Kind::Unconfirmed | Kind::Unreachable, Some(why), _) => {
             return format!("{node} is not confirmed: {why}");
         }
@@ -215,8 +218,8 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
         NodeFault::ReadOnly => "is a replica",
         NodeFault::Sentinel => "is a Sentinel, which stores no locks",
         NodeFault::CertificateName => {
-            "has a certificate for another name: if it is the right server, add ?tls_name=NAME to \
-             its address"
+            "has a certificate for another name: if it is the right server, set tls_name=NAME in \
+             its address's query"
         }
         NodeFault::CertificateDate => {
             "has a certificate that has expired or is not valid yet: renew it, or check this \
@@ -230,7 +233,8 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
              all nodes must trust"
         }
         NodeFault::UnknownTlsName => {
-            "demands another TLS name: use its host name, or add ?tls_name=NAME to its address"
+            "demands another TLS name: use its host name, or set tls_name=NAME in its address's \
+             query"
         }
         NodeFault::Http => {
             "replies in HTTP: use the server's own port, or a proxy that forwards plain TCP"

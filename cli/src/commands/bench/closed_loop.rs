@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use indicatif::ProgressBar;
 use redis::ConnectionAddr;
-use redquorum::{Redlock, RedlockBuilder};
+use redquorum::{Health, Redlock, RedlockBuilder};
 
 use super::measure::{self, Pace};
 use super::monitor::{Cause, Monitor};
@@ -15,7 +15,7 @@ use super::what_if::WhatIf;
 use super::{Args, CLOSE_TIMEOUT, bar};
 use crate::client::nodes::until_connected_nodes_vote;
 use crate::config::Config;
-use crate::exit::Failure;
+use crate::exit::{Failure, Kind};
 use crate::output::Output;
 use crate::proxy::{Mode, Proxy};
 
@@ -26,6 +26,9 @@ const DEFAULT_PART_LIMIT: Duration = Duration::from_secs(15);
 /// The phase with a slowed node ends after this time, or after twice the duration of the first
 /// phase if that is longer. Without a limit it would take minutes if every quorum needs that node.
 const SLOW_PHASE_LIMIT: Duration = Duration::from_secs(5);
+
+/// The default timeout for connecting to the slowed node.
+const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connect timeout is raised for the slowed node, by at most this much.
 const MAX_EXTRA_CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -140,6 +143,14 @@ impl Parts<'_> {
         };
         let Some(clients) = self.connect(&builder, 1).await else { return };
 
+        // Without that node, the figures would show a node that is down, not a slow one.
+        let has_replied = measured.uncontended.nodes.get(node).is_some_and(|it| it.len() > 0);
+        if has_replied && clients[0].nodes().get(node).is_none_or(|it| it.health != Health::Up) {
+            let what = format!("n{} did not connect through the proxy that slows it", node + 1);
+            let failure = Failure::new(Kind::NoQuorum, what).next("set a longer --connect-timeout");
+            return self.monitor.stop(Cause::Failure(failure));
+        }
+
         let limit = SLOW_PHASE_LIMIT.max(measured.uncontended.took * 2).min(self.pace.limit);
         let pace = Pace { limit, slowed_by: self.args.slow, ..self.pace };
         let mut slowed =
@@ -199,11 +210,10 @@ async fn slow_down(
 
     let port = Proxy::start(target, Mode::DelayReplies(args.slow)).await?.port();
     let slow = config.nodes[node].through_local_port(info, port);
-    let mut settings = config.settings();
-    if let Some(timeout) = config.connect_timeout {
-        // The proxy delays the handshake, too.
-        settings = settings.connect_timeout(timeout + (args.slow * 10).min(MAX_EXTRA_CONNECT_TIME));
-    }
+    // The proxy is silent while it checks who has connected, and delays the handshake, too.
+    let timeout = config.connect_timeout.unwrap_or(PROXY_CONNECT_TIMEOUT)
+        + (args.slow * 10).min(MAX_EXTRA_CONNECT_TIME);
+    let settings = config.settings().connect_timeout(timeout).startup_timeout(timeout);
     Ok(Some((
         node,
         settings.nodes(&config.nodes[..node]).node(slow).nodes(&config.nodes[node + 1..]),

@@ -59,7 +59,8 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
         let is_required = is_requested
             || match check.needs {
                 Needs::ClientList => survey.lists.1.is_some(),
-                Needs::Info("role" | "maxmemory-policy") => check.level == Level::Danger,
+                Needs::Info("role") => check.level == Level::Danger,
+                Needs::Info("maxmemory-policy") => check.name == "eviction",
                 _ => false,
             };
 

@@ -12,7 +12,6 @@ pub enum Note {
     /// It also copies `--loadmodule` flags into the file, so that Redis 8's official image no
     /// longer starts (redis/redis#14178).
     Persist,
-    Reconnect,
     Restart,
     ChangeNodes,
     RaiseTtl,
@@ -26,9 +25,6 @@ impl Note {
                  undo them, make the same change in its configuration file or flags afterwards. \
                  Avoid CONFIG REWRITE: a server with modules may not start after it"
                     .to_owned()
-            }
-            Self::Reconnect => {
-                "Running clients notice a new ACL permission only when they reconnect".to_owned()
             }
             Self::Restart => capitalise(RESTART),
             Self::ChangeNodes => capitalise(CHANGE_NODES),
@@ -55,55 +51,29 @@ impl Fix {
     /// Adds a command line that makes `changes` in order, and their price. The advice must say when
     /// to run it.
     pub fn run(mut self, endpoint: &Endpoint, server: &ServerInfo, changes: &[Change]) -> Self {
-        let commands: Vec<_> =
-            changes.iter().map(|change| change.command(endpoint, server)).collect();
+        let commands = changes.iter().map(|change| change.command(endpoint, server));
+        let commands: Vec<_> = match changes {
+            [_] => commands.collect(),
+            // Without `-e`, an error reply would not stop the chain.
+            _ => commands.map(|it| it.replacen("redis-cli", "redis-cli -e", 1)).collect(),
+        };
         self.commands.push(commands.join(" && "));
         self.with_price(changes)
     }
 
-    /// Adds the commands for `settings`, or says where to put them if the server has no `CONFIG`.
-    pub fn configure(self, endpoint: &Endpoint, server: &ServerInfo, settings: &[Setting]) -> Self {
-        let changes: Vec<_> = settings.iter().copied().map(Change::Set).collect();
-        // A server that restarts with `appendonly` newly enabled loads the empty AOF instead of its
-        // snapshot.
-        let enables_aof = settings.iter().any(|setting| matches!(setting, Setting::AppendOnly));
-
+    /// Adds the command for `setting`, or says where to put it if the server has no `CONFIG`.
+    pub fn configure(self, endpoint: &Endpoint, server: &ServerInfo, setting: Setting) -> Self {
+        let change = [Change::Set(setting)];
         if !server.refused.iter().any(|(name, why)| *name == "CONFIG GET" && is_unknown(why)) {
-            let fix = self.run(endpoint, server, &changes).note(Note::Persist);
-            if enables_aof {
-                return fix.and(
-                    "run the commands first, and edit the configuration file afterwards. If you \
-                     only edit the file and restart, the server can start empty",
-                );
-            }
-            return fix;
+            return self.run(endpoint, server, &change).note(Note::Persist);
         }
 
-        let lines: Vec<_> = settings.iter().map(|it| format!("\"{}\"", it.line())).collect();
-        let lines = lines.join(", ");
-        let advice = if enables_aof {
-            format!(
-                "this server has no CONFIG command, so set {lines} at your provider, or in a new, \
-                 empty server that replaces it. If you restart this one with those settings, it \
-                 loses all data"
-            )
-        } else {
-            format!(
-                "this server has no CONFIG command, so set {lines} at your provider, or in its \
-                 configuration file, and restart it"
-            )
-        };
-        self.and(&advice).with_price(&changes).note(Note::Restart)
-    }
-
-    /// Adds the commands for these changes of an ACL user, and saves them if there is an ACL file.
-    pub fn allow(self, endpoint: &Endpoint, server: &ServerInfo, changes: &[Change]) -> Self {
-        if server.setting("aclfile").is_none_or(str::is_empty) {
-            return self.run(endpoint, server, changes).note(Note::Persist).note(Note::Reconnect);
-        }
-        self.run(endpoint, server, &[changes, &[Change::SaveAcl]].concat())
-            .and("if the ACL file is read-only or generated, make the change in its source too")
-            .note(Note::Reconnect)
+        let advice = format!(
+            "this server has no CONFIG command, so set \"{}\" at your provider, or in its \
+             configuration file, and restart it",
+            setting.line()
+        );
+        self.and(&advice).with_price(&change).note(Note::Restart)
     }
 
     fn with_price(mut self, changes: &[Change]) -> Self {

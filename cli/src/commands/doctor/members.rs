@@ -1,5 +1,4 @@
-//! Examines the seeds and replicas of a replicated group. The primary is examined like any other
-//! node.
+//! Examines the seeds and replicas of a node. The primary is examined like any other node.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use super::server::{ProbeError, ServerInfo};
 use crate::config::Config;
 use crate::config::endpoint::Endpoint;
 
-/// The seeds and replicas of a node. Empty for an independent server.
+/// The seeds and replicas of a node. Empty for a server without replicas.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(test, derive(serde::Serialize, serde::Deserialize))]
 pub struct Members {
@@ -23,10 +22,6 @@ pub struct Members {
 
 impl Members {
     pub async fn examine(config: &Config, endpoint: &Endpoint, primary: &ServerInfo) -> Self {
-        if !endpoint.node.is_group() {
-            return Self::default();
-        }
-
         let builder = config.settings();
         let timeout = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
         let replicas = primary.replicas().into_iter().map(async |(host, port)| {
@@ -45,11 +40,22 @@ impl Members {
             (replica, server)
         });
 
-        let (seeds, replicas) = tokio::join!(
-            builder.diagnose_seeds(&endpoint.node, &endpoint.info, timeout),
-            join_all(replicas)
-        );
+        let seeds = async {
+            if !endpoint.node.is_group() {
+                return Vec::new();
+            }
+            builder.diagnose_seeds(&endpoint.node, &endpoint.info, timeout).await
+        };
+
+        let (seeds, replicas) = tokio::join!(seeds, join_all(replicas));
         Self { seeds, replicas }
+    }
+
+    /// Leaves out the replicas that are among `nodes`, so that their faults are reported once.
+    pub fn except(mut self, nodes: &[ServerInfo]) -> Self {
+        let is_node = |run: &str| nodes.iter().any(|node| node.field("run_id") == Some(run));
+        self.replicas.retain(|(_, replica)| !replica.field("run_id").is_some_and(is_node));
+        self
     }
 
     /// The replicas that could be examined.

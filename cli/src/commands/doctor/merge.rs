@@ -51,7 +51,7 @@ pub fn merge(survey: &Survey, findings: &[(&'static Check, Finding)]) -> Shown {
             shown.outcomes.push((check, finding.clone()));
             continue;
         }
-        let same = shown.merged.iter_mut().find(|it| says_the_same(survey, it, check, finding));
+        let same = shown.merged.iter_mut().find(|it| says_the_same(it, check, finding));
         if let Some(same) = same {
             if !same.also.contains(&check.name) {
                 same.also.push(check.name);
@@ -112,17 +112,14 @@ fn is_effect(
 }
 
 /// Whether an earlier finding of another check describes the same state, with the same advice.
-fn says_the_same(survey: &Survey, earlier: &Merged, check: &Check, finding: &Finding) -> bool {
+fn says_the_same(earlier: &Merged, check: &Check, finding: &Finding) -> bool {
     match (earlier.check.name, check.name) {
         ("no-majority", "too-young") => earlier.first().is_temporary && finding.is_temporary,
-        // A cache is always full. That is a fault of its own only if the server refuses locks.
-        ("eviction", "memory-full") => {
-            let node = finding.node.and_then(|index| survey.probes.get(index));
-            let is_same_server =
-                |it: &Finding| (it.node, &it.member) == (finding.node, &finding.member);
-            node.is_some_and(|node| node.outage.is_none())
-                && earlier.findings.iter().any(is_same_server)
-        }
+        // A full cache is one fault, with one cure.
+        ("memory-full", "eviction") => earlier
+            .findings
+            .iter()
+            .any(|it| (it.node, &it.member) == (finding.node, &finding.member)),
         _ => false,
     }
 }

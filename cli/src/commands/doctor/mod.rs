@@ -23,7 +23,7 @@ use redquorum::{BuildError, Health, NodeFault};
 
 use crate::client::data_ages::DataAges;
 use crate::client::nodes::{
-    NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes,
+    NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes, until_markers_are_read,
 };
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
@@ -43,7 +43,7 @@ use survey::{NodeView, Survey};
 ///
 /// It changes no settings, and writes only test locks and the keys that every client writes. Some
 /// findings come with a command. Read its `cost` first: it can affect every application on that
-/// server.
+/// server. For persistence and ACLs, it names the manual's steps instead.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks fail or are in danger"
@@ -133,6 +133,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
             Ok(redlock) => redlock,
         };
         try_all_nodes(&redlock).await;
+        until_markers_are_read(&redlock).await;
         let probes = probe_nodes(config, &redlock).await;
         redlock.close(Duration::ZERO).await;
 
@@ -170,7 +171,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         .iter()
         .zip(&servers)
         .map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
-    let members = join_all(members).await;
+    let members = join_all(members).await.into_iter().map(|it| it.except(&servers)).collect();
     let topology_error = topology_error(config, &probes).await;
 
     // The default reply timeout adapts to the round trip. Accept up to a quarter of the TTL, so

@@ -48,8 +48,7 @@ const CLIENT_NAME: &str = "redquorum-doctor";
 const COUNTER_SUFFIX: &[u8] = b":redquorum:fence";
 
 /// The settings read with `CONFIG GET`.
-const SETTINGS: [&str; 16] = [
-    "aclfile",
+const SETTINGS: [&str; 15] = [
     "aof-load-truncated",
     "appendfsync",
     "cluster-node-timeout",
@@ -108,10 +107,11 @@ async fn probe(
         pipeline::<HashMap<String, String>>(&connection, settings.iter().map(|words| &words[..]))
             .await
     {
-        let found = found.unwrap_or_default().into_iter();
-        server
-            .settings
-            .extend(found.map(|(name, value)| (sanitize(&name), endpoint.sanitize(&value))));
+        for (name, value) in found.unwrap_or_default() {
+            let is_keyword = ServerMessage::is_setting_keyword(&value);
+            let value = if is_keyword { value } else { endpoint.sanitize(&value) };
+            server.settings.insert(sanitize(&name), value);
+        }
     }
 
     // The reply contains the password in plain text, so only record whether there is one.
@@ -230,29 +230,22 @@ async fn connect(
         .map_err(late)?
 }
 
-/// Determines whether the address's user may change settings and ACLs. If not, or if that cannot be
+/// Determines whether the address's user may change settings. If not, or if that cannot be
 /// tested, falls back to `default`.
 async fn administrator(
     connection: &mut MultiplexedConnection,
     endpoint: &Endpoint,
     config: &Config,
 ) -> Administrator {
-    let mut is_client = true;
-    for words in [&["CONFIG", "SET", "timeout", "0"][..], &["ACL", "SETUSER", "nobody"]] {
-        let reply =
-            query::<String>(connection, &[&["ACL", "DRYRUN", endpoint.user()], words].concat())
-                .await;
-        is_client &= match reply {
-            Ok(reply) => reply == "OK",
-            // Redis 6.2 has no `ACL DRYRUN`. A user who may run `ACL LIST` is usually an
-            // administrator.
-            Err(error) if lacks_subcommand(&error) || is_unknown(&endpoint.redacted(&error)) => {
-                query::<Vec<String>>(connection, &["ACL", "LIST"]).await.is_ok()
-            }
-            Err(_) => false,
-        };
-    }
-
+    let dry_run = ["ACL", "DRYRUN", endpoint.user(), "CONFIG", "SET", "timeout", "0"];
+    let is_client = match query::<String>(connection, &dry_run).await {
+        Ok(reply) => reply == "OK",
+        // Redis 6.2 has no `ACL DRYRUN`. A user who may run `ACL LIST` is usually an administrator.
+        Err(error) if lacks_subcommand(&error) || is_unknown(&endpoint.redacted(&error)) => {
+            query::<Vec<String>>(connection, &["ACL", "LIST"]).await.is_ok()
+        }
+        Err(_) => false,
+    };
     if is_client {
         return Administrator::Client;
     }

@@ -92,12 +92,27 @@ impl ServerInfo {
 
     /// How many of `connected_slaves` are backups in progress, such as `redis-cli --rdb`.
     pub fn backups(&self) -> u64 {
+        self.tool_lines().filter(|line| !has_attribute(line, "state=online")).count() as u64
+    }
+
+    /// How many of `connected_slaves` are backup or migration tools, which are never promoted.
+    pub fn tools(&self) -> u64 {
+        self.tool_lines().count() as u64
+    }
+
+    /// A tool listens on no port. Redis Software's real replica has neither a port nor a host.
+    fn tool_lines(&self) -> impl Iterator<Item = &String> {
         let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
-        let is_backup = |line: &&String| {
-            let has = |wanted| line.split(',').any(|field| field == wanted);
-            has("port=0") && !has("state=online") && !has("ip=0.0.0.0")
-        };
-        lines.filter(is_backup).count() as u64
+        lines.filter(|line| has_attribute(line, "port=0") && !has_attribute(line, "ip=0.0.0.0"))
+    }
+
+    /// Whether the server is writing its first append-only file. `aof_enabled` is already 1 then,
+    /// but a restart would load an empty file.
+    pub fn is_in_first_rewrite(&self) -> bool {
+        let is_set = |name| self.field(name) == Some("1");
+        is_set("aof_enabled")
+            && (is_set("aof_rewrite_in_progress") || is_set("aof_rewrite_scheduled"))
+            && self.field_number("aof_base_size") == Some(0)
     }
 
     /// Whether the `confirm` option could work on this primary, provided that the ACL permits its
@@ -131,7 +146,12 @@ impl ServerInfo {
     }
 }
 
-/// The user as whom suggested `CONFIG SET` and `ACL SETUSER` commands should run.
+/// Whether a replica's line of `INFO` has this `name=value`.
+fn has_attribute(line: &str, wanted: &str) -> bool {
+    line.split(',').any(|attribute| attribute == wanted)
+}
+
+/// The user as whom a suggested command that changes the server should run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(test, derive(serde::Serialize, serde::Deserialize))]
 pub enum Administrator {

@@ -111,6 +111,9 @@ pub struct NodeView {
     /// Whether the node's grants count now.
     pub votes: bool,
     pub delay: Option<Delay>,
+    /// Whether evictions have caused that delay.
+    #[cfg_attr(test, serde(default))]
+    pub has_evicted: bool,
     /// Whether the client uses native commands instead of scripts.
     pub uses_native_commands: bool,
     pub group: Option<Group>,
@@ -134,9 +137,15 @@ impl NodeView {
                 NodeVote::TooYoung { remaining: None } => Some(Delay::NotBegun),
                 _ => None,
             },
+            has_evicted: status.has_evicted,
             uses_native_commands: status.scripts == Some(Scripts::Replaced),
             group: status.group.as_ref().map(Group::of),
         }
+    }
+
+    /// Whether a new client refuses the node, because its set-up could give a lock two holders.
+    pub fn is_refused(&self) -> bool {
+        self.fault == Some(NodeFault::Unsafe)
     }
 }
 

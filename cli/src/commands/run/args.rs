@@ -110,7 +110,7 @@ pub struct Args {
     ///
     /// The metrics are exit_code, acquired, lost, wait_seconds, held_seconds and end_time_seconds,
     /// each with the prefix redquorum_run_. The file also has redquorum_lasting_hazards, which
-    /// counts unsafe settings even with --quiet.
+    /// counts the unsafe settings that the run has found, even with --quiet.
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 

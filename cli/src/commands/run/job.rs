@@ -3,7 +3,7 @@
 use crate::output::json::Event;
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
@@ -27,7 +27,9 @@ pub struct Job<'a> {
     /// The number of the scheduled job's current attempt. It is set when the lock is acquired, and
     /// cleared when the attempt succeeds.
     pub open_attempt: Cell<Option<u32>>,
-    /// The lasting hazards just before the client closed. Empty if it never connected.
+    /// When the work or the wait was over, and the client began to close.
+    pub ended: Cell<Option<Instant>>,
+    /// The lasting hazards that were present just before the client closed.
     pub hazards: Cell<BTreeMap<&'static str, i64>>,
 }
 

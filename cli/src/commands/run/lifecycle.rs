@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::join;
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
-use redquorum::{Health, LockGuard, Lost, Redlock};
+use redquorum::{LockGuard, Lost, Redlock};
 
 use super::args::Args;
 use super::job::Job;
@@ -76,6 +76,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
         period,
         waited: Cell::new(None),
         open_attempt: Cell::new(None),
+        ended: Cell::new(None),
         hazards: Cell::default(),
     };
     job.warn_of_suspect_flags();
@@ -85,7 +86,8 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     runtime.shutdown_background();
 
     if let Some(path) = &args.metrics {
-        sigttou::blocked(|| write_metrics(&job, path, &code, began.elapsed()));
+        let took = job.ended.get().unwrap_or_else(Instant::now) - began;
+        sigttou::blocked(|| write_metrics(&job, path, &code, took));
     }
     code
 }
@@ -167,7 +169,7 @@ impl Job<'_> {
         if code.as_ref().is_err_and(|failure| matches!(failure.kind, Kind::StillRunning { .. })) {
             // The command survived SIGKILL. Its lock must stay until it expires, so there is no
             // release to wait for.
-            self.note_hazards(&redlock);
+            self.note_hazards();
             return code;
         }
         tokio::select! {
@@ -182,20 +184,19 @@ impl Job<'_> {
 
     /// Closes the client. That withdraws its hazards, so they are noted first, for `--metrics`.
     async fn close(&self, redlock: &Redlock) {
+        self.ended.set(Some(Instant::now()));
         if self.args.metrics.is_some() {
             // A short command can end before a distant node has shown its settings.
             let _ = tokio::time::timeout(SURVEY_TIMEOUT, try_all_nodes(redlock)).await;
         }
-        self.note_hazards(redlock);
+        self.note_hazards();
         redlock.close(CLOSE_TIMEOUT).await;
     }
 
-    fn note_hazards(&self, redlock: &Redlock) {
+    fn note_hazards(&self) {
         let mut counts = redquorum::Hazard::lasting_counts();
-        // A zero would deny the hazards of a node that has not replied.
-        if redlock.nodes().iter().any(|node| node.health != Health::Up) {
-            counts.retain(|_, count| *count > 0);
-        }
+        // A zero would deny a hazard that a short run had no time to find.
+        counts.retain(|_, count| *count > 0);
         self.hazards.set(counts);
     }
 

@@ -129,6 +129,7 @@ pub struct ListedLock {
 #[schemars(rename = "revoke")]
 pub struct Revoke {
     pub key: String,
+    /// The revoked value, or only its length if redquorum did not write it.
     pub holder: String,
     pub free_in_ms: f64,
     /// Shell commands that free the lock at once. They can cause two holders unless the current

@@ -73,7 +73,7 @@ fn the_validity_of_a_lock_that_was_taken_over_is_not_shown_as_a_margin() {
     nodes.command(&["SET", "job", "thief"]);
 
     let told = err(&job.end());
-    assert!(told.contains("stopped only after that") && !told.contains("expired"), "{told}");
+    assert!(told.contains("until the loss was noticed") && !told.contains("expired"), "{told}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn a_quiet_job_on_a_server_that_evicts_fires_the_alert() {
 
     assert_eq!(count(&ran, "report", "eviction"), Some("1"), "{ran:#?}");
     assert_eq!(count(&skipped, "report", "eviction"), Some("1"), "{skipped:#?}");
-    assert_eq!(count(&safe, "backup", "eviction"), Some("0"), "{safe:#?}");
+    assert_eq!(count(&safe, "backup", "eviction"), None, "{safe:#?}");
     // The collector refuses a series that two files have.
     assert!(ran.keys().all(|series| !safe.contains_key(series)), "{ran:#?}");
 
@@ -93,5 +93,5 @@ fn a_hazard_that_ends_during_the_run_is_not_in_the_file() {
 
     let scrape = parse_scrape(&scratch.read("job.prom"));
     assert!(err(&output).contains("hazard=eviction"), "{}", err(&output));
-    assert_eq!(count(&scrape, "report", "eviction"), Some("0"), "{scrape:#?}");
+    assert_eq!(count(&scrape, "report", "eviction"), None, "{scrape:#?}");
 }

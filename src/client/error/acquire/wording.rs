@@ -7,6 +7,7 @@ use crate::client::error::hint::RAISE_TTL;
 use crate::client::error::{RUNTIME_ENDED, with_answers};
 use crate::client::report::format::rounded;
 use crate::client::report::replies::{DelayCause, Report};
+use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
 
 impl fmt::Display for AcquireError {
@@ -149,11 +150,17 @@ impl fmt::Display for AcquireError {
                 }
                 write!(
                     f,
-                    ", and so can lose its records: {cure}, as `redquorum doctor` shows. Or accept \
-                     with `allow_volatile_records` that a finished job can run again"
+                    ", and so can lose its records: {cure}, by the steps that `redquorum doctor` \
+                     names. Or accept with `allow_volatile_records` that a finished job can run \
+                     again"
                 )?;
             }
             Self::Closed => f.write_str("the client is closed")?,
+            Self::Invalid(why @ InvalidRequest::TtlTooLong { .. }) if f.alternate() => write!(
+                f,
+                "invalid request: {why}. In tests only, `without_restart_delay` lifts the default \
+                 maximum: a lock can then have two holders"
+            )?,
             Self::Invalid(why) => write!(f, "invalid request: {why}")?,
             Self::RuntimeEnded => f.write_str(RUNTIME_ENDED)?,
             Self::NoRandomness(why) => {

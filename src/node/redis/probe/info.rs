@@ -8,6 +8,7 @@ use redis::Value;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, NativeDelete};
 use crate::node::redis::sanitize::{shown, word};
+use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::nodes::restart::{Id, Role};
 use crate::registry::Replica;
 
@@ -185,16 +186,12 @@ impl Info {
 
     /// Masks the node's password in the text fields.
     pub(crate) fn redact(&mut self, address: &Address) {
-        let words = [
-            &mut self.run_id,
-            &mut self.replication,
-            &mut self.former,
-            &mut self.eviction,
-            &mut self.fsync,
-        ];
+        let ids = [&mut self.run_id, &mut self.replication, &mut self.former].into_iter().flatten();
+        let settings = [&mut self.eviction, &mut self.fsync].into_iter().flatten();
+        let settings = settings.filter(|value| !ServerMessage::is_setting_keyword(value));
         let listed =
             self.replicas.iter_mut().map(|replica| &mut replica.address).chain(&mut self.groups);
-        for word in words.into_iter().flatten().chain(listed).filter(|_| address.has_password()) {
+        for word in ids.chain(settings).chain(listed).filter(|_| address.has_password()) {
             *word = address.redact(word);
         }
     }

@@ -214,8 +214,8 @@ impl Log {
             metrics::too_young(address);
             tracing::warn!(
                 %node, %address, %cause, remaining,
-                "this node may have forgotten a lock, as after any start or flush: it grants none \
-                 until that lock would have expired"
+                "this node may have forgotten a lock, as after any start, failover or flush: it \
+                 grants none until that lock would have expired"
             );
         } else {
             tracing::info!(%node, %address, %cause, remaining, "this node grants no locks yet");

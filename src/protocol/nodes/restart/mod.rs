@@ -226,15 +226,21 @@ impl fmt::Display for Evidence {
         f.write_str(match self {
             Self::Young => "it started recently",
             Self::MarkedLately => {
-                "the ID that clients store on it is new, as on first use or after FLUSHALL"
+                "the ID that clients store on it is new, as on first use, or after a failover or \
+                 FLUSHALL"
             }
             Self::Restarted => "it was restarted",
             Self::WentBack => "it went back to an older state",
             Self::Replaced => "another server is in its place",
             Self::Undated => "it reports no uptime in INFO",
             Self::RoleChanged => "its role or replication history changed",
-            Self::MarkerLost => "the ID that clients store on it is gone, as after FLUSHALL",
-            Self::MarkerChanged => "the ID that clients store on it has changed, as after FLUSHALL",
+            Self::MarkerLost => {
+                "the ID that clients store on it is gone, as after FLUSHALL, or a failover to an \
+                 empty server"
+            }
+            Self::MarkerChanged => {
+                "the ID that clients store on it has changed, as after a failover or FLUSHALL"
+            }
             Self::ClockSet => "its clock has jumped",
             Self::Evicted => "it has evicted keys",
         })

@@ -56,6 +56,13 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
     let all = survey.endpoints.iter().zip(&survey.servers).enumerate();
     let found = all.filter_map(|(index, (endpoint, server))| {
         let Some(ProbeError::Denied(why)) = &server.error else { return None };
+        if endpoint.info.redis_settings().password().is_none() {
+            let advice = "write the password after a colon, as in redis://:password@host or \
+                          redis://user:password@host, or give a --password-file";
+            let what = "demands a login (NOAUTH), and doctor was given no password";
+            return Some(Finding::new(what, Fix::advise(advice)).on(index));
+        }
+
         let what = format!("refuses the login of user \"{}\": {why}", endpoint.user());
         let advice = "correct the user and the password in the address \
                       (redis://user:password@host), or in your --password-file";
@@ -119,7 +126,7 @@ pub fn few_clients_left(survey: &Survey) -> Vec<Finding> {
 
         // Only double the limit, since a larger one may exceed the server's open-file limit.
         let fix = Fix::advise("close unused connections, or raise maxclients")
-            .configure(endpoint, server, &[Setting::MaxClients(max_clients * 2)])
+            .configure(endpoint, server, Setting::MaxClients(max_clients * 2))
             .and("if the server refuses that, raise its limit of open files, and restart it")
             .note(Note::Restart);
         Some(Finding::new(format!("has {now} connections, and maxclients {max_clients}"), fix))
@@ -133,7 +140,7 @@ pub fn idle_timeout(survey: &Survey) -> Vec<Finding> {
             return None;
         }
         let fix = Fix::advise(format!("set timeout to more than {PROBE_INTERVAL_SECS} seconds"))
-            .configure(endpoint, server, &[Setting::IdleTimeout { seconds: 60 }]);
+            .configure(endpoint, server, Setting::IdleTimeout { seconds: 60 });
         Some(Finding::new(format!("has timeout {seconds}"), fix))
     })
 }

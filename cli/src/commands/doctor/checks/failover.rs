@@ -16,8 +16,10 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// `confirm`.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
-/// The time to detect a failure that the advice takes as an example: Sentinel's default.
-const EXAMPLE_DETECTION: Duration = Duration::from_secs(30);
+/// The TTL that the manual advises for a group, and the time to detect a failure that it allows for.
+/// No advice is lower, since a server can hide settings that lengthen a failover.
+const ADVISED_TTL_SECS: f64 = 30.0;
+const ADVISED_DETECTION_SECS: f64 = 5.0;
 
 /// The assumed speed of a full synchronisation, in bytes of the primary's memory per second.
 const SYNC_RATE: u64 = 50_000_000;
@@ -40,6 +42,11 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
     }
 
     each_group(survey, |index, group| {
+        // Nothing can replace a primary without replicas.
+        if group.replicas.is_empty() {
+            return None;
+        }
+
         let mut outage = ELECTION;
         let mut causes = Vec::new();
         let mut settings = Vec::new();
@@ -69,14 +76,14 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
         let causes =
             if causes.is_empty() { String::new() } else { format!(" ({})", causes.join(", ")) };
         if detection.is_none() {
-            let example = (outage.saturating_add(EXAMPLE_DETECTION).as_secs_f64() * factor).ceil();
+            let base = ttl.max((ADVISED_TTL_SECS - factor * ADVISED_DETECTION_SECS).floor());
+            let example = (base + factor * ADVISED_DETECTION_SECS).ceil();
             let what = "does not show whether it fails over automatically, or how soon";
             let advice = format!(
                 "if it does, find out the time T in which a failure is detected. With Sentinel, \
                  that is down-after-milliseconds, and in a cluster 1.5 × cluster-node-timeout. For \
-                 a hosted server, ask your provider. Held locks need a TTL of {factor} × T + {ttl} \
-                 s: for example, {example} s if T is {} s",
-                EXAMPLE_DETECTION.as_secs()
+                 a hosted server, ask your provider. Held locks need a TTL of {factor} × T + {base} \
+                 s: for example, {example} s if T is {ADVISED_DETECTION_SECS} s"
             );
             return Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)));
         }
@@ -90,10 +97,11 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
         let verdict = if survey.ttl <= outage { "would be lost" } else { "could be lost" };
         let what = format!("{duration}{causes}, so locks with a TTL of {:?} {verdict}", survey.ttl);
         let advice = format!(
-            "to keep them, lower {} throughout the group, or use a TTL of {ttl}s, which includes a \
-             margin. New locks wait one TTL after a failover, or a holder's crash. If your service \
-             has another TTL, pass it as --ttl",
-            settings.join(" and ")
+            "to keep them, lower {} throughout the group, or use a TTL of {}s, which includes a \
+             margin. New locks wait at least one TTL after a failover, and up to one after a \
+             holder's crash. If your service has another TTL, pass it as --ttl",
+            settings.join(" and "),
+            ttl.max(ADVISED_TTL_SECS)
         );
         Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)))
     })
@@ -152,7 +160,7 @@ fn copy_time(survey: &Survey, index: usize) -> u64 {
 
 /// Reports settings that would prevent a failed primary from being replaced.
 pub fn no_failover(survey: &Survey) -> Vec<Finding> {
-    each_group(survey, |index, _| {
+    each_group(survey, |index, group| {
         let seeds = &survey.members.get(index).filter(|members| !members.seeds.is_empty())?.seeds;
         let all_replicas_have = |name, value| {
             let mut settings =
@@ -163,6 +171,11 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
         let is_sentinel = seeds.iter().any(|seed| seed.down_after.is_some());
 
         let (cause, fix) = match quorums.first() {
+            // With `confirm`, the check `unconfirmed` reports this.
+            _ if group.replicas.is_empty() && group.unconfirmed.is_none() => (
+                "no replica is connected to it".to_owned(),
+                "add replicas, or start those that are down",
+            ),
             Some((needed, known)) if quorums.iter().all(|(needed, known)| needed > known) => (
                 format!(
                     "its quorum is {needed}, but it has {}",

@@ -20,7 +20,6 @@ pub fn advice_on_refusal(fault: NodeFault) -> &'static str {
         NodeFault::NoDatabase => {
             "name a database that the server has, such as 0, in the address of every client"
         }
-        NodeFault::Unsafe => "follow that advice, in every client",
         NodeFault::Loading => "wait until it has loaded its data",
         NodeFault::Busy => {
             "wait for the script. If its application can do without it, end it with SCRIPT KILL"
@@ -40,8 +39,8 @@ pub fn advice_on_connection(fault: NodeFault) -> Option<&'static str> {
             "check this machine's DNS resolver and the route to it, or set a longer connect timeout"
         }
         NodeFault::CertificateName => {
-            "if you reach the server through a tunnel, a private endpoint or its IP address, add \
-             ?tls_name=NAME to the address, with a name that its certificate has. Otherwise \
+            "if you reach the server through a tunnel, a private endpoint or its IP address, set \
+             tls_name=NAME in the address's query, with a name that its certificate has. Otherwise \
              correct the host"
         }
         NodeFault::CertificateDate => {
@@ -72,11 +71,11 @@ pub fn advice_on_connection(fault: NodeFault) -> Option<&'static str> {
         NodeFault::TlsHangsUp => {
             "check that any proxy reaches its server, and that the port has TLS. If the server \
              demands a client certificate, give one that it trusts with --tls-cert and --tls-key. \
-             If a proxy routes by TLS name, add ?tls_name=NAME to the address"
+             If a proxy routes by TLS name, set tls_name=NAME in the address's query"
         }
         NodeFault::UnknownTlsName => {
             "the server or its proxy routes by TLS name: put the server's host name into the \
-             address, or add ?tls_name=NAME to it"
+             address, or set tls_name=NAME in its query"
         }
         NodeFault::TlsTimeout => {
             "if the port has no TLS, write redis:// in place of rediss://. Otherwise a proxy may \

@@ -42,16 +42,15 @@ pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
                     .flatten()
                     .is_some_and(|number| number as f64 > max_valid)
             });
-            let fix = if others.count() > survey.endpoints.len() / 2 {
-                Fix::advise(
-                    "a majority of the nodes has such a value, so your database may have stored \
-                     tokens that high. Stop the lock's clients, give the lock another name, and \
-                     reset the stored tokens, since the new ones are smaller",
-                )
+            let advice = if others.count() > survey.endpoints.len() / 2 {
+                "a majority of the nodes has such a value, so your database may have stored tokens \
+                 that high. Stop the lock's clients, delete the counter on all nodes, and reset \
+                 any such tokens, since the new ones are smaller"
             } else {
-                Fix::advise("find out what wrote it. Unless another program needs it, delete it")
-                    .run(endpoint, server, &[Change::DeleteCounter(name.clone())])
+                "find out what wrote it. Unless another program needs it, delete it"
             };
+            let fix =
+                Fix::advise(advice).run(endpoint, server, &[Change::DeleteCounter(name.clone())]);
 
             let name = sanitize(&String::from_utf8_lossy(name));
             let what = match *number {

@@ -132,7 +132,7 @@ pub fn layout(survey: &Survey) -> Vec<Finding> {
                 format!("every client of these locks must use confirm={confirm}, as doctor did")
             }
             Some(0) | None => format!(
-                "without ?confirm={} or more in every client's address, a failover can give a lock \
+                "without confirm={} or more in every client's address, a failover can give a lock \
                  two holders",
                 safe_confirm(replicas.len())
             ),
@@ -214,8 +214,8 @@ pub fn replica_unchecked(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn hidden_replica(survey: &Survey) -> Vec<Finding> {
-    let advice =
-        "check that it has the primary's users and maxmemory-policy, and no replica of its own";
+    let advice = "check that it has the primary's users and maxmemory-policy, an append-only file, and no \
+ replica of its own";
     unexamined_replicas(survey, false, advice)
 }
 
@@ -241,7 +241,8 @@ pub fn too_many_replicas(survey: &Survey) -> Vec<Finding> {
         );
         let advice = format!(
             "if the group is to stay this large, set confirm={} in every client. If a server is \
-             only being replaced, keep confirm={confirm}, and finish by shutting the old one down",
+             only being replaced, keep confirm={confirm}, and finish by shutting the old one down. \
+             Until then, new clients refuse a Sentinel address in which that number is not written",
             safe_confirm(replicas)
         );
         Some(Finding::new(what, Fix::advise(advice)))

@@ -9,6 +9,7 @@ use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::ServerInfo;
 use crate::commands::doctor::survey::Survey;
+use crate::config::endpoint::Endpoint;
 use crate::output::format::count;
 
 const MEGABYTE: u64 = 1024 * 1024;
@@ -21,6 +22,16 @@ fn eviction_policy(server: &ServerInfo) -> Option<&str> {
 /// A hosted service can hide its limit.
 fn may_have_limit(server: &ServerInfo) -> bool {
     server.setting_number("maxmemory") != Some(0)
+}
+
+/// What eviction does to locks if the address has `eviction=allow`.
+const WHY_IF_ALLOWED: &str = "with eviction=allow, a lock that it evicts can get a second holder. \
+                              It can also evict a job's records, so scheduled jobs are refused if \
+                              most nodes can evict";
+
+/// The finding, with the explanation that fits the node's address.
+fn explained(finding: Finding, endpoint: &Endpoint) -> Finding {
+    if endpoint.node.allows_eviction() { finding.because(WHY_IF_ALLOWED) } else { finding }
 }
 
 /// Says how much of its `maxmemory` the server uses, if that is 90 % or more.
@@ -49,16 +60,16 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
         let policy = eviction_policy(server).filter(|_| may_have_limit(server))?;
         if let Some(usage) = high_usage(server) {
             let what = format!("has maxmemory-policy {policy}, and {usage}");
-            return Some(Finding::new(what, full_cache_fix()));
+            return Some(explained(Finding::new(what, full_cache_fix()), endpoint));
         }
 
         let fix = Fix::advise(
             "if this server is also a cache, move the locks to a server of their own. Only if \
              nothing on it relies on eviction, turn that off",
         )
-        .configure(endpoint, server, &[Setting::NoEviction])
+        .configure(endpoint, server, Setting::NoEviction)
         .note(Note::ChangeNodes);
-        Some(Finding::new(format!("has maxmemory-policy {policy}"), fix))
+        Some(explained(Finding::new(format!("has maxmemory-policy {policy}"), fix), endpoint))
     })
 }
 
@@ -69,7 +80,7 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
             "if this server is to become a cache, move the locks to a server of their own. \
              Otherwise turn eviction off",
         )
-        .configure(endpoint, server, &[Setting::NoEviction])
+        .configure(endpoint, server, Setting::NoEviction)
         .note(Note::ChangeNodes);
         Some(Finding::new(format!("has maxmemory-policy {policy}, but no maxmemory"), fix))
     })
@@ -78,11 +89,14 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
 pub fn memory_full(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, endpoint, server| {
         let usage = high_usage(server)?;
-        if eviction_policy(server).is_some() {
-            return Some(Finding::new(usage, with_counters(full_cache_fix(), server)).because(
-                "at 100 %, it evicts keys, which can be held locks. If it finds none to evict, it \
-                 refuses new locks",
-            ));
+        if let Some(policy) = eviction_policy(server) {
+            let what = format!("has maxmemory-policy {policy}, and {usage}");
+            let finding = Finding::new(what, with_counters(full_cache_fix(), server)).because(
+                "at 100 %, it evicts keys, which can be held locks. Clients then take no locks here \
+                 until it has evicted none for a whole restart delay. Scheduled jobs are refused if \
+                 most nodes can evict",
+            );
+            return Some(explained(finding, endpoint));
         }
 
         // Leave half of the machine's memory to other processes and to the fork that rewrites the
@@ -94,7 +108,7 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
             Fix::advise("delete data that you do not need, or raise maxmemory").configure(
                 endpoint,
                 server,
-                &[Setting::MaxMemory { megabytes }],
+                Setting::MaxMemory { megabytes },
             )
         } else {
             Fix::advise("delete data that you do not need, or use a machine with more memory")

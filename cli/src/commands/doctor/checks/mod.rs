@@ -149,14 +149,13 @@ pub const CHECKS: &[Check] = &[
         "a replica grants no locks"
     ),
     check!(
-        "eviction",
+        "has-replicas",
         Danger,
-        Unaffected,
-        Needs::Info("maxmemory-policy"),
-        memory::eviction,
-        "when it is full, it can evict a held lock. Clients then take no locks here, or with \
-         eviction=allow give that lock a second holder. It can also evict the record that a job has \
-         run"
+        PossibleCause,
+        Needs::Info("role"),
+        replication::has_replicas,
+        "clients that start now refuse this node. If a replica were promoted, the old and the new \
+         primary could each grant the same lock"
     ),
     check!(
         "memory-full",
@@ -241,6 +240,15 @@ pub const CHECKS: &[Check] = &[
         "each set of clients finds its own majority, so both can hold the same lock"
     ),
     check!(
+        "eviction",
+        Warning,
+        Unaffected,
+        Needs::Info("maxmemory-policy"),
+        memory::eviction,
+        "once it is full, it evicts keys, and grants no locks for a restart delay after each. It \
+         can also evict a job's records, so scheduled jobs are refused if most nodes can evict"
+    ),
+    check!(
         "old-version",
         Warning,
         Unaffected,
@@ -280,8 +288,9 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("aof_enabled"),
         persistence::no_append_only_file,
-        "this is safe for locks, but after a restart this node grants none for one TTL. It \
-         also forgets which jobs have run, so scheduled jobs are refused unless most nodes persist"
+        "this is safe for locks, but after a restart this node grants none for one TTL. It also \
+         forgets which jobs have run, so scheduled jobs are refused unless most nodes have an \
+         append-only file"
     ),
     check!(
         "fsync",
@@ -334,16 +343,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         memory::eviction_armed,
-        "it evicts nothing now. If it ever gets a maxmemory, it can evict a held lock"
-    ),
-    check!(
-        "has-replicas",
-        Warning,
-        PossibleCause,
-        Needs::Info("role"),
-        replication::has_replicas,
-        "if a replica is promoted, the old and the new primary can each grant a lock, which then \
-         has two holders. So new clients refuse this node"
+        "it evicts nothing now. If it ever gets a maxmemory, it can evict held locks and the \
+         records of jobs"
     ),
     check!(
         "no-failover",
@@ -412,8 +413,7 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Connection,
         permissions::no_tracking,
-        "if this server is ever flushed, clients notice up to 5 s late. Until then, it can grant \
-         a lock that is still held"
+        "locks still work, but each grant costs one more GET, by which clients notice a flush"
     ),
     check!(
         "no-wake-up",
@@ -421,8 +421,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Connection,
         connection::no_wake_up,
-        "locks still work, but waiters poll instead of being woken, and clients notice a FLUSHALL \
-         up to 5 s late"
+        "locks still work, but waiters poll instead of being woken, and each grant costs one more \
+         GET"
     ),
     check!(
         "tells-password",
@@ -523,8 +523,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Nothing,
         group::layout,
-        "together they count as one node. After a failover, new locks wait a little longer than \
-         one TTL"
+        "together they count as one node. After a failover, new locks wait 3 s and then the restart \
+         delay, by default 33 s in all"
     ),
     check!(
         "failover-ttl",

@@ -1,9 +1,11 @@
 //! Checks of the commands, keys and channels that a server lets the address's user use.
+//!
+//! No finding has a command. How to save a rule depends on where the user is defined, so the steps
+//! stand once, in the manual.
 
 use redquorum::{Denial, NodeFault, ServerMessage};
 
 use super::each::{each_node, each_server};
-use crate::commands::doctor::change::{Change, escape_glob};
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::{ServerInfo, is_denial, is_unknown, stops_writes};
@@ -47,13 +49,29 @@ fn renamed_command_fix() -> Fix {
     .note(Note::Restart)
 }
 
+/// Names the ACL rules that the address's user lacks, and where the manual has the steps.
+fn add_rules(endpoint: &Endpoint, rules: &[String]) -> String {
+    format!(
+        "add {} to the ACL rule of user \"{}\". \"Change a rule\" in docs/acl.md has the steps",
+        rules.join(" "),
+        endpoint.user()
+    )
+}
+
+/// Escapes the characters by which an ACL pattern would match more than `text`.
+fn escape_glob(text: &str) -> String {
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if "*?[]\\".contains(character) {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
+}
+
 /// Describes commands that do not exist or that an ACL denies. `None` if there are none.
-fn describe(
-    prefix: &str,
-    endpoint: &Endpoint,
-    server: &ServerInfo,
-    refused: &[&Refusal],
-) -> Option<Finding> {
+fn describe(prefix: &str, endpoint: &Endpoint, refused: &[&Refusal]) -> Option<Finding> {
     let (_, first_error) = refused.first()?;
     if is_unknown(first_error) {
         let names: Vec<_> = refused.iter().map(|(name, _)| *name).collect();
@@ -79,7 +97,7 @@ fn describe(
         rules.push(format!("&{}redquorum:wake:*", escape_glob(prefix)));
     }
     if denies_keys {
-        return Some(denied_keys(prefix, endpoint, server, rules));
+        return Some(denied_keys(prefix, endpoint, rules));
     }
 
     let mut denied: Vec<_> = commands.into_iter().map(str::to_owned).collect();
@@ -88,24 +106,16 @@ fn describe(
         denied.push(format!("{names} on the channels {prefix}redquorum:wake:*"));
     }
     let what = format!("refuses {} to user \"{}\"", denied.join(", "), endpoint.user());
-    let fix =
-        Fix::advise("extend this user's ACL rule").allow(endpoint, server, &[Change::Allow(rules)]);
-    Some(Finding::new(what, fix))
+    Some(Finding::new(what, Fix::advise(add_rules(endpoint, &rules))))
 }
 
 /// The usual cause is a forgotten or mistyped `--prefix`. `other_rules` are what else the user
 /// lacks.
-fn denied_keys(
-    prefix: &str,
-    endpoint: &Endpoint,
-    server: &ServerInfo,
-    other_rules: Vec<String>,
-) -> Finding {
+fn denied_keys(prefix: &str, endpoint: &Endpoint, other_rules: Vec<String>) -> Finding {
     const WHY: &str = "a lock's key begins with the prefix, and an ACL rule usually allows only \
                        that prefix";
     let user = endpoint.user();
 
-    // No command is offered that opens every key.
     if prefix.is_empty() {
         let what = format!("denies user \"{user}\" access to keys, and doctor has no --prefix");
         let advice = "run doctor again with your service's --prefix. If the locks have none, this \
@@ -113,14 +123,11 @@ fn denied_keys(
         return Finding::new(what, Fix::advise(advice)).because(WHY);
     }
 
-    let mut changes = vec![Change::AllowKeys(prefix.to_owned())];
-    if !other_rules.is_empty() {
-        changes.push(Change::Allow(other_rules));
-    }
-    let fix = Fix::advise(
-        "check that --prefix is your service's prefix. Only if it is, extend this user's ACL rule",
-    )
-    .allow(endpoint, server, &changes);
+    let rules = [vec![format!("~{}*", escape_glob(prefix))], other_rules].concat();
+    let fix = Fix::advise(format!(
+        "check that --prefix is your service's prefix. Only if it is, {}",
+        add_rules(endpoint, &rules)
+    ));
     let what = format!("denies user \"{user}\" access to keys under the prefix \"{prefix}\"");
     Finding::new(what, fix).because(WHY)
 }
@@ -140,7 +147,7 @@ pub fn lock_command_refused(survey: &Survey) -> Vec<Finding> {
         let mut all =
             if refuses_locks(survey, index, server) { refused(server) } else { Vec::new() };
         all.extend(&wait);
-        describe(&survey.prefix, endpoint, server, &all)
+        describe(&survey.prefix, endpoint, &all)
     })
 }
 
@@ -152,7 +159,7 @@ pub fn queue_command_refused(survey: &Survey) -> Vec<Finding> {
         let mut others = refused(server);
         others.retain(|(name, _)| !LOCK_COMMANDS.contains(name));
 
-        let finding = describe(&survey.prefix, endpoint, server, &others)?;
+        let finding = describe(&survey.prefix, endpoint, &others)?;
         let worst = others.iter().map(|(name, _)| Loss::without(name)).max()?;
         Some(finding.because(worst.text()))
     })
@@ -207,7 +214,7 @@ pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
         let mut scripted = refused(server);
         scripted.retain(|(name, _)| SCRIPT_COMMANDS.contains(name));
 
-        let finding = describe(&survey.prefix, endpoint, server, &scripted);
+        let finding = describe(&survey.prefix, endpoint, &scripted);
         Some(finding.unwrap_or_else(|| {
             let advice = format!("let user \"{}\" run EVAL and EVALSHA", endpoint.user());
             Finding::new("does not run Lua scripts", Fix::advise(advice))
@@ -220,19 +227,15 @@ pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, endpoint, server| {
         let why = server.tracking_error.as_ref().filter(|_| server.speaks_resp3)?;
         if let Some(("Kvrocks", _)) = server.product() {
-            let advice = "never flush it while locks are held, and pass --ignore no-tracking";
+            let advice = "Kvrocks has no such command, so pass --ignore no-tracking";
             return Some(Finding::new("is Kvrocks, without CLIENT TRACKING", Fix::advise(advice)));
         }
 
         let fix = if is_unknown(why) {
             renamed_command_fix()
         } else {
-            let rules = ["+client|tracking", "+client|caching"].map(str::to_owned).into();
-            Fix::advise("extend this user's ACL rule").allow(
-                endpoint,
-                server,
-                &[Change::Allow(rules)],
-            )
+            let rules = ["+client|tracking", "+client|caching"].map(str::to_owned);
+            Fix::advise(add_rules(endpoint, &rules))
         };
         Some(Finding::new(format!("refuses CLIENT TRACKING or CLIENT CACHING: {why}"), fix))
     })
@@ -250,11 +253,8 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
         let what = format!(
             "lets user \"{user}\" read the default user's password, with CONFIG GET requirepass"
         );
-        let advice = "choose one of two ways. (a) Take CONFIG GET from this user. The node then \
-                      grants no locks for one TTL after each restart. (b) First make sure that a \
-                      line such as \"user default on >PASSWORD ~* &* +@all\" gives the default user \
-                      a password. It belongs in the server's configuration, or in its aclfile, if \
-                      it has one. Only then remove requirepass, and restart the server";
-        Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
+        let advice = "take +config|get from this user, or replace requirepass by a rule for the \
+                      default user. \"The default user\" in docs/acl.md has both ways";
+        Some(Finding::new(what, Fix::advise(advice)))
     })
 }

@@ -1,13 +1,17 @@
 //! Checks of what a server keeps across a restart or a crash.
+//!
+//! No finding has a command. The order of the steps decides whether a server keeps its data, so
+//! they stand once, in the manual.
 
-use super::each::{each_plain, each_server};
-use crate::commands::doctor::change::Setting;
+use redquorum::NodeFault;
+
+use super::each::each_server;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::ServerInfo;
 use crate::commands::doctor::survey::Survey;
-use crate::config::endpoint::Endpoint;
-use redquorum::NodeFault;
+
+const STEPS: &str = "follow \"Change persistence\" in docs/operations.md";
 
 fn has_append_only_file(server: &ServerInfo) -> bool {
     server.field("aof_enabled") == Some("1")
@@ -30,35 +34,34 @@ fn unsafe_io_threads(server: &ServerInfo) -> Option<u64> {
     (major >= 8).then_some(threads)
 }
 
-/// Offers to accept a setting under which locks stay safe, or else to make the `change` that the
-/// `wanted` settings bring about.
-fn accept_or(
-    check: &str,
-    change: &str,
-    endpoint: &Endpoint,
-    server: &ServerInfo,
-    wanted: &[Setting],
-) -> Fix {
-    let accept = Fix::advise(format!("if you can accept that, pass --ignore {check}"));
-
-    // With the wanted settings, clients would trust this server to keep every write.
-    if let Some(threads) = unsafe_io_threads(server) {
-        let advice = format!(
-            "otherwise first put \"io-threads 1\" into the server's configuration, which lowers \
-             its peak throughput. Restart it, and run doctor again. With io-threads {threads}, do \
-             not {change}: clients would trust the disk, but Redis 8 can reply before a write is \
-             there"
-        );
-        return accept.and(&advice).note(Note::Restart);
+/// Offers to accept a setting under which locks stay safe, or else names the `wanted` one.
+fn accept_or(check: &str, wanted: &str, server: &ServerInfo) -> Fix {
+    let fix = Fix::advise(format!(
+        "if you can accept that, pass --ignore {check}. Otherwise {STEPS}, to get {wanted}"
+    ));
+    // With the wanted setting, clients would trust this server to keep every write.
+    match unsafe_io_threads(server) {
+        Some(threads) => fix.and(&format!(
+            "it first needs io-threads 1: with io-threads {threads}, Redis 8 can reply before a \
+             write is on disk"
+        )),
+        None => fix,
     }
+}
 
-    let advice =
-        format!("otherwise {change}, and make the server refuse a truncated append-only file");
-    accept.and(&advice).configure(
-        endpoint,
-        server,
-        &[wanted, &[Setting::RefuseTruncatedFile]].concat(),
-    )
+/// Checks each server, unless the addresses themselves are the mistake.
+fn each_addressed_server(
+    survey: &Survey,
+    check: impl Fn(&ServerInfo) -> Option<Finding>,
+    why_in_group: &'static str,
+) -> Vec<Finding> {
+    if survey.topology_error.is_some() {
+        return Vec::new();
+    }
+    each_server(survey, |index, _, server| {
+        let finding = check(server)?;
+        Some(if survey.confirm(index) > Some(0) { finding.because(why_in_group) } else { finding })
+    })
 }
 
 pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
@@ -82,50 +85,64 @@ pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
-    each_plain(survey, |endpoint, server| {
+    const IN_GROUP: &str = "this is safe for locks. But if the primary restarts without a \
+                            failover, its replicas copy its older data, and a finished job can \
+                            run again";
+    const IN_REWRITE: &str = "if it restarts with appendonly yes before that has ended, it loses \
+                              all its data";
+
+    let check = |server: &ServerInfo| {
         if server.field("aof_enabled") != Some("0") {
             return None;
         }
-        let wanted = [Setting::AppendOnly, Setting::FsyncAlways];
-        let change = "sync every write to disk";
-        let fix = accept_or("no-append-only-file", change, endpoint, server, &wanted);
+        let fix = accept_or("no-append-only-file", "appendonly yes", server)
+            .and("do not just edit its configuration: it can then restart empty");
         Some(Finding::new("has appendonly no", fix))
-    })
+    };
+    let unfinished = each_server(survey, |_, _, server| {
+        if !server.is_in_first_rewrite() {
+            return None;
+        }
+        let advice = "do not restart it, and do not edit its configuration yet. Run doctor again \
+                      later. If this remains, its log says why the rewrite fails";
+        let what = "has not finished writing its first append-only file";
+        Some(Finding::new(what, Fix::advise(advice)).because(IN_REWRITE))
+    });
+    [each_addressed_server(survey, check, IN_GROUP), unfinished].concat()
 }
 
 pub fn fsync(survey: &Survey) -> Vec<Finding> {
-    each_plain(survey, |endpoint, server| {
+    const IN_GROUP: &str = "this is safe for locks. But if the primary's host crashes and is back \
+                            before a failover, a job that had just finished can run again";
+
+    let check = |server: &ServerInfo| {
         let policy = server.setting("appendfsync")?;
         if !has_append_only_file(server) || policy == "always" {
             return None;
         }
-        let fix = accept_or("fsync", "sync every write", endpoint, server, &[Setting::FsyncAlways]);
+        let fix = accept_or("fsync", "appendfsync always", server);
         Some(Finding::new(format!("has appendfsync {policy}"), fix))
-    })
+    };
+    each_addressed_server(survey, check, IN_GROUP)
 }
 
 pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
-    each_server(survey, |_, endpoint, server| {
+    each_server(survey, |_, _, server| {
         let setting = server.setting("no-appendfsync-on-rewrite")?;
         if !has_append_only_file(server) || setting != "yes" {
             return None;
         }
-        let wanted = [Setting::FsyncOnRewrite];
-        let fix = accept_or("fsync-on-rewrite", "sync during rewrites", endpoint, server, &wanted);
+        let fix = accept_or("fsync-on-rewrite", "no-appendfsync-on-rewrite no", server);
         Some(Finding::new("has no-appendfsync-on-rewrite yes", fix))
     })
 }
 
 pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
-    each_server(survey, |_, endpoint, server| {
+    each_server(survey, |_, _, server| {
         if !syncs_every_write(server) || server.setting("aof-load-truncated") != Some("yes") {
             return None;
         }
-        let fix = Fix::advise("make the server refuse such a file").configure(
-            endpoint,
-            server,
-            &[Setting::RefuseTruncatedFile],
-        );
+        let fix = Fix::advise(format!("{STEPS}, to get aof-load-truncated no"));
         Some(Finding::new("has aof-load-truncated yes", fix))
     })
 }
@@ -139,11 +156,10 @@ pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
             return None;
         }
         let what = format!("has failed to replay some writes (unexpected_error_replies:{errors})");
-        let advice = "see the errors in its log. If they are NOPERM and its default user is off, \
-                      change that user's line to \"user default off ~* &* +@all\" in its aclfile, \
-                      if it has one, or else in its configuration. Then restart the server: it \
-                      replays its file with that user's permissions";
-        Some(Finding::new(what, Fix::advise(advice).note(Note::Restart)))
+        let advice = "see the errors in its log. If they are NOPERM, its default user lacks \
+                      permissions, with which it replays its file: follow \"The default user\" in \
+                      docs/acl.md";
+        Some(Finding::new(what, Fix::advise(advice)))
     })
 }
 

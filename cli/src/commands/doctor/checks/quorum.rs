@@ -11,7 +11,7 @@ use crate::commands::doctor::change::Change;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::survey::{Delay, NodeView, Survey};
-use crate::output::format::{count, time};
+use crate::output::format::{count, time, with_flag_names};
 
 pub fn same_server(survey: &Survey) -> Vec<Finding> {
     let duplicates = survey.reachable().filter_map(|(index, ..)| {
@@ -82,6 +82,13 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
                           shutdown. Or its disk may stall, or the network may drop large packets";
             let what = "grants no locks: it has replied to reads, but not to a batch of writes";
             return Some(Finding::new(what, Fix::advise(advice)).on(index));
+        }
+
+        // The client's refusal has its own cure, after the first sentence.
+        if node.is_refused() {
+            let (seen, cure) = why.split_once(". ").unwrap_or((why, "correct that"));
+            let what = format!("is refused by clients: {seen}");
+            return Some(Finding::new(what, Fix::advise(with_flag_names(cure))).on(index));
         }
 
         let fix = match node.fault.unwrap_or(NodeFault::Other) {

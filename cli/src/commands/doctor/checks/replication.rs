@@ -69,7 +69,7 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
         let confirm = survey.confirm(index).unwrap_or(1).max(1);
         let mut fix = Fix::advise(format!(
             "use the primary's address instead: {primary}{database}?confirm={confirm}, with the \
-             same scheme and login"
+             same scheme and login, and any other options"
         ));
         if survey.confirm(index).is_some() {
             fix = fix.and("if this address follows failovers by itself, wait until it has");
@@ -85,15 +85,15 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
 
 /// A non-zero secondary replication ID shows that this primary was once a replica.
 pub fn promoted(survey: &Survey) -> Vec<Finding> {
-    each_plain(survey, |_, server| {
+    each_plain(survey, |endpoint, server| {
         let former_id = server.field("master_replid2")?;
         if server.field("role") != Some("master") || former_id.bytes().all(|byte| byte == b'0') {
             return None;
         }
         let advice = format!(
-            "if that was a failover, and can happen again, end the address with ?confirm={} in \
-             every client. Otherwise there is nothing to do",
-            safe_confirm(server.replicas().len())
+            "if that was a failover, and can happen again, {} in every client. Otherwise there is \
+             nothing to do",
+            endpoint.set_confirm(safe_confirm(server.replicas().len()))
         );
         Some(Finding::new("is a primary that was once a replica", Fix::advise(advice)))
     })
@@ -110,38 +110,41 @@ pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
 
         let confirm = safe_confirm(connected.max(usize::try_from(wanted).ok()?));
         let fix = Fix::advise(format!(
-            "if this server is meant to have replicas, keep them running, and end its address \
-             with ?confirm={confirm} in every client. Only if it is meant to have none, remove the \
-             setting"
+            "if this server is meant to have replicas, keep them running, and {} in every client. \
+             Only if it is meant to have none, remove the setting",
+            endpoint.set_confirm(confirm)
         ))
-        .configure(endpoint, server, &[Setting::NoMinReplicas]);
+        .configure(endpoint, server, Setting::NoMinReplicas);
         Some(Finding::new(what, fix))
     })
 }
 
-/// Reports primaries that have or hide replicas, but no `confirm` option. Replicas that are
-/// themselves configured as nodes are reported by [`replica`] instead.
+/// Reports primaries that clients refuse because they have or hide replicas, but no `confirm` option.
+/// Replicas that are themselves configured as nodes are reported by [`replica`] instead.
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
-    const WITHOUT_CONFIRM: &str = "use independent servers instead. If you accept that a failover \
-                                   can give a lock two holders, use fencing tokens, and end the \
-                                   address with ?confirm=0";
-
     each_node(survey, |index, endpoint, server| {
-        if survey.confirm(index).is_some() {
+        let is_accepted = survey.probes.get(index).is_some_and(|node| !node.is_refused());
+        if is_accepted || endpoint.node.has_confirm() {
             return None;
         }
+        let without_confirm = format!(
+            "use independent servers instead. If you accept that a failover can give a lock two \
+             holders, use fencing tokens, and {}",
+            endpoint.set_confirm(0)
+        );
         let Some(all) = server.field_number("connected_slaves") else {
-            if server.field("role") != Some("master") || endpoint.node.has_confirm() {
+            if server.field("role") != Some("master") {
                 return None;
             }
-            let advice = format!("ask your provider if it can fail over. If so, {WITHOUT_CONFIRM}");
-            return Some(Finding::new(
-                "hides in INFO whether it has replicas",
-                Fix::advise(advice).note(Note::ChangeNodes),
+            let fix = Fix::advise(format!(
+                "ask your provider whether it can fail over. If not, {}. If so, {without_confirm}",
+                endpoint.set_confirm(0)
             ));
+            let what = "hides in INFO whether it has replicas";
+            return Some(Finding::new(what, fix.note(Note::ChangeNodes)));
         };
 
-        let all = usize::try_from(all.saturating_sub(server.backups())).unwrap_or(usize::MAX);
+        let all = usize::try_from(all.saturating_sub(server.tools())).unwrap_or(usize::MAX);
         let listed = survey.distinct().filter(|(.., other)| follows(other, endpoint, server));
         if all <= listed.count() {
             return None;
@@ -150,19 +153,20 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
         let confirm = safe_confirm(all);
         let fix = if server.supports_confirm() {
             Fix::advise(format!(
-                "add ?confirm={confirm} to this address in every client. Locks are then granted \
-                 only while at least {} can be reached. If no replica can ever be promoted, \
-                 add ?confirm=0, which does not prevent two holders",
+                "{} in every client. Locks are then granted only while at least {} can be \
+ reached. Only if nothing ever promotes a replica, or if you accept two \
+                 holders after a failover, write confirm=0 instead",
+                endpoint.set_confirm(confirm),
                 count(confirm, "replica")
             ))
         } else {
             Fix::advise(format!(
                 "the address option confirm would prevent that, but this server lacks WAIT or \
-                 INFO's replication fields. So {WITHOUT_CONFIRM}"
+                 INFO's replication fields. So {without_confirm}"
             ))
             .note(Note::ChangeNodes)
         };
-        let what = format!("has {}, and its address has no ?confirm=", count(all, "replica"));
+        let what = format!("has {}, and its address has no confirm", count(all, "replica"));
         Some(Finding::new(what, fix))
     })
 }

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use super::each::each_node;
-use crate::client::data_ages::UPTIME_MARGIN;
 use crate::commands::doctor::fix::Fix;
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::survey::{Delay, Survey};
@@ -20,10 +19,11 @@ pub const WHY: &str = "this is normal on first use and after a server's start. A
 /// The finding `what`, about a delay of these `nodes` that ends after `left`.
 pub fn waiting(survey: &Survey, nodes: &[usize], what: String, left: Duration) -> Finding {
     let wait = Fix::advise(format!("wait, and run doctor again in {} s", left.as_secs() + 1));
-    if nodes.iter().any(|index| has_lost_data_while_running(survey, *index)) {
-        let why = "data seems to have been lost without a restart. The usual cause is a FLUSHALL or \
-                   a failover. Clients wait until any lost lock would have expired";
-        return Finding::new(what, wait.and("find out what happened")).because(why).temporary();
+    if nodes.iter().any(|index| survey.probes[*index].has_evicted) {
+        let why = "a node that has evicted keys may have lost a held lock. Clients wait until it has \
+                   evicted none for a whole restart delay";
+        let fix = wait.and("each eviction starts the wait again, so free memory if it goes on");
+        return Finding::new(what, fix).because(why).temporary();
     }
 
     let fix = wait.and(
@@ -44,19 +44,9 @@ pub fn without_marker(survey: &Survey, nodes: &[usize], subject: &str) -> Findin
     }
 
     let what = format!("{subject} until the key {} is stored", survey.marker_key());
-    let advice = "run doctor again. If this remains, check that this user may write that key";
+    let advice =
+        "run doctor again. If this remains, find out why the server refuses to write that key";
     Finding::new(what, Fix::advise(advice)).because("clients need it to notice a loss of data")
-}
-
-/// Whether a node's data is much younger than its server. On a group and on Kvrocks, that is also
-/// so on first use.
-fn has_lost_data_while_running(survey: &Survey, index: usize) -> bool {
-    let server = &survey.servers[index];
-    if survey.group(index).is_some() || matches!(server.product(), Some(("Kvrocks", _))) {
-        return false;
-    }
-    let uptime = server.field_number("uptime_in_seconds").map(Duration::from_secs);
-    uptime.zip(survey.ages.of_node(index)).is_some_and(|(uptime, age)| uptime > age + UPTIME_MARGIN)
 }
 
 pub fn too_young(survey: &Survey) -> Vec<Finding> {

@@ -110,8 +110,8 @@ fn every_advised_confirm_is_safe_for_the_primarys_replicas() {
     }
 }
 
-/// Invariant: no suggested command exposes the default user's password, allows more memory than
-/// the machine has, or makes a server restart without its data.
+/// Invariant: no advice exposes the default user's password, or allows more memory than the machine
+/// has.
 #[test]
 fn suggested_commands_are_safe() {
     let refuses = |why: &str| {
@@ -123,13 +123,6 @@ fn suggested_commands_are_safe() {
     let fix = |findings: Vec<Finding>| findings.into_iter().next().expect("a fault").fix;
     let forbidden = refuses("NOPERM User app has no permissions to run the 'config|get' command");
     assert_eq!(permissions::queue_command_refused(&forbidden), []);
-
-    let renamed = refuses("ERR unknown command 'CONFIG'");
-    let durable = fix(persistence::no_append_only_file(&renamed));
-    assert!(
-        durable.commands().is_empty() && durable.advice().contains("new, empty server"),
-        "{durable:?}"
-    );
 
     let full = |machine: &str| {
         let info = [
@@ -163,9 +156,8 @@ fn an_acl_rule_opens_only_the_keys_and_channels_under_the_prefix() {
 
     let findings = permissions::lock_command_refused(&survey);
 
-    let command = &findings[0].fix.commands()[0];
-    assert!(command.contains(r"'~a\*\[1\]:*' && "), "{command}");
-    assert!(command.ends_with(r"'&a\*\[1\]:redquorum:wake:*'"), "{command}");
+    let advice = findings[0].fix.advice();
+    assert!(advice.contains(r"add ~a\*\[1\]:* &a\*\[1\]:redquorum:wake:* to"), "{advice}");
 }
 
 #[test]
@@ -223,19 +215,65 @@ fn the_address_proposed_for_a_replica_keeps_the_database() {
     assert!(findings[0].fix.advice().contains("main:7000/3?confirm=1"), "{findings:?}");
 }
 
-/// A server does not start if it has both an `aclfile` and a `user` line in its configuration.
+/// Invariant: a finding about persistence or an ACL has no command, and names a section that the
+/// manual has.
 #[test]
-fn advice_to_define_a_user_names_the_acl_file_and_the_price_of_a_restart() {
-    let server = with_info(&[("aof_enabled", "1"), ("unexpected_error_replies", "1")]);
-    let endpoints = vec![Endpoint::of("redis://app:secret@node").expect("an address")];
-    let survey =
-        Survey { endpoints, ..survey(vec![ServerInfo { reveals_password: true, ..server }]) };
+fn persistence_and_acls_are_left_to_the_manual() {
+    const PAGES: [(&str, &str); 2] = [
+        ("docs/operations.md", include_str!("../../../../../docs/operations.md")),
+        ("docs/acl.md", include_str!("../../../../../docs/acl.md")),
+    ];
+    let denied = || {
+        let fault = redquorum::NodeFault::Denied(redquorum::Denial::Command);
+        redquorum::ServerMessage::new(fault, "NOPERM")
+    };
+    let with_file =
+        |name, value| with_info(&[("aof_enabled", "1"), ("appendfsync", "always"), (name, value)]);
+    let refusing = |command| ServerInfo { refused: vec![(command, denied())], ..with_info(&[]) };
 
-    for check in [permissions::reveals_password, persistence::failed_replay] {
-        let text = check(&survey)[0].fix.full_text();
-        assert!(text.contains("in its aclfile, if it has one"), "{text}");
-        assert!(text.contains("restart loses"), "{text}");
+    for (name, server) in [
+        ("no-append-only-file", with_info(&[("aof_enabled", "0")])),
+        ("fsync", with_file("appendfsync", "everysec")),
+        ("fsync-on-rewrite", with_file("no_appendfsync_on_rewrite", "yes")),
+        ("aof-load-truncated", with_file("aof_load_truncated", "yes")),
+        ("failed-replay", with_file("unexpected_error_replies", "1")),
+        ("lock-command-refused", refusing("SET")),
+        ("line-command-refused", refusing("ZRANK")),
+        ("no-tracking", ServerInfo { tracking_error: Some(denied()), ..with_info(&[]) }),
+        ("tells-password", ServerInfo { reveals_password: true, ..with_info(&[]) }),
+    ] {
+        let endpoints = vec![Endpoint::of("redis://app:secret@node").expect("an address")];
+        let check = CHECKS.iter().find(|check| check.name == name).expect("a check");
+        let fix = (check.find)(&Survey { endpoints, ..survey(vec![server]) }).remove(0).fix;
+
+        let names_section = |(path, page): &(&str, &str)| {
+            let mut headings = page.lines().filter_map(|line| line.split_once("## "));
+            headings.any(|(_, title)| fix.advice().contains(&format!("\"{title}\" in {path}")))
+        };
+        assert!(fix.commands().is_empty() && PAGES.iter().any(names_section), "{name}: {fix:?}");
     }
+}
+
+/// Nothing can replace such a primary, so no TTL helps.
+#[test]
+fn a_cluster_primary_without_replicas_gets_no_failover_time() {
+    let mut survey = crate::commands::doctor::tests::survey("cluster");
+    let group = survey.probes[0].group.as_mut().expect("a group");
+    (group.replicas, group.confirm) = (Vec::new(), None);
+
+    assert_eq!(failover::failover_ttl(&survey), []);
+    assert!(failover::no_failover(&survey)[0].what.contains("no replica"));
+}
+
+#[test]
+fn the_ttl_for_a_hosted_primary_is_the_manuals() {
+    let mut survey = crate::commands::doctor::tests::survey("sentinel");
+    survey.members.iter_mut().for_each(|members| *members = Default::default());
+    survey.servers[0].settings.clear();
+
+    let advice = failover::failover_ttl(&survey).remove(0).fix.full_text();
+
+    assert!(advice.contains("30 s if T is 5 s"), "{advice}");
 }
 
 #[test]
@@ -270,7 +308,7 @@ fn advice_to_use_other_servers_says_how_to_change_the_nodes() {
 
 /// Clients trust a server that syncs every write, which Redis 8 with I/O threads does too late.
 #[test]
-fn no_command_makes_clients_trust_a_server_with_io_threads() {
+fn no_advice_makes_clients_trust_a_server_with_io_threads() {
     for (name, has_file) in
         [("no-append-only-file", "0"), ("fsync", "1"), ("fsync-on-rewrite", "1")]
     {
@@ -286,7 +324,7 @@ fn no_command_makes_clients_trust_a_server_with_io_threads() {
             (check.find)(&survey(vec![server])).remove(0).fix
         };
 
-        assert_eq!((fix("1").commands().len(), fix("2").commands().len()), (1, 0), "{name}");
+        assert!(!fix("1").advice().contains("io-threads"), "{name}");
         assert!(fix("2").advice().contains("io-threads 1"), "{name}");
     }
 }

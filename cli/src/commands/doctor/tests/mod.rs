@@ -47,6 +47,10 @@ fn surveys() -> Vec<(String, Survey)> {
     surveys
 }
 
+pub fn survey(name: &str) -> Survey {
+    surveys().into_iter().find(|(other, _)| other == name).expect("a survey").1
+}
+
 fn text(survey: &Survey, only: &[String], ignore: &[String]) -> String {
     let output = Output::new(false, Verbosity::Normal, Colours::Never);
     report::text(&output, survey, &diagnose(survey, only, ignore), 80).join("\n")
@@ -89,8 +93,7 @@ fn each_finding_is_shown_if_it_is_selected_or_the_others_are_ignored() {
 /// On a busy machine, `doctor` can look before the first marker has been written.
 #[test]
 fn new_servers_without_a_marker_are_not_said_to_refuse_it() {
-    let (_, mut survey) =
-        surveys().into_iter().find(|(name, _)| name == "just-started").expect("a survey");
+    let mut survey = survey("just-started");
     for node in &mut survey.probes {
         node.delay = Some(super::survey::Delay::NotBegun);
     }

@@ -14,9 +14,11 @@ use crate::config::endpoint::Endpoint;
 
 /// The beginnings of the `INFO` fields that are recorded. The others would only bloat the files, or
 /// describe the machine that made them.
-const FIELDS: [&str; 19] = [
+const FIELDS: [&str; 21] = [
+    "aof_base_size",
     "aof_enabled",
     "aof_last_write_status",
+    "aof_rewrite_",
     "cluster_enabled",
     "connected_",
     "master_host",
@@ -172,6 +174,7 @@ impl Recorded for NodeFault {
             Self::NobodyListens,
             Self::Other,
             Self::ReadOnly,
+            Self::Unsafe,
         ];
         named(faults, &name)
     }

@@ -19,7 +19,7 @@ impl Job<'_> {
             let Ok(permits) = Permits::fetch(redlock, &self.args.key).await else { return };
             let first = permits.held.first().map(|permit| &permit.lock);
             let state = first.map_or(State::Unknown, LockView::state).name();
-            let holder = first.and_then(LockView::value).map(str::to_owned);
+            let holder = first.and_then(LockView::shown_value).map(str::to_owned);
             let text = format!(
                 "waiting for a permit of \"{}\": {}{obstacle}",
                 self.args.key,

@@ -524,9 +524,12 @@ impl<'a> Supervisor<'a> {
             }
             StopReason::Lock { reason, next, is_already_lost } => {
                 // The time that was left is no margin if the nodes no longer had the key.
-                let when = if is_already_lost { "only after that" } else { &when };
-                let what =
-                    format!("lock \"{key}\" was lost: {reason}. The command was stopped {when}");
+                let fate = if is_already_lost {
+                    "ran on until the loss was noticed, and was then stopped".to_owned()
+                } else {
+                    format!("was stopped {when}")
+                };
+                let what = format!("lock \"{key}\" was lost: {reason}. The command {fate}");
                 Failure::new(Kind::Lost, what).next(next)
             }
             StopReason::Paused => {
