@@ -120,11 +120,18 @@ impl LockView {
         self.inspection.looks_like_lock()
     }
 
-    /// The states of the nodes in `list` on which the lock has a holder. Full nodes, and those in
-    /// their restart delay, are included. Replicas, duplicates and unconfirmed primaries are not.
+    /// The states of the nodes in `list` on which the lock has a holder. Full and refused nodes, and
+    /// those in their restart delay, are included. Replicas, duplicates and unconfirmed primaries
+    /// are not.
     fn holding_nodes<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
         let is_independent = |vote: &NodeVote| {
-            matches!(vote, NodeVote::Counts | NodeVote::Refusing | NodeVote::TooYoung { .. })
+            matches!(
+                vote,
+                NodeVote::Counts
+                    | NodeVote::Refusing
+                    | NodeVote::Unsafe
+                    | NodeVote::TooYoung { .. }
+            )
         };
         let nodes =
             list.iter().filter_map(|number| self.nodes().get(*number).zip(self.votes.get(*number)));
