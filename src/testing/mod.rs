@@ -468,7 +468,8 @@ impl MemoryNode {
             .with_store(|store, now| store.put_foreign(&Key::new(key.as_ref()), value, ttl, now));
     }
 
-    /// The value under a key, as reports show it; `None` if there is no such key.
+    /// The value under a key: a lock's as reports show it, and any other in quotes. `None` if there
+    /// is no such key.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -483,7 +484,8 @@ impl MemoryNode {
     pub fn holder(&self, key: impl AsRef<[u8]>) -> Option<String> {
         let holder =
             self.server.with_store(|store, now| store.holder(&Key::new(key.as_ref()), now));
-        holder.map(|holder| holder.value.to_string())
+        let value = holder?.value;
+        Some(if value.is_foreign() { value.whole() } else { value.to_string() })
     }
 
     /// The fencing counter of a key, if the node keeps one.

@@ -12,6 +12,8 @@ fn methods(folder: &str) -> BTreeSet<(String, bool)> {
         regex(r"(?ms)^impl(?:<[^>]*>)? (\w+)(?:<\w+>)? \{$(.*?)^\}"),
         regex(r"pub (?:async )?fn (\w+)([^{;]*)"),
     );
+    // These are for the CLI.
+    let hidden = regex(r"#\[doc\(hidden\)\]\s+pub ");
     let mut found = BTreeSet::new();
     for path in files(folder, &["rs"]) {
         let source = fs::read_to_string(top().join(path)).expect("a source");
@@ -19,7 +21,8 @@ fn methods(folder: &str) -> BTreeSet<(String, bool)> {
             .captures_iter(&source)
             .filter(|block| TYPES.split(' ').any(|name| *name == block[1]))
         {
-            let methods = method.captures_iter(&block[2]);
+            let documented = hidden.replace_all(&block[2], "");
+            let methods = method.captures_iter(&documented);
             found.extend(methods.map(|method| {
                 (format!("{}::{}", &block[1], &method[1]), method[2].contains("Request"))
             }));

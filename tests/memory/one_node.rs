@@ -110,8 +110,9 @@ fn command(input: &[u8]) -> Option<(String, usize)> {
 #[tokio::test]
 async fn a_refused_set_is_not_retried_after_its_release() {
     let mut server = Refusing::start().await;
-    let builder =
-        Redlock::builder().node(server.url.as_str()).without_restart_delay().without_wait_queue();
+    // This server has no INFO.
+    let url = format!("{}?confirm=0", server.url);
+    let builder = Redlock::builder().node(url).without_restart_delay().without_wait_queue();
     let redlock = builder.build().await.expect("a node");
     {
         let mut acquire = std::pin::pin!(redlock.try_acquire("k"));

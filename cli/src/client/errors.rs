@@ -63,6 +63,7 @@ pub async fn refusal(
         other => &*other,
     };
 
+    let is_data = matches!(cause, AcquireError::NotALock { .. });
     let lock = match cause {
         AcquireError::Held { key, .. } => inspect(redlock, &key[prefix.len()..]).await,
         _ => None,
@@ -82,7 +83,7 @@ pub async fn refusal(
     let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());
     let mut failure = acquire_failure(&error, has_readers);
     failure.what += &metadata(lock);
-    if matches!(error, AcquireError::TimedOut { .. }) {
+    if matches!(error, AcquireError::TimedOut { .. }) && !is_data {
         failure.what += WAIT_LONGER;
     }
     failure

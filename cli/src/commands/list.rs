@@ -135,7 +135,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
 
 /// Why the node would be in its restart delay for the next call too, however much later.
 fn lasting_cause_of_delay(node: &NodeStatus) -> Option<&'static str> {
-    if !matches!(node.vote, NodeVote::TooYoung { remaining: Some(_) }) {
+    if !matches!(node.vote, NodeVote::TooYoung { remaining: Some(_) } | NodeVote::Unsafe) {
         None
     } else if node.uptime.is_none() {
         Some(

@@ -463,7 +463,7 @@ fn usage_errors_show_values_that_cannot_be_passwords() {
 #[test]
 fn flock_flags_are_accepted_or_get_a_hint() {
     let cluster = ServerSet::start(1);
-    cluster[0].command(&["SET", "müller", "somebody"]);
+    cluster[0].command(&["SET", "müller", "k3q9w1b7y2n8c4v6"]);
     for (args, expected, text) in [
         (
             &["--nonblock", "müller", "--", "true"][..],

@@ -172,14 +172,14 @@ fn revoke_does_not_trust_an_unconfirmed_primary() {
 }
 
 #[test]
-fn run_warns_if_it_cannot_check_for_replicas() {
+fn run_is_refused_if_it_cannot_check_for_replicas() {
     let group = Group::start(2, 0);
     group[0].command(&["ACL", "SETUSER", "default", "-info"]);
-    for (query, warnings) in [("", 1), ("?confirm=0", 0)] {
+    for (query, expected) in [("", (exit::CONFIG, 1)), ("?confirm=0", (0, 0))] {
         let urls = [format!("{}{query}", group[0].url())];
         let output =
             run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
-        let found = text(&output).matches("cannot check this node for replicas").count();
-        assert_eq!((code(&output), found), (0, warnings), "{output:?}");
+        let found = text(&output).matches("hides whether it has replicas").count();
+        assert_eq!((code(&output), found), expected, "{output:?}");
     }
 }

@@ -98,7 +98,7 @@ fn run_refuses_several_servers_unless_the_check_is_turned_off() {
     let balancer = Proxy::balancer(&[&first, &second]);
     let run = |args: &[&str]| run_to_end(cli_with(&[balancer.url()], args));
 
-    let refused = run(&["-q", "run", "job", "--", "echo", "ran"]);
+    let refused = run(&["run", "-q", "job", "--", "echo", "ran"]);
     assert_eq!((code(&refused), out(&refused)), (exit::CONFIG, String::new()), "{refused:?}");
     let error = err(&refused);
     assert!(error.contains("several independent servers"), "{error}");
@@ -124,7 +124,8 @@ fn the_locks_of_a_refused_node_can_be_seen_revoked_and_released() {
     let error = call(&refused, "run three --wait forever -- true", exit::CONFIG);
     assert_eq!(error.matches("it has 1 replica").count(), 1, "{error}");
     assert!(call(&refused, "list", 0).contains("two"));
-    assert!(call(&refused, "status one", 0).contains("held"));
+    let status = call(&refused, "status one", 0);
+    assert!(status.contains("held"), "{status}");
     assert!(call(&refused, "nodes", exit::NO_QUORUM).contains("confirm=1"));
 
     call(&refused, &format!("release --parts {}", parts("one")), 0);

@@ -257,8 +257,11 @@ fn a_forbidden_clock_is_not_said_to_stop_all_locks() {
 #[test]
 fn a_forbidden_clock_does_not_make_each_probe_log_a_recovery() {
     let cluster = ServerSet::just_started(1);
+    // A client that cannot date a first marker is refused.
+    call(&cluster, "run --ttl 1s job -- true", 0);
+    cluster.command(&["CONFIG", "RESETSTAT"]);
     cluster.command(&["ACL", "SETUSER", "default", "-time"]);
-    cluster.command(&["SET", "job", "another holder"]);
+    cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
     eventually("the restart delay is over", || cluster[0].uptime().as_secs() >= 3);
     let words = "run -v --ttl 1s --wait forever --probe-interval 100ms job -- true";
     let waiter = spawn(cli(&cluster, &words.split(' ').collect::<Vec<_>>()));

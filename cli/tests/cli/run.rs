@@ -71,7 +71,7 @@ fn each_outcome_has_its_exit_code() {
     assert_eq!(code(&none), exit::CONFIG);
     assert!(err(&none).contains("REDQUORUM_NODES"), "{}", err(&none));
 
-    cluster.command(&["SET", "job", "somebody"]);
+    cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
     let held = run(&["--wait", "0", "job", "--", "true"]);
     assert_eq!(code(&held), exit::HELD);
     assert!(err(&held).contains("held by"), "{}", err(&held));
@@ -560,13 +560,13 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
         err(&output)
     };
     let usual = message(&[], exit::HELD);
-    assert_eq!(usual, "redquorum: lock \"job\" is held by another: \"k3q9w1b7y2n8c4v6\"\n");
+    assert_eq!(usual, "redquorum: lock \"job\" is held by another: a foreign value of 16 bytes\n");
     assert_eq!(message(&["-q", "-E", "0"], 0), "");
     let port = cluster[0].port().to_string();
     assert!(message(&["-v"], exit::HELD).contains(&port) && !usual.contains(&port));
 
     cluster.command(&["SET", "job", "private data"]);
-    let hinted = message(&[], exit::HELD);
+    let hinted = message(&[], exit::CONFIG);
     assert!(hinted.contains("if the key holds data") && !hinted.contains("private"), "{hinted}");
 }
 

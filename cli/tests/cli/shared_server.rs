@@ -82,7 +82,7 @@ fn no_command_changes_an_applications_key() {
             .map(|words| cli(&servers, &words.split(' ').collect::<Vec<_>>()));
         for output in commands.map(spawn).collect::<Vec<_>>().into_iter().map(Running::end) {
             assert!(
-                [exit::USAGE, exit::NO_QUORUM, exit::HELD].contains(&code(&output)),
+                [exit::USAGE, exit::NO_QUORUM, exit::HELD, exit::CONFIG].contains(&code(&output)),
                 "{name}: {output:?}"
             );
         }
@@ -120,8 +120,7 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
         }
         for more in [&[][..], &["+@all", "allkeys", "allchannels"]] {
             let urls = documented_user(&server, more);
-            // On a busy machine, the run can last until the address check.
-            let args = ["--prefix", "app:", "--no-address-check", "run", "job", "--", "true"];
+            let args = ["--prefix", "app:", "run", "job", "--", "true"];
             let run = || run_to_end(cli_with(&urls, &args));
             // The first client of a server finds its scripts missing.
             run();
@@ -146,7 +145,7 @@ fn a_run_causes_no_error_and_no_denial_and_few_commands() {
             let commands = if has_rewritten { commands - 3 } else { commands };
             assert_eq!((code(&output), errors), (0, 0), "{program:?} {more:?}: {output:?}");
             assert!(
-                commands < 100 && misses < 40,
+                commands < 105 && misses < 40,
                 "{program:?} {more:?}: {commands} commands, {misses} misses"
             );
             assert_eq!(

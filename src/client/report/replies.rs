@@ -27,6 +27,24 @@ pub(crate) enum DelayCause {
 /// The verb for a successful reply to an acquire.
 const GRANTED: &str = "granted";
 
+/// What a successful reply has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verb {
+    Granted,
+    Extended,
+    Deleted,
+}
+
+impl Verb {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Granted => GRANTED,
+            Self::Extended => "extended",
+            Self::Deleted => "deleted",
+        }
+    }
+}
+
 /// Each node's reply in one round of an acquire, extension or release. `Display` prints one line:
 ///
 /// ```text
@@ -37,8 +55,7 @@ const GRANTED: &str = "granted";
 pub struct Report {
     quorum: Quorum,
     nodes: Arc<[NodeReport]>,
-    /// The verb for a successful reply: granted, extended or deleted.
-    done: &'static str,
+    done: Verb,
     /// Whether a guard of this client is the holder.
     is_own: bool,
     /// Whether the key is the last slot that a request for a permit tried.
@@ -387,7 +404,7 @@ impl Report {
         Self {
             quorum,
             nodes,
-            done: GRANTED,
+            done: Verb::Granted,
             is_own: false,
             is_slot: false,
             is_overload: false,
@@ -402,12 +419,12 @@ impl Report {
 
     /// Words the report for an extension.
     pub(crate) fn of_an_extension(self) -> Self {
-        Self { done: "extended", ..self }
+        Self { done: Verb::Extended, ..self }
     }
 
     /// Words the report for a release.
     pub(crate) fn of_a_release(self) -> Self {
-        Self { done: "deleted", ..self }
+        Self { done: Verb::Deleted, ..self }
     }
 
     /// Records whether a guard of this client is the holder.
@@ -631,7 +648,7 @@ impl Outcome {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.granted(), self.done)?;
+        write!(f, "{} {}", self.granted(), self.done.as_str())?;
         let kinds = [
             ("held", self.count(|outcome| matches!(outcome, Outcome::Held { .. }))),
             ("too young", self.count(|outcome| matches!(outcome, Outcome::TooYoung { .. }))),
@@ -650,7 +667,7 @@ impl fmt::Display for Report {
         for (index, node) in self.nodes.iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             write!(f, "{separator}n{} ", index + 1)?;
-            node.tell(f, self.done)?;
+            node.tell(f, self.done.as_str())?;
         }
         f.write_str(")")?;
 

@@ -18,6 +18,7 @@ mod quorum;
 pub mod release;
 pub mod renewal;
 pub mod round;
+pub mod wait;
 mod time;
 mod timeout;
 mod validity;

@@ -9,7 +9,6 @@ pub mod avoided_nodes;
 pub mod backoff;
 pub mod cohort;
 pub mod contended_keys;
-pub mod job_wait;
 pub mod pacer;
 pub mod places;
 pub mod possible_waiters;

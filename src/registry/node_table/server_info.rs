@@ -28,6 +28,8 @@ pub(crate) struct ServerInfo {
     /// When the probe was sent that last read the settings for persistence and eviction.
     pub(crate) settings_read: Option<Instant>,
     pub(crate) evictions: Evictions,
+    /// Whether the handshake has come as far as the check of the address.
+    pub(crate) is_checking_address: bool,
     pub(crate) marker: Option<Arc<[u8]>>,
     /// The node time in microseconds since which, by its marker, it has lost nothing.
     pub(crate) marker_date: Option<u64>,

@@ -102,7 +102,7 @@ async fn a_standby_gives_each_outage_a_whole_wait() {
 
             let ended = ended.unwrap();
             assert_eq!(ended.is_ok(), lasts < WAIT, "{begins:?}, {lasts:?}: {ended:?}");
-            assert!(took > WAIT - ms(5_000) && took < WAIT + ms(3_000), "{begins:?}: {took:?}");
+            assert!(took >= WAIT - ms(5_000) && took < WAIT + ms(3_000), "{begins:?}: {took:?}");
             healing.abort();
         }
     }

@@ -325,10 +325,12 @@ async fn guards_of_panicking_and_aborted_tasks_release() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_commands_get_their_own_replies() {
     const KEYS: usize = 120;
+    // Errors show only the length of such a value, which tells these apart up to 63 bytes.
+    let other_holder = |key: usize| format!("k3q9w1b7y2n8c4v6{}", "z".repeat(key / 3));
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for key in 0..KEYS {
-        let (name, other) = (format!("k{key}"), format!("other{key}"));
+        let (name, other) = (format!("k{key}"), other_holder(key));
         for server in cluster.iter() {
             match key % 3 {
                 0 => {}
@@ -351,7 +353,8 @@ async fn pipelined_commands_get_their_own_replies() {
                 guards.push(guard);
             }
             (1, Err(error)) if named => {
-                assert_eq!(error.holder(), Some(format!("\"other{key}\"").as_str()), "{error}")
+                let shown = format!("a foreign value of {} bytes", other_holder(key).len());
+                assert_eq!(error.holder(), Some(shown.as_str()), "{error}")
             }
             (1, Err(error)) => assert!(error.is_contention(), "{error}"),
             (2, Err(_)) => {}
@@ -372,9 +375,7 @@ async fn pipelined_commands_get_their_own_replies() {
         let name = format!("k{key}");
         match key % 3 {
             0 => cluster.no_key(&name, SOON).await,
-            1 => assert!(
-                cluster.iter().all(|server| server.get(&name) == Some(format!("other{key}")))
-            ),
+            1 => assert!(cluster.iter().all(|server| server.get(&name) == Some(other_holder(key)))),
             _ => assert!(
                 cluster.iter().all(|server| server.exists(&name)),
                 "{name} is not ours to delete"

@@ -12,7 +12,7 @@ fn exists(server: &Server, key: &[u8]) -> bool {
     server.command(&[&b"EXISTS"[..], key]) == Value::Int(1)
 }
 
-/// A lock on a key that an application uses is refused as held, promptly, and the data stays as it
+/// A lock on a key that an application uses is refused promptly, and the data stays as it
 /// was.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn application_data_is_never_touched() {
@@ -34,10 +34,14 @@ async fn application_data_is_never_touched() {
         let redlock = client(cluster.urls()).await;
         let (key, before) = (command[1], dump(command[1]));
         let refused = redlock.try_acquire(key).await;
-        assert!(matches!(refused, Err(AcquireError::Held { .. })), "{key}: {refused:?}");
+        assert!(
+            matches!(refused, Err(AcquireError::Held { .. } | AcquireError::NotALock { .. })),
+            "{key}: {refused:?}"
+        );
         // An acquire of a held lock uses a script, which finds the same data.
         let waited = redlock.lock(key).wait(ms(150)).await;
-        assert!(waited.as_ref().is_err_and(|error| error.is_contention()), "{key}: {waited:?}");
+        let error = waited.expect_err("taken");
+        assert_eq!(error.is_contention(), key == "almost", "{key}: {error:#}");
         assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
         assert_eq!(redlock.pending_cleanups(), 0, "{key}");
         assert_eq!(dump(key), before, "{key}");

@@ -103,7 +103,7 @@ async fn a_held_key_fails_only_its_own_set_and_pauses_batching() {
 
         assert_eq!(server.commandstats("msetex"), batches + 1);
         assert!(
-            results[..2].iter().all(|it| matches!(it, Err(AcquireError::Held { .. }))),
+            results[..2].iter().all(|it| matches!(it, Err(AcquireError::NotALock { .. }))),
             "{results:?}"
         );
         assert!(results[2..].iter().all(Result::is_ok), "{results:?}");

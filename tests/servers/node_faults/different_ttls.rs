@@ -12,7 +12,8 @@ const TTLS: [(u64, u64); 2] = [(10, 1), (55, 10)];
 
 async fn client(urls: Vec<String>, ttl: u64) -> Redlock {
     let ttl = Duration::from_secs(ttl);
-    let builder = Redlock::builder().nodes(urls).ttl(ttl).restart_delay(ttl).wait(6 * SOON);
+    // A rival that has met the lock on some node lengthens its delay to cover it.
+    let builder = Redlock::builder().nodes(urls).ttl(ttl).restart_delay(ttl).wait(12 * SOON);
     clients::settled(builder).await
 }
 

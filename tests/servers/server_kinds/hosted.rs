@@ -152,7 +152,7 @@ async fn wake_ups_shift_no_reply(url: &str) {
     use clients::undelayed::builder;
     let mut raw =
         redis::Client::open(url).and_then(|client| client.get_connection()).expect("connected");
-    redis::cmd("SET").arg("held").arg("foreign").exec(&mut raw).expect("set");
+    redis::cmd("SET").arg("held").arg("k3q9w1b7y2n8c4v6").exec(&mut raw).expect("set");
     let work = async |id: u32| {
         let redlock = builder([url]).reply_timeout(SOON).build().await.expect("connected");
         let turns = async {

@@ -106,7 +106,7 @@ async fn a_refusal_by_an_applications_key_has_a_hint() {
     for name in ["text", "hash"] {
         let error = redlock.lock(name).wait(ms(1_000)).await.expect_err("taken");
         assert!(
-            error.is_contention() && error.to_string().contains("if the key holds data"),
+            !error.is_contention() && error.to_string().contains("if the key holds data"),
             "{error:#}"
         );
     }

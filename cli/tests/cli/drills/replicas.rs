@@ -66,10 +66,15 @@ fn a_group_of_three_keeps_locking_through_backups_and_reconnects() {
 fn replacing_a_replica_does_not_pause_locks() {
     let Some(network) = Network::enter() else { return };
     let group = Group::in_pods(&network);
-    let drill = Drill::start(vec![group.url()]);
+    let mut drill = Drill::start(vec![group.url()]);
 
     let _replacement = group.start_replica(0);
     group[0].until_replicas(3);
+    // A new process cannot tell this from a group of four, unless its address has a `confirm`.
+    let refused = drill.cron(&["--nonblock"]);
+    assert_eq!(code(&refused), exit::CONFIG, "{}", err(&refused));
+    assert!(err(&refused).contains("add &confirm=1"), "{}", err(&refused));
+    drill.nodes[0] += "&confirm=1";
     drill.assert_no_pause("the replacement joins");
     thread::sleep(OVER_A_TTL);
     // The primary goes on listing a replica whose host is gone.

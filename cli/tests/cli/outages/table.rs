@@ -125,7 +125,8 @@ fn changed_password() {
 #[test]
 fn renamed_set() {
     let other = Server::builder().just_started().args(["--rename-command", "SET", ""]);
-    by_misdirection(other, outage(Probe, "forbids", "lock-command-refused", "rename-command"));
+    let outage = outage(Probe, "unknown command", "lock-command-refused", "rename-command");
+    by_misdirection(other, outage);
 }
 
 #[test]
@@ -179,7 +180,7 @@ fn stuck_slot_migration() {
 #[test]
 fn slot_on_another_shard() {
     let Some(cluster) = Sharded::start() else { return };
-    let witnesses = Witnesses::of(cluster[0].url());
+    let witnesses = Witnesses::of(format!("{}?confirm=0", cluster[0].url()));
     cluster.migrate(0, 3);
     witnesses.assert_outage(&outage(Probe, "not connected", "sharded-cluster", "redis+cluster://"));
 }

@@ -47,7 +47,7 @@ impl AcquireError {
             NotAcquired::Failed(key, end) => (key, end),
         };
         let is_blocked_by_data = end.is_blocked_by_data();
-        let End { last, waited, holder, contended_at } = end;
+        let End { last, waited, holder, contended_at, .. } = end;
         let now = epoch.clock.now();
         let round_age = now.since(last.round.started());
         let last = match (Self::of_failure(&last, key, params, epoch), holder) {

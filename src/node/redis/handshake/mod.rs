@@ -121,6 +121,7 @@ async fn check_address(
     findings: &mut Findings,
     limit: Duration,
 ) -> Result<(), Failed> {
+    findings.begin_address_check();
     let Link { connected, address, .. } = link;
     let check = address_check::run(settings, address, &connected.connection, limit);
     match connected.io.run(check.boxed()).await {

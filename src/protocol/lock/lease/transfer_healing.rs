@@ -19,6 +19,10 @@ use crate::protocol::lock::{Instant, NodeSet};
 /// does not grow with the timeouts.
 const CONNECTION_WAIT: Duration = Duration::from_millis(400);
 
+/// The same for a node that has answered, and whose address is being checked. That takes about a
+/// dozen round trips. A process that left earlier would store no pass, and so would every later one.
+const ADDRESS_CHECK_WAIT: Duration = Duration::from_secs(3);
+
 /// The pause before each check for a node that has another value. A rival's failing attempt is gone
 /// by the last one.
 const PAUSES: [Duration; 3] =
@@ -32,6 +36,8 @@ const VALIDITY_DIVISOR: u32 = 4;
 pub struct Connections {
     /// The nodes whose first connection attempt has not ended.
     pub connecting: NodeSet,
+    /// Those of them that only the check of their address keeps from being used.
+    pub checking_address: NodeSet,
     /// The nodes that take requests.
     pub usable: NodeSet,
     /// The nodes on which an extension overwrites the TTL. They get no check: if it arrived after a
@@ -161,7 +167,9 @@ impl TransferHealing {
     }
 
     fn await_connections(&self, connections: Connections, now: Instant) -> Option<Instant> {
-        let due = self.started.after(CONNECTION_WAIT);
+        let is_checking = !connections.checking_address.is_empty();
+        let wait = if is_checking { ADDRESS_CHECK_WAIT } else { CONNECTION_WAIT };
+        let due = self.started.after(wait);
         (!connections.connecting.is_empty() && now < due).then_some(due)
     }
 }

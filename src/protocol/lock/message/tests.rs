@@ -41,7 +41,7 @@ fn an_owner_round_trips_as_upper_case_hex() {
 fn foreign_values_are_truncated_and_escaped() {
     let HolderValue::Foreign(kept) = HolderValue::read(&[b'x'; 500]) else { panic!("foreign") };
     assert_eq!(kept.len(), 64);
-    assert_eq!(HolderValue::read(b"a\x00\n").to_string(), r#""a\x00\n""#);
+    assert_eq!(HolderValue::read(b"a\x00\n").whole(), r#""a\x00\n""#);
 }
 
 fn ttl() -> Ttl {

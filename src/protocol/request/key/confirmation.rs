@@ -5,6 +5,8 @@
 //! from a waiter.
 
 use super::KeyRequest;
+use crate::protocol::primitives::holder::value_in;
+use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::lock::NodeSet;
 use crate::protocol::lock::message::{Data, Operation, Reply};
 use crate::protocol::primitives::nodes_where;
@@ -62,9 +64,13 @@ impl KeyRequest {
             Reply::Data(Data::Taken(slots)) => slots.iter().all(|is_taken| *is_taken),
             _ => false,
         });
+        let mut with_data =
+            nodes_where(replies, |reply| value_in(reply).is_some_and(|value| !may_be_owner(value)));
         taken.insert(queued.waiter.node());
+        with_data.insert(queued.waiter.node());
         if queued.confirming_until.take().is_some() && spec.params.quorum.is_reached_by(taken) {
             self.strategy.handle_confirmation(host.now());
+            self.strategy.handle_confirmed_values(spec.params.quorum.is_reached_by(with_data));
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::backoff::{Backoff, RetryReason};
 
+pub use crate::protocol::lock::wait::Wait;
 pub use availability::Availability;
 
 /// The shortest pause, which lets other tasks on the thread run.
@@ -30,45 +31,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// After a queue node has refused a waiter permanently, the queue is tried again after this long:
 /// ACL permissions may change, and a full queue may drain.
 const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-
-/// How long a request may wait for the lock.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Wait {
-    /// A single attempt, which never waits for a holder.
-    No,
-    /// Wait at most this long.
-    AtMost(Duration),
-    /// Wait at most `limit`, not counting restart delays: after one, `limit` starts again.
-    /// `for_delays` caps the total time added that way, so that nodes that keep restarting
-    /// eventually cause an error.
-    AfterDelay {
-        limit: Duration,
-        for_delays: Duration,
-    },
-    Unlimited,
-}
-
-impl Wait {
-    /// When a wait that began at `started` ends.
-    pub fn deadline(self, started: Instant) -> Instant {
-        match self {
-            Self::No => started,
-            Self::AtMost(limit) | Self::AfterDelay { limit, .. } => started.after(limit),
-            Self::Unlimited => Instant::FAR_FUTURE,
-        }
-    }
-
-    /// When a wait that began at `started` ends, given that a restart delay is known to end at
-    /// `delay_end`.
-    pub fn deadline_after(self, started: Instant, delay_end: Instant) -> Instant {
-        match self {
-            Self::AfterDelay { for_delays, .. } if delay_end != Instant::FAR_FUTURE => {
-                self.deadline(delay_end.clamp(started, started.after(for_delays)))
-            }
-            _ => self.deadline(started),
-        }
-    }
-}
 
 /// The settings of a request.
 #[derive(Clone, Copy, Debug)]
@@ -124,12 +86,14 @@ pub struct End {
     pub holder: Option<(NodeId, Holder)>,
     /// When the nodes last showed that the key is taken, if they did.
     pub contended_at: Option<Instant>,
+    /// Whether the nodes that last confirmed the queue node's report had no lock's value either.
+    pub is_data_confirmed: bool,
 }
 
 impl End {
     /// The end of a request that has not waited.
     pub fn at_once(last: Box<Failed>) -> Self {
-        Self { last, waited: None, holder: None, contended_at: None }
+        Self { last, waited: None, holder: None, contended_at: None, is_data_confirmed: false }
     }
 
     /// Whether the key is taken by a value that can be no lock's. The queue node's report is the
@@ -140,7 +104,8 @@ impl End {
         match &self.holder {
             _ if self.last.failure != Failure::Contended => false,
             Some((_, holder)) => {
-                !may_be_owner(&holder.value) && (on_majority || round.quorum().node_count() == 1)
+                let is_alone = round.quorum().node_count() == 1;
+                !may_be_owner(&holder.value) && (on_majority || self.is_data_confirmed || is_alone)
             }
             None => on_majority,
         }
@@ -205,6 +170,8 @@ pub struct WaitStrategy {
     confirmed_at: Option<Instant>,
     /// See [`End::contended_at`].
     contended_at: Option<Instant>,
+    /// See [`End::is_data_confirmed`].
+    is_data_confirmed: bool,
 }
 
 impl Failed {
@@ -260,6 +227,7 @@ impl WaitStrategy {
             asks_again_at: None,
             confirmed_at: None,
             contended_at: None,
+            is_data_confirmed: false,
         }
     }
 
@@ -306,6 +274,7 @@ impl WaitStrategy {
     /// See [`Request::erase_report`](crate::protocol::request::Request::erase_report).
     pub(crate) fn erase_report(&mut self) {
         self.contended_at = None;
+        self.is_data_confirmed = false;
         if let Some(last) = &mut self.last {
             **last = Failed {
                 failure: last.failure,
@@ -500,7 +469,7 @@ impl WaitStrategy {
         let holder = self
             .holder
             .filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
-        End { last, waited, holder, contended_at: self.contended_at }
+        End { last, waited, holder, contended_at: self.contended_at, is_data_confirmed: self.is_data_confirmed }
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {

@@ -73,6 +73,11 @@ impl WaitStrategy {
         self.confirmed_at = Some(now);
     }
 
+    /// Records whether the nodes of that confirmation have values that can be no lock's.
+    pub fn handle_confirmed_values(&mut self, are_data: bool) {
+        self.is_data_confirmed = are_data;
+    }
+
     /// Puts off the last attempt of a wait that is over, if that attempt could take the key from a
     /// claiming waiter. The request asks the nodes again instead, until it has seen that key for
     /// one `reservation`, and at most that long past its deadline. Call this before

@@ -104,6 +104,9 @@ fn connections(epoch: &Epoch) -> Connections {
         let Some(node) = epoch.nodes.get(id.index()) else { continue };
         if *node.state().borrow() == State::Connecting {
             connections.connecting.insert(id);
+            if epoch.node_table.server_info(id).is_checking_address {
+                connections.checking_address.insert(id);
+            }
         }
         if node.is_usable() {
             connections.usable.insert(id);

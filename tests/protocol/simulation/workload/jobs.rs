@@ -19,7 +19,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
 use redquorum::protocol::lock::Instant;
-use redquorum::protocol::waiting::job_wait::JobWait;
+use redquorum::protocol::primitives::once::JobWait;
 use redquorum::protocol::waiting::strategy::Wait;
 
 /// The most periods of each key's job.

@@ -195,6 +195,12 @@ impl Findings {
         self.setup.has_several_servers
     }
 
+    /// Records that the handshake has only the address check left.
+    pub(crate) fn begin_address_check(&mut self) {
+        self.server_info.is_checking_address = true;
+        self.publish(None);
+    }
+
     /// Applies the result of an address check.
     pub(crate) fn handle_address_check(&mut self, has_passed: bool) {
         self.setup.has_several_servers = !has_passed;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::Instant;
-use crate::protocol::waiting::strategy::Wait;
+use crate::protocol::lock::wait::Wait;
 
 /// How long a job still waits for its lock.
 #[derive(Clone, Copy, Debug)]
