@@ -58,7 +58,7 @@ fn a_reported_loss_is_not_undone_by_an_extension() {
             let watched = watched.clone();
             thread::spawn(move || {
                 watched.publish(&held_since(at(5)));
-                watched.validity().is_some()
+                watched.view().validity().is_some()
             })
         };
 
@@ -66,7 +66,26 @@ fn a_reported_loss_is_not_undone_by_an_extension() {
 
         renewal.join().expect("no panic");
         assert_eq!(told, Lost::Expired);
-        assert_eq!(watched.validity(), None, "told of a loss, and may act");
+        assert_eq!(watched.view().validity(), None, "told of a loss, and may act");
+    });
+}
+
+/// The same for a holder that asks whether it is valid, instead of awaiting the loss.
+#[test]
+fn a_guard_that_was_invalid_never_becomes_valid_again() {
+    crate::every_order(|| {
+        let watched = Arc::new(Watched::default());
+        watched.publish(&held_since(at(0)));
+        let renewal = {
+            let watched = watched.clone();
+            thread::spawn(move || watched.publish(&held_since(at(5))))
+        };
+        let is_valid = || watched.report(at(11)).lost_by(at(11)).is_none();
+
+        let first = is_valid();
+
+        renewal.join().expect("no panic");
+        assert_eq!(is_valid(), first);
     });
 }
 

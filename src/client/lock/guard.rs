@@ -108,7 +108,8 @@ impl LockGuard {
 
     /// Why the lock is lost, or `None` while it is valid.
     pub(crate) fn lost_now(&self) -> Option<Lost> {
-        self.watched().lost_by(self.epoch.clock.now())
+        let now = self.epoch.clock.now();
+        self.watched().report(now).lost_by(now)
     }
 
     /// The shared state of the epoch in which this lock was acquired.
@@ -185,8 +186,9 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn remaining(&self) -> Duration {
-        let validity = self.watched().validity();
-        validity.map_or(Duration::ZERO, |validity| validity.remaining(self.epoch.clock.now()))
+        let now = self.epoch.clock.now();
+        let validity = self.watched().report(now).validity();
+        validity.map_or(Duration::ZERO, |validity| validity.remaining(now))
     }
 
     /// The fencing token, if the request asked for one

@@ -9,10 +9,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::clock::{Clock, Process};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::holder_view::HolderView;
 pub use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Lease;
-use crate::protocol::lock::{Instant, Validity};
 use crate::sync::{Mutex, Notify};
 
 /// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine
@@ -54,6 +54,19 @@ impl Watched {
         self.change(|view| view.expire_by(now)).is_some_and(|lost| lost != Lost::Released)
     }
 
+    /// The view to report to the holder at `now`. An expiry in it is final, even if the driver has
+    /// confirmed an extension in time, and stalls before it publishes that.
+    pub(crate) fn report(&self, now: Instant) -> HolderView {
+        let view = self.view();
+        if view.lost_by(now).is_none() {
+            return view;
+        }
+        self.change(|view| {
+            view.expire_by(now);
+            *view
+        })
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut HolderView) -> T) -> T {
         let mut view = self.view.lock();
         let before = *view;
@@ -68,11 +81,6 @@ impl Watched {
             changed.notify_waiters();
         }
         result
-    }
-
-    /// The current validity; `None` once the lease is over.
-    pub(crate) fn validity(&self) -> Option<Validity> {
-        self.view().validity()
     }
 
     /// Until when nobody else can get the lock, even if it has been reported as lost (rule 8). It
