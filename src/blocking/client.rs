@@ -9,7 +9,7 @@ use super::request::{LockRequest, ResumeRequest};
 use super::runtime::Runtime;
 use crate::client::error::{AcquireError, BuildError, ChangeError, InvalidRequest, WithLockError};
 use crate::client::parts::LockParts;
-use crate::client::report::replies::Inspection;
+use crate::client::report::inspection::Inspection;
 use crate::client::report::status::NodeStatus;
 use crate::client::setup::start::start_thread;
 use crate::client::{IntoNode, RedlockBuilder};

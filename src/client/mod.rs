@@ -56,8 +56,10 @@ pub use primitives::once::{Once, OnceGuard, OnceRequest, OnceStart};
 pub use primitives::rw_lock::{ReadGuard, RwLock};
 pub use primitives::semaphore::{Semaphore, SemaphorePermit};
 pub use report::holder::HolderInfo;
+pub use report::inspection::{Inspection, NodeInspection, NodeState};
 pub use report::job_run::{JobResult, JobRun};
-pub use report::replies::{Inspection, NodeInspection, NodeReport, NodeState, Outcome, Report};
+pub use report::outcome::Outcome;
+pub use report::replies::{NodeReport, Report};
 pub use report::status::{
     GroupStatus, Health, NodeList, NodeStatus, NodeVote, Persistence, ReplicaStatus,
 };

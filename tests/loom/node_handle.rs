@@ -9,11 +9,12 @@ use loom::future::block_on;
 use loom::thread;
 
 use crate::node::handle::{Inbox, Node, Outgoing, node};
-use crate::protocol::lock::in_doubt::{Cleanup, Doubt};
+use crate::protocol::lock::in_doubt::{Cleanup, CleanupCounts, Doubt};
 use crate::protocol::lock::message::{CallId, ConnectionId, Key, Operation, Owner, Reply};
 use crate::protocol::lock::{Drift, Instant, NodeId, Ttl};
 use crate::protocol::nodes::rank::NodeName;
 use crate::registry::{CleanupChannel, Mailbox, NodeTable, Notice};
+use crate::runtime::open_work::OpenWork;
 use crate::sync::{AtomicUsize, mpsc};
 
 fn connected() -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Notice>) {
@@ -193,7 +194,17 @@ fn concurrent_calls_are_counted_correctly() {
 fn a_client_is_not_idle_while_a_cleanup_moves_between_queues() {
     crate::every_order_of_three(|| {
         let (node, mut inbox, cleanups, mut notices) = connected();
-        let kept = Arc::new(AtomicUsize::new(0));
+        let (kept, balance) = tokio::sync::watch::channel(CleanupCounts::default());
+        let open_work = OpenWork {
+            leases: 0.into(),
+            held: Arc::default(),
+            transferred_until: 0.into(),
+            cut_off_until: 0.into(),
+            minimum_holds: Default::default(),
+            nodes: [node.clone()].into(),
+            cleanups: cleanups.clone(),
+            balance,
+        };
         node.send(release(&Mailbox::new())).expect("admitted");
         let task = thread::spawn(move || {
             let call = block_on(inbox.call()).expect("a call");
@@ -201,19 +212,18 @@ fn a_client_is_not_idle_while_a_cleanup_moves_between_queues() {
             inbox
         });
         let janitor = {
-            let (cleanups, kept) = (cleanups.clone(), kept.clone());
+            let cleanups = cleanups.clone();
             thread::spawn(move || {
                 while !matches!(block_on(notices.recv()), Some(Notice::Cleanup(_))) {
                     cleanups.arrived(1);
                 }
-                kept.store(1, Ordering::SeqCst);
+                kept.send_modify(|counts| counts.open = 1);
                 cleanups.arrived(1);
                 notices
             })
         };
 
-        // In the order of `OpenWork::is_idle`.
-        let idle = node.is_idle() && cleanups.under_way() == 0 && kept.load(Ordering::SeqCst) == 0;
+        let idle = open_work.is_idle(Instant::default());
 
         assert!(!idle, "a cleanup is pending, but the client seems idle");
         let _ends = (task.join(), janitor.join());

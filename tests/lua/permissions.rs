@@ -119,7 +119,7 @@ impl Drawing {
             // The key then goes to no waiter. The first live one is out of the queue, as are the
             // silent ones before it.
             (Denied::SetKey, HandOver { owner, .. }) if ours && waiting => {
-                let QueueRecord { mut entries, polls, last, .. } =
+                let QueueRecord { mut entries, last_polls: polls, last, .. } =
                     self.store.queue_record(key, now);
                 let stands_in_it = entries.iter().any(|entry| entry.0 == *owner);
                 entries.retain(|entry| entry.0 != *owner);

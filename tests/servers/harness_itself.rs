@@ -442,12 +442,14 @@ async fn a_delayed_request_outlives_its_client() {
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
 
-    proxy.requests(Mode::Delay(Duration::from_millis(100)));
+    let delay = Duration::from_millis(100);
+    proxy.requests(Mode::Delay(delay));
+    let sent = Instant::now();
     client.write_all(b"SET late value\r\n").expect("send");
     drop(client);
 
-    assert!(!server.exists("late"));
     eventually(SOON, "the delayed command is executed", || server.exists("late")).await;
+    assert!(sent.elapsed() >= delay, "it was not delayed");
     eventually(SOON, "then the connection closes", || server.connected_clients() == 0).await;
 }
 

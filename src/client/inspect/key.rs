@@ -7,7 +7,7 @@ use futures::future::{join, join_all};
 use crate::client::Redlock;
 use crate::client::error::{NodeTroubles, QueryError};
 use crate::client::report::holder::HolderInfo;
-use crate::client::report::replies::Inspection;
+use crate::client::report::inspection::Inspection;
 use crate::protocol::lock::message::{
     Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, Unknown, auxiliary_key,
 };

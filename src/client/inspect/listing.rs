@@ -12,7 +12,7 @@ use super::key::inspection;
 use crate::client::Redlock;
 use crate::client::error::{InvalidRequest, ListError, NodeTroubles};
 use crate::client::report::holder::HolderInfo;
-use crate::client::report::replies::Inspection;
+use crate::client::report::inspection::Inspection;
 use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{
     Auxiliary, Data, Found, GATE_SUFFIX, Key, RESERVED_SUFFIXES, Reply, Scanned, auxiliary_key,

@@ -3,7 +3,9 @@
 
 use crate::client::error::BuildError;
 use crate::node::State;
+use crate::node::redis::address::Address;
 use crate::protocol::lock::{NodeId, NodeSet};
+use crate::protocol::nodes::replicas::safe_confirm;
 use crate::protocol::nodes::restart::Role;
 use crate::runtime::epoch::Epoch;
 
@@ -48,23 +50,23 @@ fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
         Some(primary) => epoch.node_table.group(primary).replicas.len().max(members.len() - 1),
         None => members.len(),
     };
-    let confirm = replica_count.div_ceil(2);
+    let confirm = safe_confirm(replica_count);
 
-    let known_name = name(epoch, primary.unwrap_or(replica));
-    let (server, database) = split_database(&known_name);
+    let address = server_address(epoch, primary.unwrap_or(replica))?;
     let url = match primary {
-        Some(_) => url(&known_name, ""),
-        None if server.starts_with("tls://") => format!("rediss://PRIMARY{database}"),
-        None => format!("redis://PRIMARY{database}"),
+        Some(_) => address.with_confirm(confirm).redacted_url(),
+        None => {
+            format!("{}://PRIMARY{}?confirm={confirm}", address.scheme(), address.database_path())
+        }
     };
 
     let mut text = format!(
         "{} replicate the same data, and replicas do not vote. Give the whole group as one node: \
-         {url}?confirm={confirm}, or a redis+sentinel:// or redis+cluster:// address, which \
+         {url}, or a redis+sentinel:// or redis+cluster:// address, which \
          follows a failover",
         list(members)
     );
-    if !database.is_empty() {
+    if address.database() != 0 {
         text += ". Keep the database number";
     }
     if primary.is_none() {
@@ -80,10 +82,10 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
         .all()
         .filter(|node| epoch.node_table.group(*node).monitored.is_some())
         .collect();
-    let names: Vec<_> = nodes.map(|node| name(epoch, node)).collect();
-    let (first, database) = split_database(names.first()?);
-    let first = url(first, "+sentinel");
-    let others = names[1..].iter().map(|name| split_database(name).0.trim_start_matches("tls://"));
+    let first = server_address(epoch, { nodes }.next()?)?;
+    let (scheme, database) = (first.scheme(), first.database_path());
+    let seed = first.endpoint().map_or("HOST:PORT".to_owned(), |seed| seed.to_string());
+    let others = nodes.skip(1).filter_map(|node| server_address(epoch, node)?.endpoint());
     let others: Vec<_> = others.map(|seed| format!("addr={seed}")).collect();
     let query = if others.is_empty() { String::new() } else { format!("?{}", others.join("&")) };
 
@@ -97,7 +99,7 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
     let are = if nodes.len() == 1 { "is a Sentinel" } else { "are Sentinels" };
     Some(format!(
         "{} {are} and cannot store locks. Use the one address \
-         {first}/{group}{database}{query}{choices} (with more than two replicas, add the option \
+         {scheme}+sentinel://{seed}/{group}{database}{query}{choices} (with more than two replicas, add the option \
          confirm: half their number, rounded up)",
         list(nodes)
     ))
@@ -107,19 +109,8 @@ pub(super) fn name(epoch: &Epoch, node: NodeId) -> String {
     epoch.nodes.get(node.index()).map(|node| node.address().to_string()).unwrap_or_default()
 }
 
-/// Splits a node's name before the `/` of its database, if it has one.
-fn split_database(name: &str) -> (&str, &str) {
-    let is_database = |slash: &usize| name[slash + 1..].parse::<u32>().is_ok();
-    name.split_at(name.rfind('/').filter(is_database).unwrap_or(name.len()))
-}
-
-/// The URL of a node's name, with a suffix for its scheme.
-fn url(name: &str, suffix: &str) -> String {
-    match (name.strip_prefix("tls://"), name.strip_prefix("unix:")) {
-        (Some(server), _) => format!("rediss{suffix}://{server}"),
-        (_, Some(path)) => format!("unix://{path}"),
-        _ => format!("redis{suffix}://{name}"),
-    }
+fn server_address(epoch: &Epoch, node: NodeId) -> Option<&Address> {
+    epoch.addresses.get(node.index())?.as_redis()
 }
 
 fn list(nodes: NodeSet) -> String {

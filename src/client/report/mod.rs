@@ -5,6 +5,8 @@
 
 pub(crate) mod format;
 pub(crate) mod holder;
+pub(crate) mod inspection;
 pub(crate) mod job_run;
+pub(crate) mod outcome;
 pub(crate) mod replies;
 pub(crate) mod status;

@@ -118,7 +118,7 @@ impl Store {
                 let request = PollRequest {
                     owner,
                     client,
-                    polls: *polls,
+                    relies_on_polling: *polls,
                     earlier: *rename_from,
                     yields: *yields,
                     score: *score,

@@ -18,10 +18,10 @@ mod quorum;
 pub mod release;
 pub mod renewal;
 pub mod round;
-pub mod wait;
 mod time;
 mod timeout;
 mod validity;
+pub mod wait;
 
 pub use self::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
 pub use self::time::Instant;

@@ -13,7 +13,7 @@ use super::random::Random;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::hazard::{Details, Hazard};
-use crate::node::{Node, Outgoing, State};
+use crate::node::{Address, Node, Outgoing, State};
 use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::fencing;
@@ -37,6 +37,8 @@ pub(crate) const DATA_HINT: &str = "its value does not look like a lock's: if th
 /// The state of one epoch. Dropping the last reference stops its tasks.
 pub(crate) struct Epoch {
     pub(crate) nodes: Arc<[Node]>,
+    /// The addresses with which `nodes` were started.
+    pub(crate) addresses: Box<[Address]>,
     pub(crate) quorum: Quorum,
     pub(crate) config: Config,
     pub(crate) delay: Option<RestartDelay>,

@@ -105,8 +105,9 @@ pub(crate) fn start(
         ClientId::from_bytes(random.unique_bytes().unwrap_or_else(|_| Uuid::new_v4().into_bytes()));
     let wakeups = Wakeups::new(client, clock.clone(), cleanups.clone());
     let quorum = node_table.quorum();
-    let addresses = nodes.iter().map(Address::name).collect();
-    let lists_in_use = ListsInUse::new(quorum, addresses, !config.allow_other_lists);
+    let addresses = nodes.clone().into();
+    let names = nodes.iter().map(Address::name).collect();
+    let lists_in_use = ListsInUse::new(quorum, names, !config.allow_other_lists);
 
     let mut handles = Vec::with_capacity(nodes.len());
     for (index, address) in nodes.into_iter().enumerate() {
@@ -220,6 +221,7 @@ pub(crate) fn start(
     };
     let epoch = Epoch {
         nodes,
+        addresses,
         quorum,
         config,
         delay,

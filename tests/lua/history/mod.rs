@@ -853,7 +853,7 @@ impl Drawing {
                 let data = spoiled.clone().map_or(Data::Other, Data::Text);
                 kept.insert(helper(&key, "fence"), Kept { data, left: None });
             }
-            let QueueRecord { entries, entries_end, polls, suspended, last, polls_end } =
+            let QueueRecord { entries, entries_end, last_polls: polls, suspended, last, hash_end } =
                 self.store.queue_record(&key, now);
             let member =
                 |owner: Owner, client: ClientId| [owner.to_hex(), client.to_hex()].concat();
@@ -880,7 +880,7 @@ impl Drawing {
             }
             fields.extend(last.map(|(owner, client)| (b"@".to_vec(), member(owner, client))));
             if !fields.is_empty() {
-                let left = Some(polls_end.saturating_sub(millis));
+                let left = Some(hash_end.saturating_sub(millis));
                 kept.insert(helper(&key, "lives"), Kept { data: Data::Fields(fields), left });
             }
         }

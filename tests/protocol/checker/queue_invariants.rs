@@ -80,14 +80,14 @@ pub fn whose_turn(
         _ => return None,
     };
     let lives = |client: ClientId| {
-        let polled = queue.polls.iter().any(|poll| poll.client == client);
+        let polled = queue.last_polls.iter().any(|poll| poll.client == client);
         let hangs = hung.is_some_and(|(_, hung)| hung == client);
         Some(client) == asks || polled && !hangs && !node.gone.contains(&client)
     };
     let yields = |client: ClientId| match operation {
         Operation::Queue { yields, .. } if Some(client) == asks => *yields,
         Operation::Queue { .. } => queue
-            .polls
+            .last_polls
             .iter()
             .any(|poll| poll.client == client && poll.at * 1_000_000 > now.as_nanos()),
         _ => false,

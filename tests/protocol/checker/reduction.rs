@@ -53,7 +53,8 @@ impl World {
 
     fn is_reliable(&self, state: &State, client: u8, node: u8) -> bool {
         let may_be_cut = state.rest().cuts & self.cut_bit(client, node) != 0;
-        let may_restart = state.rest().crashes != 0 && node == self.scope().crashing;
+        let may_restart =
+            state.rest().restarts + state.rest().wipes > 0 && node == self.scope().crashing;
         !may_be_cut && !may_restart
     }
 

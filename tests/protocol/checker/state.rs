@@ -8,9 +8,6 @@ pub(super) const CLIENTS: usize = 3;
 /// The length of a state: one ID for each node, client and wire, and one word for [`Rest`].
 pub(super) const WORDS: usize = NODES + CLIENTS + CLIENTS * NODES + 1;
 
-/// The bit for a client that may still die.
-pub(super) const MAY_DIE: u8 = 128;
-
 /// One state: the interned IDs of its nodes, clients and wires.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct State {
@@ -21,10 +18,13 @@ pub struct State {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rest {
     pub(super) step: u8,
-    /// A bit for each connection that may still be cut, and [`MAY_DIE`].
+    /// A bit for each connection that may still be cut, of at most seven.
     pub(super) cuts: u8,
-    /// The remaining restarts in the low four bits, and the remaining wipes in the high four.
-    pub(super) crashes: u8,
+    /// Whether a client may still die.
+    pub(super) may_die: bool,
+    /// How many restarts with data remain, and how many without. Each is below 16.
+    pub(super) restarts: u8,
+    pub(super) wipes: u8,
     /// The index of the last issued token in `Transitions::tokens`, plus one; zero if there is
     /// none.
     pub(super) token: u8,
@@ -45,11 +45,14 @@ impl State {
 
     pub(super) fn rest(&self) -> Rest {
         let [step, cuts, crashes, token] = self.words[WORDS - 1].to_le_bytes();
-        Rest { step, cuts, crashes, token }
+        let (restarts, wipes) = (crashes % 16, crashes / 16);
+        Rest { step, cuts: cuts % 128, may_die: cuts >= 128, restarts, wipes, token }
     }
 
-    pub(super) fn set_rest(&mut self, Rest { step, cuts, crashes, token }: Rest) {
-        self.words[WORDS - 1] = u32::from_le_bytes([step, cuts, crashes, token]);
+    pub(super) fn set_rest(&mut self, rest: Rest) {
+        let cuts = rest.cuts + 128 * u8::from(rest.may_die);
+        let crashes = rest.restarts + 16 * rest.wipes;
+        self.words[WORDS - 1] = u32::from_le_bytes([rest.step, cuts, crashes, rest.token]);
     }
 }
 

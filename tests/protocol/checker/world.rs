@@ -8,7 +8,7 @@ use super::client::{Stimulus, Summary};
 use super::coverage::{Seen, Sights};
 use super::node::Holding;
 use super::scope::{NODES, Scope, client_of, name};
-use super::state::{CLIENTS, Event, Fault, MAY_DIE, Rest, State, WORDS};
+use super::state::{CLIENTS, Event, Fault, Rest, State, WORDS};
 use super::state_invariants::Violation;
 use super::symmetry::Images;
 use super::transitions::{Taken, Transitions};
@@ -54,10 +54,15 @@ impl World {
         for client in 0..self.clients() {
             first.words[NODES + client] = self.transitions.new_client(client as u8);
         }
-        let Scope { restarts, wipes, cuts, .. } = *self.scope();
-        let may_die = if self.scope().queue && !self.scope().transfers() { MAY_DIE } else { 0 };
-        let cuts = ((1 << cuts.len()) - 1) | may_die;
-        first.set_rest(Rest { step: 0, cuts, crashes: restarts | wipes << 4, token: 0 });
+        let scope = self.scope();
+        first.set_rest(Rest {
+            step: 0,
+            cuts: scope.cuts.iter().map(|(client, node)| self.cut_bit(*client, *node)).sum(),
+            may_die: scope.queue && !scope.transfers(),
+            restarts: scope.restarts,
+            wipes: scope.wipes,
+            token: 0,
+        });
         if self.scope().queue { self.queue_up(first) } else { first }
     }
 
@@ -164,7 +169,7 @@ impl World {
                 ),
                 (summary.waits && is_fine, Event::TimeOut(name)),
                 (summary.can_transfer, Event::Transfer(name)),
-                (rest.cuts & MAY_DIE != 0 && !summary.dead, Event::Die(name)),
+                (rest.may_die && !summary.dead, Event::Die(name)),
             ];
             events.extend(can.iter().filter(|(can, _)| *can).map(|(_, event)| *event));
             if summary.can_resume {
@@ -201,10 +206,10 @@ impl World {
             // Until the first acquire, advancing time or restarting a node leads to nothing new.
             return;
         }
-        if rest.crashes & 15 > 0 {
+        if rest.restarts > 0 {
             events.push(Event::Fault(self.scope().crashing, Fault::Restart));
         }
-        if rest.crashes >> 4 > 0 {
+        if rest.wipes > 0 {
             events.push(Event::Fault(self.scope().crashing, Fault::Wipe));
         }
         let is_exclusive = |holding: &Holding| !self.scope().reads(client_of(holding.owner));
@@ -274,7 +279,7 @@ impl World {
                 self.stimulate(&mut next, client, Stimulus::Wake { node, owner })?;
             }
             Event::Die(client) => {
-                rest.cuts &= !MAY_DIE;
+                rest.may_die = false;
                 next.set_rest(rest);
                 self.stimulate(&mut next, client, Stimulus::Die)?;
                 for node in 0..NODES as u8 {
@@ -322,7 +327,9 @@ impl World {
                 if fault == Fault::Revocation {
                     self.sights.add(Seen::Revoked);
                 } else {
-                    rest.crashes -= if fault == Fault::Wipe { 16 } else { 1 };
+                    let remaining =
+                        if fault == Fault::Wipe { &mut rest.wipes } else { &mut rest.restarts };
+                    *remaining -= 1;
                     next.set_rest(rest);
                     self.disconnect_all(&mut next, node)?;
                 }

@@ -46,13 +46,13 @@ pub struct QueueRecord {
     /// The expiry of the sorted set.
     pub entries_end: u64,
     /// The last poll of each client that has entries.
-    pub polls: Vec<PollRecord>,
+    pub last_polls: Vec<PollRecord>,
     /// The clients that count as unresponsive until they poll again, and how many entries each has.
     pub suspended: Vec<(ClientId, u64)>,
     /// The waiter that last got the key from this queue, until it releases the key.
     pub last: Option<(Owner, ClientId)>,
     /// The expiry of the hash.
-    pub polls_end: u64,
+    pub hash_end: u64,
 }
 
 /// The queue for one key.
@@ -68,8 +68,8 @@ pub(super) struct WaitQueue {
     last: Option<Member>,
     /// A semaphore's outstanding offers, by slot.
     offers: BTreeMap<u8, turns::Offer>,
-    /// The expiry time of the hash of polls, in milliseconds.
-    polls_expire: u64,
+    /// The expiry time of the queue's hash, in milliseconds.
+    hash_expires: u64,
 }
 
 /// The last poll of a client that has entries in the queue.
@@ -78,7 +78,8 @@ struct Poll {
     /// The time of the poll, dated ahead while its waiter yields; `None` while the client counts as
     /// unresponsive.
     at: Option<u64>,
-    polls: bool,
+    /// Whether the client gets no wake-ups.
+    relies_on_polling: bool,
     entries: u64,
 }
 
@@ -96,7 +97,7 @@ enum Turn {
 pub(super) struct PollRequest {
     pub(super) owner: Owner,
     pub(super) client: ClientId,
-    pub(super) polls: bool,
+    pub(super) relies_on_polling: bool,
     pub(super) earlier: Option<Owner>,
     pub(super) yields: bool,
     pub(super) score: Option<u64>,
@@ -116,7 +117,7 @@ impl WaitQueue {
             self.scores.clear();
             self.order.clear();
         }
-        if now > self.polls_expire {
+        if now > self.hash_expires {
             self.last_polls.clear();
             self.offers.clear();
             self.last = None;
@@ -140,7 +141,13 @@ impl WaitQueue {
 
     /// Records that the key is reserved for `member`, and dequeues it. Also dequeues the waiter's
     /// previous owner, which may have claimed the key while still queued.
-    fn record_reservation(&mut self, member: Member, earlier: Option<Owner>, at: u64, polls: bool) {
+    fn record_reservation(
+        &mut self,
+        member: Member,
+        earlier: Option<Owner>,
+        at: u64,
+        relies_on_polling: bool,
+    ) {
         let (_, client) = member;
         let earlier =
             earlier.filter(|earlier| *earlier != member.0).map(|earlier| (earlier, client));
@@ -151,7 +158,7 @@ impl WaitQueue {
             .count();
         if let Some(poll) = self.last_polls.get_mut(&client) {
             poll.at = Some(at);
-            poll.polls = polls;
+            poll.relies_on_polling = relies_on_polling;
         }
         self.leave(client, removed as u64);
         self.last = Some(member);
@@ -224,7 +231,11 @@ impl WaitQueue {
             + u64::from(entered);
         self.last_polls.insert(
             request.client,
-            Poll { at: Some(request.dated(now)), polls: request.polls, entries: entries.max(1) },
+            Poll {
+                at: Some(request.dated(now)),
+                relies_on_polling: request.relies_on_polling,
+                entries: entries.max(1),
+            },
         );
         Some(entered)
     }
@@ -246,7 +257,7 @@ impl WaitQueue {
         }
     }
 
-    /// Whether the hash of polls exists.
+    /// Whether the queue's hash exists.
     fn is_in_use(&self) -> bool {
         !self.last_polls.is_empty() || self.last.is_some() || !self.offers.is_empty()
     }
@@ -266,7 +277,7 @@ impl Store {
         if held.is_none() {
             queue.forget_last(None);
         }
-        queue.polls_expire = millis(now.after(QUEUE_TTL));
+        queue.hash_expires = millis(now.after(QUEUE_TTL));
         let was_in_use = queue.is_in_use();
 
         let renamed =
@@ -276,7 +287,12 @@ impl Store {
             queue.last = None;
             held = None;
         } else if renamed || held == Some(StoredValue::Owner(request.owner)) {
-            queue.record_reservation(member, request.earlier, request.dated(now), request.polls);
+            queue.record_reservation(
+                member,
+                request.earlier,
+                request.dated(now),
+                request.relies_on_polling,
+            );
             self.store_queue(key, queue);
             match self.live(key, now).filter(|_| !renamed) {
                 Some(entry) => entry.extend_ttl(request.hand_over, now),
@@ -298,7 +314,7 @@ impl Store {
                         member,
                         request.earlier,
                         request.dated(now),
-                        request.polls,
+                        request.relies_on_polling,
                     );
                     self.store_queue(key, queue);
                     self.reserve(key, request.owner, request.hand_over, now);
@@ -338,21 +354,21 @@ impl Store {
             }
 
             let live = queue.live(next.1, millis(now));
-            if live.is_some_and(|poll| !poll.polls) && !self.may_publish {
+            if live.is_some_and(|poll| !poll.relies_on_polling) && !self.may_publish {
                 queue.expires = millis(now.after(QUEUE_TTL));
                 return Turn::Settled;
             }
 
             queue.remove(next);
-            let Some(poll) =
-                live.filter(|poll| poll.polls || self.subscribers.contains_key(&next.1))
+            let Some(poll) = live
+                .filter(|poll| poll.relies_on_polling || self.subscribers.contains_key(&next.1))
             else {
                 queue.suspend(next.1, 1);
                 continue;
             };
 
             queue.last = Some(next);
-            if !poll.polls {
+            if !poll.relies_on_polling {
                 self.wake_ups.push(WakeUp { client: next.1, owner: next.0, key: key.clone() });
             }
             queue.leave(next.1, 1);
@@ -362,10 +378,10 @@ impl Store {
         Turn::Unfinished
     }
 
-    /// Whether the hash of polls exists, or has an offer for this `slot`.
+    /// Whether the queue's hash exists, or has an offer for this `slot`.
     pub(super) fn probe_queue(&self, key: &Key, slot: Option<u8>, now: Instant) -> Reply {
         let is_awaited =
-            match (self.queues.get(key).filter(|queue| millis(now) <= queue.polls_expire), slot) {
+            match (self.queues.get(key).filter(|queue| millis(now) <= queue.hash_expires), slot) {
                 (Some(queue), Some(slot)) => queue.offers.contains_key(&slot),
                 (Some(queue), None) => queue.is_in_use(),
                 (None, _) => false,
@@ -519,14 +535,14 @@ impl Store {
                 .map(|(score, (owner, client))| (*owner, *client, *score))
                 .collect(),
             entries_end: queue.expires,
-            polls: queue
+            last_polls: queue
                 .last_polls
                 .iter()
                 .filter_map(|(client, poll)| {
                     Some(PollRecord {
                         client: *client,
                         at: poll.at?,
-                        relies_on_polling: poll.polls,
+                        relies_on_polling: poll.relies_on_polling,
                         entries: poll.entries,
                     })
                 })
@@ -538,7 +554,7 @@ impl Store {
                 .map(|(client, poll)| (*client, poll.entries))
                 .collect(),
             last: queue.last,
-            polls_end: queue.polls_expire,
+            hash_end: queue.hash_expires,
         }
     }
 
@@ -603,7 +619,7 @@ mod tests {
         PollRequest {
             owner: owner(who),
             client: client(whose),
-            polls: false,
+            relies_on_polling: false,
             earlier: None,
             yields: false,
             score: None,
@@ -723,7 +739,7 @@ mod tests {
     fn a_hand_over_skips_silent_clients_and_does_not_wake_polling_clients() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
-        let request = PollRequest { polls: true, ..plain_request(2, 77) };
+        let request = PollRequest { relies_on_polling: true, ..plain_request(2, 77) };
         store.queue(&Key::new(*b"k"), &request, at(3_500));
 
         assert_eq!(release(&mut store, 99, 9, at(3_501)), Reply::HandedOver);

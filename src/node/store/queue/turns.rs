@@ -138,7 +138,7 @@ impl Store {
     ) -> Reply {
         let at = millis(now);
         let member = (request.owner, request.client);
-        queue.polls_expire = millis(now.after(QUEUE_TTL));
+        queue.hash_expires = millis(now.after(QUEUE_TTL));
         let was_in_use = queue.is_in_use();
         queue.withhold_failed_offers(request, at);
 
@@ -147,7 +147,7 @@ impl Store {
             SlotSearch::OwnOffer(slot) => {
                 if let Some(poll) = queue.last_polls.get_mut(&request.client) {
                     poll.at = Some(at);
-                    poll.polls = request.polls;
+                    poll.relies_on_polling = request.relies_on_polling;
                 }
                 return Reply::Offered { slot, score: None };
             }
@@ -238,7 +238,8 @@ impl Store {
                 queue.order.iter().take(MAX_ENTRIES_EXAMINED).map(|(_, member)| *member);
             let member @ (owner, client) = waiters.find(|(owner, _)| accepts_slot(*owner, slot))?;
             let last_poll = queue.live(client, at);
-            let needs_wake_up = last_poll.is_some_and(|poll| !poll.polls) && Some(member) != asking;
+            let needs_wake_up =
+                last_poll.is_some_and(|poll| !poll.relies_on_polling) && Some(member) != asking;
             if needs_wake_up && !self.may_publish {
                 return None;
             }
@@ -371,7 +372,9 @@ impl Store {
         let readers: Vec<_> = entries
             .filter(|member| *member != own)
             .take_while(|(owner, _)| OwnerKind::of(*owner) == OwnerKind::QueuedReader)
-            .filter(|(_, client)| queue.live(*client, millis(now)).is_some_and(|poll| !poll.polls))
+            .filter(|(_, client)| {
+                queue.live(*client, millis(now)).is_some_and(|poll| !poll.relies_on_polling)
+            })
             .skip(1)
             .collect();
         for member @ (owner, client) in readers {

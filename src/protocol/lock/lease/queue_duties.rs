@@ -1,6 +1,6 @@
 //! What a lease does for its key's wait queue: it takes over a waiter's reservation, and its
-//! release wakes the next waiter. None of this decides whether the lock is held, so a reader of the
-//! lock alone can skip this file.
+//! release wakes the next waiter. So every release is built here, by `Lease::release_operation`, as
+//! a compare-and-delete with or without a hand-over.
 
 use std::time::Duration;
 

@@ -15,9 +15,9 @@ mod durability;
 mod history;
 mod records;
 mod replication;
-mod wait;
 #[cfg(test)]
 mod tests;
+mod wait;
 
 use std::time::Duration;
 
@@ -27,13 +27,13 @@ pub use self::records::{
     Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success,
 };
 use self::records::{Keys, Reading};
-pub pub use self::wait::JobWait;
-use self::replication::{Acks, Followers};
+pub use self::replication::{Acks, Followers};
 use self::replication::{Progress, Replication};
+pub use self::wait::JobWait;
 use super::nodes_where;
 use crate::protocol::lock::message::{Auxiliary, Key, Reply};
-use crate::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
 use crate::protocol::lock::wait::Wait;
+use crate::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
 
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -5,11 +5,11 @@
 //! from a waiter.
 
 use super::KeyRequest;
-use crate::protocol::primitives::holder::value_in;
-use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::lock::NodeSet;
 use crate::protocol::lock::message::{Data, Operation, Reply};
+use crate::protocol::primitives::holder::value_in;
 use crate::protocol::primitives::nodes_where;
+use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::request::Host;
 use crate::protocol::request::spec::{Role, Spec};
 

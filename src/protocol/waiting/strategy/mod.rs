@@ -469,7 +469,13 @@ impl WaitStrategy {
         let holder = self
             .holder
             .filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
-        End { last, waited, holder, contended_at: self.contended_at, is_data_confirmed: self.is_data_confirmed }
+        End {
+            last,
+            waited,
+            holder,
+            contended_at: self.contended_at,
+            is_data_confirmed: self.is_data_confirmed,
+        }
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {

@@ -1,9 +1,10 @@
 //! Fencing tokens: the clients' wall clocks, which supply the candidates, and the tokens that were
 //! issued.
 //!
-//! In *tame* histories, the clients' wall clocks are wrong by a small part of the restart delay. So
-//! is the clock of one node which all clients know. In all other histories they are wrong by hours,
-//! and one may be years ahead. Tokens rise all the same, unless a node loses its counters.
+//! In histories with synchronised clocks, the clients' wall clocks are wrong by a small part of the
+//! restart delay. So is the clock of one node which all clients know. In all other histories they
+//! are wrong by hours, and one may be years ahead. Tokens rise all the same, unless a node loses
+//! its counters.
 //!
 //! It has random numbers of its own, so that this file changes nothing in a history without fenced
 //! locks.
@@ -48,7 +49,7 @@ pub struct Fencing {
     /// Per mille of acquires that ask for a token.
     share: u64,
     /// By how much wall clocks may be wrong, in microseconds. `None` for hours.
-    tame: Option<u64>,
+    max_error: Option<u64>,
     retention: Duration,
     /// The error of each client's wall clock, in microseconds.
     off: Vec<i64>,
@@ -73,21 +74,22 @@ impl Fencing {
         let mut draw = Draw::new(seed ^ 0x6665_6e63_696e_6721);
         let share = if plan.without_scripts { 0 } else { draw.pick(&[0, 0, 0, 500, 1_000]) };
         let always = injected_bug.is_some_and(|bug| bug.is_about_tokens());
-        let (guard, tame) = (plan.restart_delay() / 1_000, draw.chance(500));
-        let tame = match injected_bug {
+        let (delay, is_synchronised) = (plan.restart_delay() / 1_000, draw.chance(500));
+        let is_synchronised = match injected_bug {
             Some(Bug::CandidateUncapped | Bug::AnyNumberCounts) => false,
             Some(Bug::CountersLost | Bug::ClocksApart | Bug::CappedByEachNode) => true,
-            _ => tame,
+            _ => is_synchronised,
         };
         // The clock error must stay below the restart delay and the retention by at least a round.
-        let bound = draw.between(1, guard / 4);
+        let bound = draw.between(1, delay / 4);
         let unmet = draw.pick(&[0, 0, 300, 900]);
         let longest = plan.longest_ttl().duration();
-        let retention = if tame && draw.chance(300) { longest } else { Duration::from_secs(3_600) };
+        let retention =
+            if is_synchronised && draw.chance(300) { longest } else { Duration::from_secs(3_600) };
         let mut fencing = Self {
             draw,
             share: if always { 1_000 } else { share },
-            tame: tame.then_some(bound),
+            max_error: is_synchronised.then_some(bound),
             retention,
             off: vec![0; plan.clients],
             last: vec![None; plan.keys.len()],
@@ -99,7 +101,7 @@ impl Fencing {
             liar: None,
         };
         if injected_bug == Some(Bug::ClocksApart) {
-            fencing.tame = Some(50 * guard);
+            fencing.max_error = Some(50 * delay);
         }
         (0..plan.clients).for_each(|client| fencing.step(client));
         let lies = injected_bug == Some(Bug::AnyNumberCounts) || fencing.draw.chance(200);
@@ -117,14 +119,14 @@ impl Fencing {
 
     /// A client's wall clock steps.
     pub fn step(&mut self, client: usize) {
-        self.off[client] = match self.tame {
+        self.off[client] = match self.max_error {
             None if self.draw.chance(200) => DECADE,
             _ => self.error(),
         };
     }
 
     fn error(&mut self) -> i64 {
-        self.error_within(self.tame.unwrap_or(FAR_OFF))
+        self.error_within(self.max_error.unwrap_or(FAR_OFF))
     }
 
     fn error_within(&mut self, bound: u64) -> i64 {
@@ -132,11 +134,11 @@ impl Fencing {
     }
 
     /// A node's clock at the beginning of the history, in nanoseconds: servers use the time of day.
-    /// All nodes except the first may be wrong by hours, even if the clients' clocks are tame.
+    /// All nodes except the first may be wrong by hours, even if the clients' clocks are synchronised.
     pub fn node_origin(&mut self) -> u64 {
         let first = std::mem::replace(&mut self.next_node, 1) == 0;
-        let wild = !first && self.draw.chance(500);
-        let error = match wild || (self.behind && !first) {
+        let is_far_off = !first && self.draw.chance(500);
+        let error = match is_far_off || (self.behind && !first) {
             true if self.behind => -self.error_within(FAR_OFF).abs(),
             true => self.error_within(FAR_OFF),
             false => self.error(),
@@ -173,7 +175,7 @@ impl World {
             .collect();
         // The node that forges counters reports a time to match, unless the client's clock may be
         // wrong as well.
-        let lie = self.fencing.liar.and(self.fencing.tame).map(|_| END);
+        let lie = self.fencing.liar.and(self.fencing.max_error).map(|_| END);
         let expected =
             fencing::max_plausible(wall, met.iter().copied().chain(lie), self.plan.quorums[client]);
         let expected = expected.filter(|_| self.injected_bug != Some(Bug::AnyNumberCounts));
@@ -268,10 +270,10 @@ impl World {
         let last = self.fencing.last[key].replace((token, owner));
         // A pause stops the wall clock together with the monotonic one.
         let actor = &self.clients[client];
-        let stood = actor.client_clock.paused().is_some();
+        let was_paused = actor.client_clock.paused().is_some();
         // A client whose clock was paused cannot know before its next probe that its grant has long
         // expired.
-        if actor.stood.is_none() && self.clocks_may_tell(began, stood) {
+        if actor.unnoticed_pause.is_none() && self.clocks_may_tell(began, was_paused) {
             if self.fencing.lost {
                 self.counters.add(Seen::TokenAfterLoss);
             }
@@ -290,20 +292,21 @@ impl World {
 
     /// Whether tokens must increase. They must if no counter was lost. They also must if all clocks
     /// differ by less than the restart delay minus the duration of this acquire, and by less than
-    /// the counters' retention. `stood` means that the wall clock was paused, in which case it
+    /// the counters' retention. `was_paused` means that the wall clock was paused, in which case it
     /// proves nothing.
-    fn clocks_may_tell(&self, began: TrueTime, stood: bool) -> bool {
+    fn clocks_may_tell(&self, began: TrueTime, was_paused: bool) -> bool {
         let expire = self.fencing.retention < Duration::from_secs(3_600);
         let lost = self.fencing.lost || self.groups.has_failed_over;
         if !lost && !expire || self.injected_bug == Some(Bug::ClocksApart) {
             return true;
         }
-        let guard = self.plan.restart_delay().min(self.fencing.retention.as_nanos() as u64) / 1_000;
+        let delay = self.plan.restart_delay().min(self.fencing.retention.as_nanos() as u64) / 1_000;
         let took = (self.now - began) / 1_000;
         // Allow for clock rates that are off by half a per cent, over the restart delay and the
         // round.
-        let rates = (guard + took) / 100;
-        !stood && self.fencing.tame.is_some_and(|bound| 2 * bound + took + rates + CLAIMS < guard)
+        let rates = (delay + took) / 100;
+        !was_paused
+            && self.fencing.max_error.is_some_and(|bound| 2 * bound + took + rates + CLAIMS < delay)
     }
 
     /// While the injected bug is on, a node loses its counters at times, and no restart delay
@@ -427,7 +430,7 @@ fn micros(local: Instant) -> u64 {
     local.as_nanos() / 1_000
 }
 
-/// Tame clocks differ by little. So tokens have to rise after every loss, except in the slowest
+/// Synchronised clocks differ by little. So tokens have to rise after every loss, except in the slowest
 /// rounds.
 #[test]
 fn generated_clock_skew_stays_below_the_restart_delay() {
@@ -435,7 +438,7 @@ fn generated_clock_skew_stays_below_the_restart_delay() {
         let plan = Plan::draw(&mut Draw::new(seed), None);
         let fencing = Fencing::draw(seed, &plan, None);
         assert!(fencing.off.len() == plan.clients && MOST_NODES >= plan.nodes);
-        if let Some(bound) = fencing.tame {
+        if let Some(bound) = fencing.max_error {
             assert!(fencing.off.iter().all(|off| off.unsigned_abs() <= bound));
             assert!(
                 2 * bound <= plan.restart_delay() / 2_000,

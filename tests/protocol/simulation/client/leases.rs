@@ -40,7 +40,7 @@ pub struct Client {
     pub paused_until: TrueTime,
     /// While a pause of its clock is undetected: when that ended, and the nodes that it has probed
     /// since.
-    pub stood: Option<(TrueTime, NodeSet)>,
+    pub unnoticed_pause: Option<(TrueTime, NodeSet)>,
     /// Its evidence of such pauses.
     pub client_clock: ClientClock,
     /// Whether its waiters wait in the queue.
@@ -82,7 +82,7 @@ impl Client {
             wall_shift: 0,
             slept: 0,
             paused_until: 0,
-            stood: None,
+            unnoticed_pause: None,
             client_clock: ClientClock::new(quorum),
             in_queue,
             deaf,

@@ -311,26 +311,26 @@ impl World {
 
     /// Whether a client's clock was paused, and the client has had no chance to notice yet.
     pub fn is_excused(&self, client: usize) -> bool {
-        self.clients[client].stood.is_some()
+        self.clients[client].unnoticed_pause.is_some()
     }
 
     /// Checks whether a probe that was sent at `sent` reveals a pause of the client's clock.
     fn see_clock(&mut self, client: usize, node: usize, sent: TrueTime) {
         let id = NodeId::new(node);
         let jump = self.links[self.link_of(client, node)].memory.jump();
-        let stood = jump.and_then(|jump| self.clients[client].client_clock.handle_jump(id, jump));
+        let pause = jump.and_then(|jump| self.clients[client].client_clock.handle_jump(id, jump));
         let goes_on = self.injected_bug != Some(Bug::StandstillUnnoticed);
-        if let (Some(stood), true) = (stood, goes_on) {
-            note!(self, "c{client}: the clock stood still for {:?}", stood.by());
+        if let (Some(pause), true) = (pause, goes_on) {
+            note!(self, "c{client}: the clock stood still for {:?}", pause.by());
             self.counters.add(Seen::ClockPaused);
-            self.clients[client].clock.step(stood.by().as_nanos() as i64);
+            self.clients[client].clock.step(pause.by().as_nanos() as i64);
             self.clients[client].clock_advanced = self.client_now(client);
             self.wake_all(client);
         }
-        if let (Some(stood), true) = (self.clients[client].client_clock.paused(), goes_on) {
+        if let (Some(pause), true) = (self.clients[client].client_clock.paused(), goes_on) {
             for node in 0..self.plan.nodes {
                 let link = self.link_of(client, node);
-                self.links[link].memory.handle_pause(stood);
+                self.links[link].memory.handle_pause(pause);
             }
         }
         if jump.is_some() && goes_on {
@@ -341,7 +341,7 @@ impl World {
         }
         let quorum = self.plan.quorums[client];
         let Some((until, mut seen)) =
-            self.clients[client].stood.filter(|(until, _)| *until <= sent)
+            self.clients[client].unnoticed_pause.filter(|(until, _)| *until <= sent)
         else {
             return;
         };
@@ -349,7 +349,8 @@ impl World {
         if self.links[self.link_of(client, node)].probed.known_since < until {
             seen.insert(id);
         }
-        self.clients[client].stood = (!quorum.is_reached_by(seen)).then_some((until, seen));
+        self.clients[client].unnoticed_pause =
+            (!quorum.is_reached_by(seen)).then_some((until, seen));
         if quorum.is_reached_by(seen) {
             for place in 0..self.holders.len() {
                 let finding = invariants::mutual_exclusion(self, self.holders[place]);
@@ -476,7 +477,7 @@ impl World {
         let lasts = self.probes.lasts().as_nanos() as u64;
         // A probe expires by its client's clock. A flush before that is one of the undetected cases
         // of `docs/safety.md`.
-        let pauses = self.clients.iter().filter_map(|client| client.stood);
+        let pauses = self.clients.iter().filter_map(|client| client.unnoticed_pause);
         let all_clocks_run = pauses.map(|(resumes, _)| resumes).fold(self.now, TrueTime::max);
         let stopped = all_clocks_run - self.now + lasts + lasts / 50 + 20 * self.plan.latency;
         for client in 0..self.clients.len() {
@@ -487,7 +488,7 @@ impl World {
 
     fn stand_still(&mut self, client: usize) {
         let actor = &mut self.clients[client];
-        if actor.dead || actor.stood.is_some() || actor.paused_until > self.now {
+        if actor.dead || actor.unnoticed_pause.is_some() || actor.paused_until > self.now {
             return;
         }
         // A pause of less than a second would not be detected as a jump.
@@ -499,6 +500,6 @@ impl World {
         // The time that its own clock would have shown.
         let missed = actor.clock.at(resumes).since(actor.clock.at(self.now));
         actor.clock.step(-(missed.as_nanos() as i64));
-        actor.stood = Some((resumes, NodeSet::EMPTY));
+        actor.unnoticed_pause = Some((resumes, NodeSet::EMPTY));
     }
 }

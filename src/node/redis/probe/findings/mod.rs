@@ -141,7 +141,29 @@ impl Findings {
         }
     }
 
+    /// Applies a probe. The order of the steps matters, as each one's comment says.
     pub(crate) fn handle_probe(&mut self, probe: &Probe) {
+        // These two compare the probe with `server_info`, so they precede its update.
+        let cause = self.judge_memory(probe);
+        self.note_takeover(probe, cause);
+
+        // The set-up and the demotion depend on the new run ID and role.
+        self.update_server_info(probe);
+        self.update_replicas(probe);
+        self.update_setup(probe);
+        self.is_tracked = probe.tracked.unwrap_or(self.is_tracked && !probe.whole);
+        self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
+
+        // `probed` lets a suspended node vote again, so all findings are published before it.
+        self.publish(cause);
+        let began = if self.has_delay { probe.sent } else { Instant::FAR_FUTURE };
+        self.node_table.probed(self.node, probe.doubts, began);
+
+        self.log_probe(probe, cause);
+    }
+
+    /// Decides from when the node may vote. Returns the reason if the probe has postponed that.
+    fn judge_memory(&mut self, probe: &Probe) -> Option<Evidence> {
         let reading = self.reading(probe);
         let has_canary = probe.has_canary == Some(true);
         self.node_table.saw_marker(self.node, reading.marker, has_canary);
@@ -157,35 +179,37 @@ impl Findings {
         }
         let cause = self.memory.handle_reading(&reading);
         self.markers.handle_reading(&reading, probe.whole, probe.forbidden.contains(&SET_MARKER));
-        if let Some(jump) = self.memory.jump() {
-            self.node_table.jumped(self.node, jump, |by| {
-                self.clock.put_forward(by);
-                tracing::warn!(
-                    ?by,
-                    "this machine's clock has missed some time, as in a suspend: the client \
-                     deducts it from the locks that it holds"
-                );
-            });
-        }
+        self.report_jump();
 
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
+        cause
+    }
+
+    /// Reports a jump of the node's clock, which may prove that the client's own has paused.
+    fn report_jump(&self) {
+        let Some(jump) = self.memory.jump() else { return };
+        self.node_table.jumped(self.node, jump, |by| {
+            self.clock.put_forward(by);
+            tracing::warn!(
+                ?by,
+                "this machine's clock has missed some time, as in a suspend: the client deducts \
+                 it from the locks that it holds"
+            );
+        });
+    }
+
+    /// Records that the server has replaced another as the primary, if it has.
+    fn note_takeover(&mut self, probe: &Probe, cause: Option<Evidence>) {
         if self.is_successor(probe)
             || matches!(cause, Some(Evidence::Replaced | Evidence::RoleChanged))
         {
             self.server_info.took_over = Some(probe.received);
             self.node_table.update_group(self.node, |group| group.first_confirmed = None);
         }
+    }
 
-        self.update_server_info(probe);
-        self.update_replicas(probe);
-        self.update_setup(probe);
-        self.is_tracked = probe.tracked.unwrap_or(self.is_tracked && !probe.whole);
-        self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
-        self.publish(cause);
-        let began = if self.has_delay { probe.sent } else { Instant::FAR_FUTURE };
-        self.node_table.probed(self.node, probe.doubts, began);
-
+    fn log_probe(&mut self, probe: &Probe, cause: Option<Evidence>) {
         let has_jumped = cause == Some(Evidence::ClockSet) && self.memory.jump().is_some();
         let earlier =
             std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
