@@ -5,3 +5,5 @@
 pub(crate) mod handle;
 #[path = "../../src/node/silence_log.rs"]
 mod silence_log;
+
+pub(crate) use handle::Node;
