@@ -69,8 +69,8 @@ pub enum InvalidRequest {
     },
     /// The TTL is longer than the client allows.
     #[error(
-        "the TTL {ttl:?} is above the maximum {maximum:?}: a lock is renewed, so long work needs no \
-         long TTL. To allow one, first raise `max_ttl` on every client of the lock"
+        "the TTL {ttl:?} is above the maximum {maximum:?}: the client renews a lock, so long work \
+         needs no long TTL. To allow one, first raise `max_ttl` on every client of the lock"
     )]
     TtlTooLong {
         /// The TTL given.

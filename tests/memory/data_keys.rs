@@ -63,17 +63,20 @@ async fn each_client_warns_once_and_without_the_data() {
     }
 }
 
+/// A session's token may be another library's lock, so it gets neither warning.
 #[tokio::test(start_paused = true)]
 async fn an_endless_wait_warns_of_data_or_of_a_long_ttl_but_not_of_both() {
-    let token = b"9f86d081884c7d659a2feaa0c55ad015";
-    for (value, expected, unexpected) in [(DATA, HINT, DELAY_ADVICE), (token, DELAY_ADVICE, HINT)] {
+    let (owner, token) = (b"9F86D081884C7D659A2FEAA0C55AD015", b"9f86d081884c7d659a2feaa0c55ad015");
+    for (value, expected) in [(DATA, Some(HINT)), (owner, Some(DELAY_ADVICE)), (token, None)] {
         let (logs, _capturing) = LogCapture::start();
         let redlock = client(&nodes_with(value)).await;
 
         timeout(5 * SECOND, redlock.lock("cache").wait_forever()).await.unwrap_err();
         redlock.inspect("cache").await.unwrap();
 
-        assert!(logs.text().contains(expected) && !logs.text().contains(unexpected), "{expected}");
+        for warning in [HINT, DELAY_ADVICE] {
+            assert_eq!(logs.text().contains(warning), expected == Some(warning), "{warning}");
+        }
     }
 }
 

@@ -47,7 +47,7 @@ async fn a_computed_ttl_is_rounded_down() -> Result<(), Error> {
 
     let advice = redlock.lock("long").ttl(2 * ttl).await.unwrap_err().to_string();
     assert!(
-        advice.contains("long work needs no long TTL") && advice.contains("builder's `ttl`"),
+        advice.contains("long work needs no long TTL") && advice.contains("every client"),
         "{advice}"
     );
     assert!(advice.find("renews").unwrap() < advice.find("max_ttl").unwrap(), "{advice}");

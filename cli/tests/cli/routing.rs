@@ -24,7 +24,7 @@ fn the_commands_verify_a_tunnels_tls_name() {
     assert!(out(&run_to_end(cli_with(&urls, &["config"]))).contains("tls_name=elsewhere.example"));
 
     // Only `doctor`'s own connection reads this setting.
-    server.command(&["CONFIG", "SET", "aof-load-truncated", "yes"]);
+    server.command(&["CONFIG", "SET", "timeout", "3"]);
     let (_, found, report) = diagnose(&urls, &roots);
     assert!(!found.contains("unreachable"), "{report:#}");
     assert!(report["findings"].to_string().contains("--sni elsewhere.example"), "{report:#}");

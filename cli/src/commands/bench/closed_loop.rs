@@ -13,7 +13,7 @@ use super::monitor::{Cause, Monitor};
 use super::results::{Measured, Part, Partial};
 use super::what_if::WhatIf;
 use super::{Args, CLOSE_TIMEOUT, bar};
-use crate::client::nodes::until_connected_nodes_vote;
+use crate::client::nodes::{connect_observer, try_all_nodes, until_connected_nodes_vote};
 use crate::config::Config;
 use crate::exit::{Failure, Kind};
 use crate::output::Output;
@@ -144,11 +144,13 @@ impl Parts<'_> {
         let Some(clients) = self.connect(&builder, 1).await else { return };
 
         // Without that node, the figures would show a node that is down, not a slow one.
-        let has_replied = measured.uncontended.nodes.get(node).is_some_and(|it| it.len() > 0);
-        if has_replied && clients[0].nodes().get(node).is_none_or(|it| it.health != Health::Up) {
-            let what = format!("n{} did not connect through the proxy that slows it", node + 1);
-            let failure = Failure::new(Kind::NoQuorum, what).next("set a longer --connect-timeout");
-            return self.monitor.stop(Cause::Failure(failure));
+        if !is_up(&clients[0], node) {
+            if is_reachable(self.config, node).await {
+                let what = format!("n{} did not connect through the proxy that slows it", node + 1);
+                let failure = Failure::new(Kind::NoQuorum, what);
+                self.monitor.stop(Cause::Failure(failure.next("set a longer --connect-timeout")));
+            }
+            return;
         }
 
         let limit = SLOW_PHASE_LIMIT.max(measured.uncontended.took * 2).min(self.pace.limit);
@@ -183,6 +185,17 @@ impl Parts<'_> {
             .await?;
         Some(clients)
     }
+}
+
+fn is_up(client: &Redlock, node: usize) -> bool {
+    client.nodes().get(node).is_some_and(|node| node.health == Health::Up)
+}
+
+/// Whether a client can connect to this node without a proxy.
+async fn is_reachable(config: &Config, node: usize) -> bool {
+    let Ok(observer) = connect_observer(config).await else { return false };
+    try_all_nodes(&observer).await;
+    is_up(&observer, node)
 }
 
 /// Returns whether the nodes have confirmed every release.
