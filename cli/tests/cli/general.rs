@@ -468,7 +468,7 @@ fn flock_flags_are_accepted_or_get_a_hint() {
         (
             &["--nonblock", "müller", "--", "true"][..],
             exit::HELD,
-            "redquorum: lock \"müller\" is held",
+            "redquorum: the key of lock \"müller\" has a foreign value",
         ),
         (
             &["--timeout", "0.2", "--conflict-exit-code", "1", "müller", "--", "true"],

@@ -74,7 +74,7 @@ fn each_outcome_has_its_exit_code() {
     cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
     let held = run(&["--wait", "0", "job", "--", "true"]);
     assert_eq!(code(&held), exit::HELD);
-    assert!(err(&held).contains("held by"), "{}", err(&held));
+    assert!(err(&held).contains("another library's lock"), "{}", err(&held));
     assert_eq!(code(&run(&["--wait", "100ms", "-E", "9", "job", "--", "true"])), 9);
 
     cluster[0].kill9();
@@ -560,7 +560,11 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
         err(&output)
     };
     let usual = message(&[], exit::HELD);
-    assert_eq!(usual, "redquorum: lock \"job\" is held by another: a foreign value of 16 bytes\n");
+    assert_eq!(
+        usual,
+        "redquorum: the key of lock \"job\" has a foreign value of 16 bytes, which redquorum did not \
+         write: it is another library's lock, or an application's data\n"
+    );
     assert_eq!(message(&["-q", "-E", "0"], 0), "");
     let port = cluster[0].port().to_string();
     assert!(message(&["-v"], exit::HELD).contains(&port) && !usual.contains(&port));

@@ -88,7 +88,7 @@ impl ClientThread {
     }
 
     /// Simulates the thread as a forked child sees it.
-    #[cfg(test)]
+    #[cfg(all(test, feature = "blocking"))]
     pub(crate) fn forked(self) -> Self {
         Self { worker: self.worker.forked(), ..self }
     }

@@ -545,7 +545,9 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     let key = format!("{prefix}line");
     eventually(SOON, "the key is on all nodes", || cluster.iter().all(|node| node.exists(&key)))
         .await;
-    let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(12 * SOON).into_future());
+    // Without a queue, the second waiter may be served first, and its lock must then expire.
+    let request = || redlock.lock("line").ttl(ms(2_500)).without_keep_alive();
+    let wait = || tokio::spawn(request().wait(12 * SOON).into_future());
     let waiters = [wait(), wait()];
     let name = |end: &str| format!("{prefix}{{{prefix}line}}:redquorum:{end}");
     let in_queue = || cluster.iter().any(|server| server.exists(&name("line")));
@@ -578,7 +580,7 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
             Err(_) => all = false,
         }
     }
-    let taken = redlock.lock("line").wait(SOON).ttl(ms(2_500)).await;
+    let taken = request().wait(SOON).await;
     let last = wait();
     tokio::time::sleep(ms(300)).await;
     cluster.command(&["DEL", &key]);
