@@ -103,7 +103,6 @@ impl Groups {
             let setup = Setup {
                 keeps_dead_links: draw.chance(500),
                 has_permissions: draw.chance(700),
-                released_client: draw.chance(200).then_some(0),
                 ..if injected_bug == Some(Bug::GroupNeedsOneAck) { Setup::FIVE } else { size }
             };
             let mut members = vec![node];
