@@ -117,7 +117,7 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// As with [any request](LockRequest#fairness).
     pub async fn with<T>(self, work: impl AsyncFnOnce(&G) -> T) -> Result<T, WithLockError<T>> {
-        let guard = self.keep_alive().await?;
+        let guard = self.acquire_renewed().await?;
         // Boxed for the same reason as in `run`.
         Box::pin(async move {
             let ended = watched(&guard, work(&guard)).await;
@@ -168,7 +168,7 @@ impl<G: Guard> LockRequest<G> {
         self,
         work: impl for<'g> FnOnce(&'g G) -> Pin<Box<dyn Future<Output = T> + Send + 'g>>,
     ) -> Result<T, WithLockError<T>> {
-        let guard = self.keep_alive().await?;
+        let guard = self.acquire_renewed().await?;
         // Boxed for the same reason as in `run`.
         Box::pin(async move {
             let ended = watched(&guard, work(&guard)).await;

@@ -208,14 +208,14 @@ impl Clock {
 
     /// Like [`Clock::sleep_until`], but rereads the clock only every 5 s. For the many waiters that
     /// need not notice a suspend promptly.
-    pub(crate) async fn doze_until(&self, deadline: Instant) {
-        self.wait_until(deadline, Duration::from_secs(5)).await;
+    pub(crate) fn doze_until(&self, deadline: Instant) -> impl Future<Output = ()> {
+        self.wait_until(deadline, Duration::from_secs(5))
     }
 
     /// Waits until `deadline`. It may be late by a few milliseconds, never early. Dropping the
     /// future ends the wait.
-    pub(crate) async fn sleep_until(&self, deadline: Instant) {
-        self.wait_until(deadline, RECHECK_INTERVAL).await;
+    pub(crate) fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> {
+        self.wait_until(deadline, RECHECK_INTERVAL)
     }
 
     /// Like [`Clock::sleep_until`], but on time, also after a suspend or a correction of the clock.

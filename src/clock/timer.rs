@@ -14,7 +14,7 @@ use std::{process, thread};
 
 use super::alarm::Alarm;
 use super::system_now;
-use crate::protocol::lock::Instant;
+use crate::protocol::lock::{Instant, QuickMap};
 use crate::sync::Mutex;
 
 /// The sleeping futures, by their deadlines on the machine's clock.
@@ -24,12 +24,28 @@ pub(crate) struct Timer {
     sleepers: Mutex<Sleepers>,
 }
 
+/// A sleep's deadline and ID.
+type Entry = (Instant, u64);
+
 #[derive(Debug, Default)]
 struct Sleepers {
-    by_deadline: BTreeMap<(Instant, u64), Waker>,
+    by_deadline: BTreeMap<Entry, Waker>,
+    /// The sleeps that began after the last ring. Most end before the next, and are never sorted.
+    recent: QuickMap<Entry, Waker>,
     last_id: u64,
     /// When the alarm rings. It is not reset when a sleep is dropped.
     armed: Option<Instant>,
+}
+
+impl Sleepers {
+    fn remove(&mut self, entry: Entry) -> Option<Waker> {
+        self.recent.remove(&entry).or_else(|| self.by_deadline.remove(&entry))
+    }
+
+    fn sorted(&mut self) -> &mut BTreeMap<Entry, Waker> {
+        self.by_deadline.extend(std::mem::take(&mut self.recent));
+        &mut self.by_deadline
+    }
 }
 
 /// A future that is ready at its deadline.
@@ -92,7 +108,7 @@ impl Timer {
         self.alarm.wait();
         let due = {
             let mut sleepers = self.sleepers.lock();
-            let later = sleepers.by_deadline.split_off(&(system_now(), u64::MAX));
+            let later = sleepers.sorted().split_off(&(system_now(), u64::MAX));
             sleepers.armed =
                 later.keys().next().map(|(first, _)| *first).inspect(|at| self.alarm.set(*at));
             std::mem::replace(&mut sleepers.by_deadline, later)
@@ -102,7 +118,7 @@ impl Timer {
 
     /// Wakes the task of every sleep, and ends none of them.
     pub(super) fn wake_all(&self) {
-        let wakers: Vec<_> = self.sleepers.lock().by_deadline.values().cloned().collect();
+        let wakers: Vec<_> = self.sleepers.lock().sorted().values().cloned().collect();
         wakers.into_iter().for_each(wake);
     }
 }
@@ -128,11 +144,12 @@ impl Future for Sleep<'_> {
         let waker = cx.waker().clone();
         self.waker = Some(waker.clone());
         let mut sleepers = timer.sleepers.lock();
+        let earlier = self.id.and_then(|id| sleepers.remove((deadline, id)));
         let id = *self.id.get_or_insert_with(|| {
             sleepers.last_id += 1;
             sleepers.last_id
         });
-        let earlier = sleepers.by_deadline.insert((deadline, id), waker);
+        sleepers.recent.insert((deadline, id), waker);
         if sleepers.armed.is_none_or(|armed| deadline < armed) {
             sleepers.armed = Some(deadline);
             timer.alarm.set(deadline);
@@ -146,8 +163,7 @@ impl Future for Sleep<'_> {
 
 impl Drop for Sleep<'_> {
     fn drop(&mut self) {
-        let waker =
-            self.id.map(|id| self.timer.sleepers.lock().by_deadline.remove(&(self.deadline, id)));
+        let waker = self.id.map(|id| self.timer.sleepers.lock().remove((self.deadline, id)));
         drop(waker);
     }
 }

@@ -48,13 +48,12 @@ pub(crate) struct News {
 }
 
 impl News {
-    /// Takes the replies. A buffer of the usual size is kept for the next round, because freeing it
-    /// on another thread than the one that allocated it is slow.
-    fn take_answers(&mut self) -> Answers {
-        if self.answers.len() > USUAL_NODES {
-            take(&mut self.answers).into()
-        } else {
-            self.answers.drain(..).collect()
+    /// A buffer of the usual size is kept for the next round, because freeing it on another thread
+    /// than the one that allocated it is slow.
+    fn move_answers(&mut self, to: &mut Answers) {
+        to.extend(self.answers.drain(..));
+        if self.answers.capacity() > USUAL_NODES {
+            self.answers = Vec::new();
         }
     }
 }
@@ -95,35 +94,40 @@ impl Mailbox {
     /// Takes the replies and signals; pending while there are none. Only one task may poll a
     /// mailbox.
     pub(crate) fn poll_news(&self, cx: &mut Context<'_>) -> Poll<News> {
-        self.poll(cx, None, |news| {
-            (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news))
-        })
+        self.poll(
+            cx,
+            || None,
+            |news| (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news)),
+        )
     }
 
-    /// Takes the replies; pending while there are none. The `deferrable` grants do not wake the
-    /// task. Only one task may poll a mailbox.
+    /// Moves the replies to `answers`; pending while there are none. The `deferrable` grants do not
+    /// wake the task. Only one task may poll a mailbox.
     pub(crate) fn poll_replies(
         &self,
         cx: &mut Context<'_>,
-        deferrable: Option<DeferrableGrants>,
-    ) -> Poll<Answers> {
-        self.poll(cx, deferrable, |news| (!news.answers.is_empty()).then(|| news.take_answers()))
+        deferrable: impl FnOnce() -> Option<DeferrableGrants>,
+        answers: &mut Answers,
+    ) -> Poll<()> {
+        self.poll(cx, deferrable, |news| {
+            (!news.answers.is_empty()).then(|| news.move_answers(answers))
+        })
     }
 
     /// Pending while there is no reply. Only one task may poll a mailbox.
     pub(crate) fn poll_any(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.poll(cx, None, |news| (!news.answers.is_empty()).then_some(()))
+        self.poll(cx, || None, |news| (!news.answers.is_empty()).then_some(()))
     }
 
     fn poll<T>(
         &self,
         cx: &Context<'_>,
-        deferrable: Option<DeferrableGrants>,
+        deferrable: impl FnOnce() -> Option<DeferrableGrants>,
         ready: impl FnOnce(&mut News) -> Option<T>,
     ) -> Poll<T> {
         let mut state = self.state.lock();
         let ready = ready(&mut state.news);
-        state.deferrable = deferrable;
+        state.deferrable = if ready.is_none() { deferrable() } else { None };
         let earlier = replace(&mut state.waker, ready.is_none().then(|| cx.waker().clone()));
         // Unlock first: dropping a waker may drop a task, whose drivers then lock their mailboxes.
         drop(state);
@@ -137,7 +141,9 @@ impl Mailbox {
 
     /// Takes all replies that have arrived.
     pub(crate) fn take(&self) -> Answers {
-        self.state.lock().news.take_answers()
+        let mut answers = Answers::new();
+        self.state.lock().news.move_answers(&mut answers);
+        answers
     }
 
     /// Visits the replies without taking them.

@@ -652,7 +652,7 @@ impl RawNode {
             };
             let sent = self.node.send(request);
             std::future::poll_fn(move |cx| match &sent {
-                Ok(_) => mailbox.poll_replies(cx, None).map(|mut answers| answers.remove(0).reply),
+                Ok(_) => mailbox.poll_any(cx).map(|()| mailbox.take().remove(0).reply),
                 Err(reason) => Reply::NotSent(reason.clone()).into(),
             })
         };

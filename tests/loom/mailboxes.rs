@@ -44,7 +44,8 @@ fn the_grant_that_completes_the_quorum_wakes_the_driver() {
         while heard < 2 {
             let deferrable =
                 Some(DeferrableGrants { call: CallId(0), count: u8::from(heard == 0) });
-            let answers = block_on(poll_fn(|cx| mailbox.poll_replies(cx, deferrable)));
+            let mut answers = Default::default();
+            block_on(poll_fn(|cx| mailbox.poll_replies(cx, || deferrable, &mut answers)));
             heard += answers.len();
         }
 
@@ -62,7 +63,8 @@ fn each_reply_is_delivered_once() {
 
         let mut heard = Vec::new();
         while heard.len() < 2 {
-            let answers = block_on(poll_fn(|cx| mailbox.poll_replies(cx, None)));
+            let mut answers = Default::default();
+            block_on(poll_fn(|cx| mailbox.poll_replies(cx, || None, &mut answers)));
             heard.extend(answers.iter().map(|answer| answer.node.index()));
         }
 

@@ -147,7 +147,7 @@ impl<G: Guard> LockRequest<G> {
         E: From<Error> + Send + 'static,
     {
         let runtime = applications_runtime().ok_or(Error::NoRuntime)?;
-        let guard = self.keep_alive().await.map_err(Error::from)?;
+        let guard = self.acquire_renewed().await.map_err(Error::from)?;
         spawn_and_join(&runtime, guard, work).await
     }
 
@@ -198,7 +198,7 @@ impl<G: Guard> LockRequest<G> {
         E: From<Error> + Send + 'static,
     {
         let runtime = applications_runtime().ok_or(Error::NoRuntime)?;
-        let Some(guard) = unless_held(self.without_default_wait().keep_alive().await)? else {
+        let Some(guard) = unless_held(self.without_default_wait().acquire_renewed().await)? else {
             return Ok(None);
         };
         spawn_and_join(&runtime, guard, work).await.map(Some)

@@ -2,11 +2,13 @@
 
 use std::fmt;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::Instrument;
 
+use super::span::if_enabled;
 use crate::client::boxed::SyncBoxFuture;
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::nodes::epochs::RunningEpoch;
@@ -65,7 +67,11 @@ pub struct LockGuard {
 
 impl LockGuard {
     /// Wraps a held lease. With `renew_to`, the renewal task keeps extending it to that TTL.
-    pub(crate) fn new(running: &RunningEpoch, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
+    pub(crate) fn new(
+        running: &RunningEpoch,
+        mut driver: Box<Driver>,
+        renew_to: Option<Ttl>,
+    ) -> Self {
         driver.is_renewed = Some(renew_to.is_some());
         Self {
             key: driver.lease().key().clone(),
@@ -79,7 +85,7 @@ impl LockGuard {
 
     /// Extracts the lease's driver. `None` cannot happen, since a guard owns its lease until this
     /// call.
-    pub(crate) async fn dissolve(self) -> Option<(Arc<Epoch>, Driver)> {
+    pub(crate) async fn dissolve(self) -> Option<(Arc<Epoch>, Box<Driver>)> {
         let driver = self.lease.take().await?;
         Some((self.epoch, driver))
     }
@@ -274,7 +280,8 @@ impl LockGuard {
 
         driver.release();
         drop(gate);
-        let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
+        let span = if_enabled(tracing::debug_span!("release", %key));
+        let event = pin!(driver.event()).instrument(span).await;
         // A lease answers its release with no other event.
         let mut released =
             if let Event::Released(released) = event { released } else { Released::Unconfirmed };

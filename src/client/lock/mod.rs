@@ -15,5 +15,6 @@ pub(crate) mod guard_trait;
 pub(crate) mod options;
 pub(crate) mod request;
 mod request_log;
+mod span;
 pub(crate) mod target;
 pub(crate) mod work;

@@ -196,6 +196,12 @@ impl<G> LockRequest<G> {
         Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
     }
 
+    /// Acquires the lock for a call that runs work, which always renews it.
+    pub(crate) fn acquire_renewed(mut self) -> impl Future<Output = Result<G, AcquireError>> {
+        self.target.options.keep_alive();
+        boxed_acquire(self.redlock, self.target).map_ok(self.into_guard)
+    }
+
     /// Makes a single attempt, unless the caller has set a wait on this request.
     pub(crate) fn without_default_wait(mut self) -> Self {
         self.target.options.wait.get_or_insert(Wait::No);

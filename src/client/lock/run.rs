@@ -81,7 +81,7 @@ impl<G: Guard> LockRequest<G> {
         self,
         work: impl AsyncFnOnce(&G) -> Result<T, E>,
     ) -> Result<T, E> {
-        let guard = self.keep_alive().await.map_err(Error::from)?;
+        let guard = self.acquire_renewed().await.map_err(Error::from)?;
         // Boxed, so that a call takes no memory for its work while it waits.
         Box::pin(run_and_release(guard, work)).await
     }
@@ -127,7 +127,7 @@ impl<G: Guard> LockRequest<G> {
         self,
         work: impl AsyncFnOnce(&G) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
-        let Some(guard) = unless_held(self.without_default_wait().keep_alive().await)? else {
+        let Some(guard) = unless_held(self.without_default_wait().acquire_renewed().await)? else {
             return Ok(None);
         };
         Box::pin(run_and_release(guard, work)).await.map(Some)

@@ -9,6 +9,7 @@ use tracing::Instrument;
 use super::guard::LockGuard;
 use super::options::Options;
 use super::request_log::RequestLog;
+use super::span::if_enabled;
 use crate::client::error::AcquireError;
 use crate::client::nodes::epochs::{Epochs, RunningEpoch};
 use crate::config::InvalidRequest;
@@ -119,7 +120,7 @@ impl Target {
     ) -> BoxFuture<'a, Result<Leases, AcquireError>> {
         let params = spec.params;
         let metadata = self.metadata.as_deref();
-        let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
+        let span = if_enabled(tracing::debug_span!("acquire", key = %spec.target.key(0)));
         let acquiring = span.in_scope(|| {
             acquire(epoch, places, admission, *spec, metadata, self.options.metrics_kind, started)
         });
@@ -140,7 +141,7 @@ impl Target {
         running: &RunningEpoch,
     ) -> Acquired {
         let runtime = running.epoch.executor.handle();
-        let guard = |mut driver: Driver| {
+        let guard = |mut driver: Box<Driver>| {
             if let Some(metadata) = &self.metadata {
                 driver.describe(metadata);
             }

@@ -14,6 +14,7 @@ pub mod lease;
 pub mod message;
 pub mod obstacle;
 pub(super) mod per_node;
+mod quick_hash;
 mod quorum;
 pub mod release;
 pub mod renewal;
@@ -23,6 +24,7 @@ mod timeout;
 mod validity;
 pub mod wait;
 
+pub use self::quick_hash::{QuickHasher, QuickMap};
 pub use self::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
 pub use self::time::Instant;
 pub use self::timeout::{RoundTrip, Timeouts};

@@ -95,7 +95,9 @@ impl Drift {
 
     /// The amount subtracted from a TTL: ttl × drift + 2 ms.
     pub fn allowance(self, ttl: Ttl) -> Duration {
-        self.share(ttl.duration()).saturating_add(ROUNDING_ALLOWANCE)
+        // A millionth of a millisecond is a nanosecond, which saves `share` its slow division.
+        let nanos = ttl.as_millis().saturating_mul(u64::from(self.parts_per_million));
+        Duration::from_nanos(nanos).saturating_add(ROUNDING_ALLOWANCE)
     }
 
     /// How far two clocks may drift apart within a duration: duration × drift.

@@ -1,5 +1,7 @@
 //! Ranks the nodes that may keep a key's queue, in an order on which all clients agree.
 
+use std::cmp::Reverse;
+
 use crate::protocol::lock::lease::QueueNodes;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::lock::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
@@ -54,26 +56,21 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
     let key = fnv(key);
     let mut ranks = Ranks::default();
     let mut unknown = NodeSet::EMPTY;
+    let name = |node: NodeId| names.get(node.index()).copied().flatten();
+    let weight = |node: &NodeId| name(*node).map(|name| mix(key ^ name.0));
     for list in quorum.lists() {
-        let mut ranked = [(0, 0); MAX_NODES];
-        let mut known = 0;
-        for node in list {
-            match names.get(node.index()).copied().flatten() {
-                Some(name) => {
-                    ranked[known] = (mix(key ^ name.0), node.index());
-                    known += 1;
-                }
-                None => unknown.insert(node),
+        let mut unranked: NodeSet = list.filter(|node| name(*node).is_some()).collect();
+        unknown = unknown | (list - unranked);
+        for place in 0..=list.len() - majority(list) {
+            // Of equal nodes this is the first in the configured order, which clients most likely
+            // share.
+            let Some(node) = unranked.min_by_key(|node| Reverse(weight(node))) else { break };
+            unranked.remove(node);
+            ranks.push(node);
+            if place == 0 {
+                ranks.best.insert(node);
             }
         }
-
-        // Break ties by the configured order, which clients most likely share.
-        ranked[..known].sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
-        if let Some((_, best)) = ranked[..known].first() {
-            ranks.best.insert(NodeId::new(*best));
-        }
-        let most = list.len() - majority(list) + 1;
-        ranked[..known.min(most)].iter().for_each(|(_, index)| ranks.push(NodeId::new(*index)));
     }
 
     unknown.for_each(|node| ranks.push(node));

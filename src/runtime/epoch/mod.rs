@@ -10,6 +10,7 @@ pub(crate) mod open_work;
 pub(crate) mod random;
 mod state;
 pub(crate) mod timer;
+mod verdicts;
 pub(crate) mod watched;
 
 pub(crate) use self::state::{Counted, DATA_HINT, Epoch};

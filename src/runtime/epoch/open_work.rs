@@ -8,15 +8,15 @@ use tokio::sync::watch;
 
 use super::watched::{Lost, Watched};
 use crate::node::Node;
-use crate::protocol::lock::Instant;
 use crate::protocol::lock::holder_view::HolderView;
 use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::{HolderValue, Key, Owner};
+use crate::protocol::lock::{Instant, QuickMap};
 use crate::registry::CleanupChannel;
 use crate::sync::Mutex;
 
 /// The locks that guards hold, by owner.
-pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
+pub(crate) type Held = Arc<Mutex<QuickMap<Owner, HeldLock>>>;
 
 /// A lock that a guard holds, or held until its validity ended.
 pub(crate) struct HeldLock {

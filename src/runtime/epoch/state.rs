@@ -10,6 +10,7 @@ use super::hazards::Hazards;
 use super::leftovers::Leftovers;
 use super::open_work::OpenWork;
 use super::random::Random;
+use super::verdicts::Verdicts;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::hazard::{Details, Hazard};
@@ -28,6 +29,7 @@ use crate::protocol::waiting::avoided_nodes;
 use crate::protocol::waiting::strategy::Availability;
 use crate::registry::{AttemptCounts, Backlog, ListsInUse, NodeTable, WaiterHints, Wakeups};
 use crate::runtime::executor::Executor;
+use crate::sync::Mutex;
 
 /// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as
 /// held.
@@ -72,6 +74,7 @@ pub(crate) struct Epoch {
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
     pub(crate) leftovers: Leftovers,
+    pub(crate) verdicts: Mutex<Verdicts>,
     /// Declared last, because dropping it may wait for the tasks, which end only without the other
     /// fields.
     pub(crate) executor: Executor,

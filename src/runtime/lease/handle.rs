@@ -27,7 +27,11 @@ pub(crate) struct LeaseHandle {
 impl LeaseHandle {
     /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending
     /// it to that TTL.
-    pub(crate) fn new(renewer: &Arc<Renewer>, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
+    pub(crate) fn new(
+        renewer: &Arc<Renewer>,
+        mut driver: Box<Driver>,
+        renew_to: Option<Ttl>,
+    ) -> Self {
         let schedule = renew_to.map(|ttl| Renewal::new(driver.lease(), ttl, driver.jitter()));
         let due = schedule.map(|schedule| schedule.adoption_due(driver.lease()));
         let watched = driver.watched().clone();
@@ -53,7 +57,7 @@ impl LeaseHandle {
 
     /// `None` if the driver is in use.
     pub(crate) fn with_driver<T>(&self, read: impl FnOnce(&Driver) -> T) -> Option<T> {
-        self.slot.lock_for_guard()?.as_ref().map(read)
+        self.slot.lock_for_guard()?.as_deref().map(read)
     }
 
     /// Extends the lease to `ttl` now. `None` if the lease is auto-renewed, and the renewal task
@@ -89,7 +93,7 @@ impl LeaseHandle {
 
     /// Takes the driver out of the slot, so that the renewal task sends nothing more for it. This
     /// waits only if it is polled inside that task.
-    pub(crate) async fn take(&self) -> Option<Driver> {
+    pub(crate) async fn take(&self) -> Option<Box<Driver>> {
         loop {
             if let Some(mut locked) = self.slot.lock_for_guard() {
                 return locked.take();
@@ -128,7 +132,7 @@ impl Drop for LeaseHandle {
 
 /// A driver that returns to its slot when this value is dropped.
 struct Borrowed<'a> {
-    driver: Option<Driver>,
+    driver: Option<Box<Driver>>,
     slot: &'a Arc<Slot>,
 }
 

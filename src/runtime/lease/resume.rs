@@ -25,7 +25,7 @@ pub(crate) struct Request {
 /// Starts to extend the key on all nodes that still have this owner. The driver's first event is
 /// the result, and dropping the driver releases the lock. Returns `None`, and sends nothing, if the
 /// lock's validity has ended.
-pub(crate) fn start(epoch: &Arc<Epoch>, counted: Counted, request: Request) -> Option<Driver> {
+pub(crate) fn start(epoch: &Arc<Epoch>, counted: Counted, request: Request) -> Option<Box<Driver>> {
     let Request { key, owner, params, keeping, carry, resumed } = request;
     let queues = epoch.ranks(&key).map(|ranks| epoch.queues(&ranks));
     let now = epoch.clock.now();

@@ -106,7 +106,7 @@ impl<'a> Broadcast<'a> {
         while !self.pending.is_empty() && !enough(&self.replies) {
             let answers = tokio::select! {
                 biased;
-                answers = poll_fn(|cx| self.mailbox.poll_replies(cx, None)) => answers,
+                () = poll_fn(|cx| self.mailbox.poll_any(cx)) => self.mailbox.take(),
                 () = clock.sleep_until(started.after(self.timeouts.of_round(quorum_replied))) => break,
             };
 

@@ -37,7 +37,8 @@ pub(crate) fn acquire(
         loop {
             running.host.check()?;
             if must_share_place(&running, places, epoch, comes_from_places) {
-                running = places.wait(running, epoch, metadata).await;
+                // Boxed, so that a free lock does not pay for its size.
+                running = Box::pin(places.wait(running, epoch, metadata)).await;
                 comes_from_places = true;
                 continue;
             }

@@ -40,7 +40,7 @@ use crate::runtime::query::broadcast::Broadcast;
 const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
 
 /// The held leases of a request, which have no guards yet.
-pub(crate) type Leases = SmallVec<[Driver; 1]>;
+pub(crate) type Leases = SmallVec<[Box<Driver>; 1]>;
 
 /// Why a request ended without the lock.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ pub(super) struct RequestHost {
 }
 
 struct RunningLease {
-    driver: Driver,
+    driver: Box<Driver>,
     in_flight: Option<Attempt>,
 }
 
@@ -90,7 +90,7 @@ struct Waiting {
 
 impl RequestHost {
     pub(crate) fn new(epoch: &Arc<Epoch>, metrics_kind: metrics::Kind) -> Self {
-        epoch.update_avoided_nodes();
+        epoch.judge_nodes();
         let leases = SmallVec::new();
         Self {
             epoch: epoch.clone(),
@@ -349,7 +349,7 @@ impl Host for RequestHost {
     }
 
     fn quorum_delay(&self) -> Option<Delay> {
-        self.epoch.quorum_delay()
+        self.epoch.judge_nodes()
     }
 
     fn avoided_nodes(&self) -> NodeSet {

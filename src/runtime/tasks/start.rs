@@ -245,6 +245,7 @@ pub(crate) fn start(
         node_table,
         lists_in_use,
         leftovers,
+        verdicts: Default::default(),
         executor: settings.executor.clone(),
     };
     let epoch = Arc::new(epoch);

@@ -1,8 +1,11 @@
 //! Identifiers: keys, owners, clients, connections and calls.
 
 use std::fmt;
+use std::hash::Hasher;
 use std::ops::Deref;
 use std::sync::Arc;
+
+use crate::protocol::lock::QuickHasher;
 
 /// Defines a constant for each kind of helper key, and [`RESERVED_SUFFIXES`] with all of them.
 macro_rules! helper_keys {
@@ -72,12 +75,9 @@ impl Key {
     /// A cheap hash for hints within one process.
     #[doc(hidden)]
     pub fn quick_hash(&self) -> u64 {
-        let (words, rest) = self.as_bytes().as_chunks();
-        let last = rest.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte));
-        let mix = |hash: u64, word: u64| {
-            (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17)
-        };
-        mix(words.iter().copied().map(u64::from_le_bytes).fold(0, mix), last)
+        let mut hasher = QuickHasher::default();
+        hasher.write(self.as_bytes());
+        hasher.finish()
     }
 
     /// Wraps these bytes without validating them.

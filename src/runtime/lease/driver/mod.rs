@@ -16,7 +16,7 @@ mod transfer;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::task::coop::consume_budget;
 
@@ -34,9 +34,9 @@ use crate::runtime::epoch::timer::Timer;
 use crate::runtime::epoch::watched::{LOSS_LEAD_TIME, Lost, Watched};
 use crate::runtime::epoch::{Counted, Epoch};
 
-/// A lease and its calls in flight.
+/// A lease and its calls in flight. It is always boxed, since each lock moves it a dozen times.
 pub(crate) struct Driver {
-    lease: Box<Lease>,
+    lease: Lease,
     /// `None` while no call is in flight, to save memory.
     mailbox: Option<Arc<Mailbox>>,
     /// The accepted calls whose replies have not been processed.
@@ -72,8 +72,8 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    fn new(lease: Box<Lease>, hold: metrics::Hold, epoch: Arc<Epoch>) -> Self {
-        Self {
+    fn new(lease: Lease, hold: metrics::Hold, epoch: Arc<Epoch>) -> Box<Self> {
+        Box::new(Self {
             granted_at: lease.round().started(),
             lease,
             mailbox: None,
@@ -93,7 +93,7 @@ impl Driver {
             obstacle: None,
             displaced_on: None,
             epoch,
-        }
+        })
     }
 
     /// Wraps a new lease, and sends its first round.
@@ -102,8 +102,8 @@ impl Driver {
         epoch: Arc<Epoch>,
         counted: Counted,
         kind: metrics::Kind,
-    ) -> Self {
-        let mut driver = Self::new(Box::new(lease), metrics::Hold::new(kind), epoch);
+    ) -> Box<Self> {
+        let mut driver = Self::new(lease, metrics::Hold::new(kind), epoch);
         driver.counted = Some(counted);
         driver.pump();
         driver
@@ -310,9 +310,10 @@ impl Driver {
     /// Processes replies; pending if there were none.
     pub(crate) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
-        mailbox
-            .poll_replies(cx, self.lease.deferrable_grants())
-            .map(|mut answers| self.handle(&mut answers))
+        let mut answers = Answers::new();
+        ready!(mailbox.poll_replies(cx, || self.lease.deferrable_grants(), &mut answers));
+        self.handle(&mut answers);
+        Poll::Ready(())
     }
 
     /// Call this once [`Lease::poll_timeout`] has passed.

@@ -46,7 +46,7 @@ impl Driver {
         while !self.lease.is_answered() {
             tokio::select! {
                 biased;
-                mut answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => self.handle(&mut answers),
+                () = poll_fn(|cx| mailbox.poll_any(cx)) => self.take_answers(),
                 () = epoch.clock.sleep_until(deadline) => return,
             }
         }

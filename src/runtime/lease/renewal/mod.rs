@@ -23,14 +23,14 @@ use super::driver::Driver;
 use crate::clock::Clock;
 use crate::protocol::lock::lease::Event;
 use crate::protocol::lock::renewal::Renewal;
-use crate::protocol::lock::{Instant, Ttl};
+use crate::protocol::lock::{Instant, QuickMap, Ttl};
 use crate::sync::{Mutex, MutexGuard};
 
 /// The renewed leases that the task has yet to adopt. Most are released before that, and so never
 /// wake it.
 #[derive(Default)]
 struct Fresh {
-    leases: BTreeMap<LeaseId, (Arc<Slot>, Renewal)>,
+    leases: QuickMap<LeaseId, (Arc<Slot>, Renewal)>,
     /// When the task will adopt them without another order.
     due: Option<Instant>,
 }
@@ -165,11 +165,11 @@ pub(super) struct Slot {
     pub(super) is_renewed: bool,
     /// The orders of the renewal task of the lease's epoch.
     pub(super) renewer: Arc<Renewer>,
-    pub(super) driver: Mutex<Option<Driver>>,
+    pub(super) driver: Mutex<Option<Box<Driver>>>,
 }
 
 impl Slot {
-    pub(super) fn new(renewer: &Arc<Renewer>, driver: Driver, is_renewed: bool) -> Arc<Self> {
+    pub(super) fn new(renewer: &Arc<Renewer>, driver: Box<Driver>, is_renewed: bool) -> Arc<Self> {
         let id = LeaseId(renewer.next.fetch_add(1, Ordering::Relaxed));
         Arc::new(Self {
             id,
@@ -180,7 +180,7 @@ impl Slot {
     }
 
     /// Locks the slot for its guard. `None` if the renewal task may hold the mutex on this thread.
-    pub(super) fn lock_for_guard(&self) -> Option<MutexGuard<'_, Option<Driver>>> {
+    pub(super) fn lock_for_guard(&self) -> Option<MutexGuard<'_, Option<Box<Driver>>>> {
         let is_in_task = IN_RENEWAL_TASK.try_with(|()| ()).is_ok();
         if is_in_task { self.driver.try_lock() } else { Some(self.driver.lock()) }
     }

@@ -143,7 +143,9 @@ fn give_up(driver: &mut Driver, now: Instant) -> bool {
 impl Work {
     fn adopt_fresh_leases(&mut self) {
         let fresh = std::mem::take(&mut *self.fresh.lock());
-        for (id, (slot, mut schedule)) in fresh.leases {
+        let mut oldest_first = Vec::from_iter(fresh.leases);
+        oldest_first.sort_unstable_by_key(|(id, _)| *id);
+        for (id, (slot, mut schedule)) in oldest_first {
             if let Some(driver) =
                 slot.driver.lock().as_ref().filter(|driver| driver.is_on_single_group())
             {

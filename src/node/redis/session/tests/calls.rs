@@ -14,7 +14,7 @@ async fn buffered_calls_are_not_written_until_the_cork_is_dropped() {
     let mut replies_within = async |millis| {
         tokio::select! {
             _ = &mut running => panic!("the connection was given up"),
-            _ = poll_fn(|cx| mailbox.poll_replies(cx, None)) => true,
+            () = poll_fn(|cx| mailbox.poll_any(cx)) => true,
             () = tokio::time::sleep(Duration::from_millis(millis)) => false,
         }
     };
@@ -39,7 +39,7 @@ async fn calls_admitted_on_an_old_connection_are_not_sent_on_a_new_one() {
     let session = Session::new(inbox, link, history, settings);
     let answers = tokio::select! {
         _ = session.run(shutdown) => panic!("the connection was given up"),
-        answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => answers,
+        () = poll_fn(|cx| mailbox.poll_any(cx)) => mailbox.take(),
     };
 
     assert!(matches!(answers[0].reply, Reply::NotSent(NotSent::Down(_))), "{answers:?}");
@@ -110,7 +110,7 @@ async fn a_longer_extension_is_not_confirmed_after_an_unanswered_shorter_one() {
         extend(&node, &mailbox, seconds);
         tokio::select! {
             _ = &mut running => panic!("the connection was given up"),
-            answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => replies.push(answers[0].reply.clone()),
+            () = poll_fn(|cx| mailbox.poll_any(cx)) => replies.push(mailbox.take()[0].reply.clone()),
         }
     }
     assert!(matches!(replies[0], Reply::Unknown(_)) && replies[1] == Reply::Granted, "{replies:?}");
