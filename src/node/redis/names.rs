@@ -4,6 +4,9 @@
 //! them. They share their lock key's cluster slot, unless that key has a `}` but no hash tag. The
 //! names must not change, because stored data and clients of 0.1.14 use them.
 
+use std::io::Write;
+
+use redis::{Cmd, RedisWrite};
 use smallvec::SmallVec;
 
 use crate::protocol::lock::message::{
@@ -15,28 +18,30 @@ use crate::protocol::lock::message::{
 /// names avoid allocating.
 pub(super) fn counter(key: &[u8], prefix: &[u8]) -> SmallVec<[u8; 96]> {
     let mut name = SmallVec::new();
-    push(&mut name, key, prefix, COUNTER_SUFFIX);
+    write_auxiliary_key(key, prefix, COUNTER_SUFFIX, |part| name.extend_from_slice(part));
     name
 }
 
-/// Calls `with` with two key names: that of the lock's wait queue, and that of the hash that
-/// records when each client last polled it. Both are built in one buffer.
-pub(super) fn with_queue(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u8])) {
-    let mut names = SmallVec::<[u8; 128]>::new();
-    push(&mut names, key, prefix, QUEUE_SUFFIX);
-    let middle = names.len();
-    push(&mut names, key, prefix, POLLS_SUFFIX);
-    let (queue, polls) = names.split_at(middle);
-    with(queue, polls);
+/// Adds the name of a lock's wait queue to `cmd`.
+pub(super) fn add_queue(cmd: &mut Cmd, key: &[u8], prefix: &[u8]) {
+    add(cmd, key, prefix, QUEUE_SUFFIX);
 }
 
-fn push<A: smallvec::Array<Item = u8>>(
-    names: &mut SmallVec<A>,
-    key: &[u8],
-    prefix: &[u8],
-    suffix: &[u8],
-) {
-    write_auxiliary_key(key, prefix, suffix, |part| names.extend_from_slice(part));
+/// Adds the name of the hash that records when each client last polled a lock's wait queue.
+pub(super) fn add_polls(cmd: &mut Cmd, key: &[u8], prefix: &[u8]) {
+    add(cmd, key, prefix, POLLS_SUFFIX);
+}
+
+/// Adds both names, as most scripts of a queue take them.
+pub(super) fn add_queue_and_polls(cmd: &mut Cmd, key: &[u8], prefix: &[u8]) {
+    add_queue(cmd, key, prefix);
+    add_polls(cmd, key, prefix);
+}
+
+/// Writes the name straight into the command, whose buffer takes any write.
+fn add(cmd: &mut Cmd, key: &[u8], prefix: &[u8], suffix: &[u8]) {
+    let mut argument = cmd.writer_for_next_arg();
+    write_auxiliary_key(key, prefix, suffix, |part| _ = argument.write_all(part));
 }
 
 /// The prefix of the wake-up channels, to which a client ID is appended. Every hand-over needs it,
@@ -77,12 +82,13 @@ mod tests {
     use super::*;
 
     fn queue(key: &str, prefix: &str) -> (String, String) {
-        let mut names = None;
-        with_queue(key.as_bytes(), prefix.as_bytes(), |queue, polls| {
-            let text = |name: &[u8]| String::from_utf8(name.to_vec()).unwrap();
-            names = Some((text(queue), text(polls)));
+        let mut cmd = Cmd::new();
+        add_queue_and_polls(&mut cmd, key.as_bytes(), prefix.as_bytes());
+        let mut names = cmd.args_iter().map(|argument| match argument {
+            redis::Arg::Simple(name) => String::from_utf8(name.to_vec()).unwrap(),
+            _ => panic!("not a name"),
         });
-        names.unwrap()
+        (names.next().unwrap(), names.next().unwrap())
     }
 
     /// Auxiliary keys match the prefix's ACL pattern, and share the lock key's slot where possible.

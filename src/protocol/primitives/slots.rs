@@ -65,8 +65,33 @@ impl Semaphore {
     }
 
     pub fn slot(&self, number: u8) -> Key {
-        let name = self.queue.strip_suffix(PERMITS_SUFFIX).unwrap_or_default();
-        Key::new([name, SLOT_INFIX, number.to_string().as_bytes()].concat())
+        let mut name = Vec::new();
+        self.write_slot(number, &mut name);
+        Key::new(name)
+    }
+
+    /// Visits the key of each slot, with one allocation for all.
+    pub fn for_each_slot(&self, mut visit: impl FnMut(&[u8])) {
+        let mut name = Vec::new();
+        for number in self.slots() {
+            self.write_slot(number, &mut name);
+            visit(&name);
+        }
+    }
+
+    fn write_slot(&self, number: u8, name: &mut Vec<u8>) {
+        name.clear();
+        // The queue's suffix is longer than any slot's.
+        name.reserve(self.queue.len());
+        name.extend_from_slice(self.queue.strip_suffix(PERMITS_SUFFIX).unwrap_or_default());
+        name.extend_from_slice(SLOT_INFIX);
+        if number >= 100 {
+            name.push(b'0' + number / 100);
+        }
+        if number >= 10 {
+            name.push(b'0' + number / 10 % 10);
+        }
+        name.push(b'0' + number % 10);
     }
 
     /// The numbers of the semaphore's slots.

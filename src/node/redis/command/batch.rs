@@ -72,8 +72,7 @@ impl Batch {
                 .count();
             cmd.arg(operations.len() + asking);
             keys.clone().for_each(|key| _ = cmd.arg(key));
-            keys.take(asking)
-                .for_each(|key| names::with_queue(key, prefix, |_, hash| _ = cmd.arg(hash)));
+            keys.take(asking).for_each(|key| names::add_polls(&mut cmd, key, prefix));
         }
 
         for operation in operations {

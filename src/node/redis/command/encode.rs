@@ -153,9 +153,8 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             cmd.arg(1).arg(key.as_bytes()).arg(&owner[..]).arg(ttl(operation));
         }
         Operation::Release { key, asks: true, .. } => {
-            names::with_queue(key.as_bytes(), prefix, |_, hash| {
-                cmd.arg(2).arg(key.as_bytes()).arg(hash).arg(&owner[..]);
-            });
+            names::add_polls(cmd.arg(2).arg(key.as_bytes()), key, prefix);
+            cmd.arg(&owner[..]);
         }
         Operation::Claim { key, fence: Some(Fence::Advance { candidate, retention }), .. }
         | Operation::SetFenced { key, candidate, retention, .. } => {
@@ -179,7 +178,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             let (semaphore, slot) = Semaphore::of_slot(key).unzip();
             cmd.arg(if semaphore.is_some() { 5 } else { 3 }).arg(key.as_bytes());
             for key in [key].into_iter().chain(&semaphore) {
-                names::with_queue(key, prefix, |queue, hash| _ = cmd.arg(queue).arg(hash));
+                names::add_queue_and_polls(cmd, key, prefix);
             }
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(hand_over.as_millis());
             cmd.arg(&names::channels(prefix)[..]).arg(MAX_SKIPPED_ENTRIES).arg(slot.map(u32::from));
@@ -196,9 +195,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
         } => {
             match Semaphore::of_waiter(key, *waiter) {
                 Some(semaphore) => primitives::semaphore_keys(cmd, &semaphore, prefix),
-                None => names::with_queue(key.as_bytes(), prefix, |queue, hash| {
-                    cmd.arg(3).arg(key.as_bytes()).arg(queue).arg(hash);
-                }),
+                None => names::add_queue_and_polls(cmd.arg(3).arg(key.as_bytes()), key, prefix),
             }
 
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(u8::from(*polls));
@@ -220,9 +217,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             primitives::encode_reader(cmd, key, owner, action, prefix)
         }
         Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
-        Operation::Inspect { key } => names::with_queue(key.as_bytes(), prefix, |queue, _| {
-            cmd.arg(2).arg(key.as_bytes()).arg(queue);
-        }),
+        Operation::Inspect { key } => names::add_queue(cmd.arg(2).arg(key.as_bytes()), key, prefix),
     }
 }
 

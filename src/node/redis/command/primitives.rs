@@ -46,16 +46,10 @@ pub(super) fn queue_source(operation: &Operation) -> Option<&'static Source> {
 
 /// Adds the keys of `slot_queue.lua`.
 pub(super) fn semaphore_keys(cmd: &mut Cmd, semaphore: &Semaphore, prefix: &[u8]) {
-    let slots: Vec<_> = semaphore.slots().map(|slot| semaphore.slot(slot)).collect();
-    names::with_queue(semaphore.queue(), prefix, |queue, polls| {
-        cmd.arg(2 + 2 * slots.len()).arg(queue).arg(polls);
-    });
-    for slot in &slots {
-        cmd.arg(slot.as_bytes());
-    }
-    for slot in &slots {
-        names::with_queue(slot, prefix, |queue, _| _ = cmd.arg(queue));
-    }
+    cmd.arg(2 + 2 * semaphore.slots().len());
+    names::add_queue_and_polls(cmd, semaphore.queue(), prefix);
+    semaphore.for_each_slot(|slot| _ = cmd.arg(slot));
+    semaphore.for_each_slot(|slot| names::add_queue(cmd, slot, prefix));
 }
 
 /// Adds the arguments of a reader's script.
@@ -122,11 +116,11 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             cmd.arg(1).arg(key.as_bytes()).arg([TOMBSTONE, &owner.to_hex()].concat())
         }
         Auxiliary::LeaveQueue { owner, client } => {
-            names::with_queue(key, prefix, |queue, polls| _ = cmd.arg(2).arg(queue).arg(polls));
+            names::add_queue_and_polls(cmd.arg(2), key, prefix);
             cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..])
         }
         Auxiliary::DonateTurn { owner, client, score } => {
-            names::with_queue(key, prefix, |queue, _| _ = cmd.arg(1).arg(queue));
+            names::add_queue(cmd.arg(1), key, prefix);
             cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..]).arg(score)
         }
         Auxiliary::Probe(keys) => {

@@ -42,7 +42,8 @@ impl LateExtensions {
 
     /// Call for each operation that is sent. A release removes its owner's entry.
     pub(crate) fn handle_send(&mut self, operation: &Operation) {
-        if operation.releases()
+        if !self.owners.is_empty()
+            && operation.releases()
             && let Some(owner) = operation.owner()
         {
             self.owners.remove(&owner);
