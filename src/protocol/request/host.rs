@@ -96,6 +96,11 @@ pub trait Host: NodeStates {
     /// Why the key may have waiters on this node, although the client knows of none now.
     fn possible_waiters(&self, key: &Key, node: NodeId) -> Option<Clue>;
 
+    /// A slot that the client has released, if the semaphore's `queue` on this node had no waiters.
+    fn take_free_slot(&mut self, _queue: &Key, _node: NodeId) -> Option<u8> {
+        None
+    }
+
     /// How many of the client's direct attempts are in flight for this `queue` key, as passed to
     /// [`Host::start_lease`].
     fn attempts_in_flight(&self, queue: &Key) -> u32;

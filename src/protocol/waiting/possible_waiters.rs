@@ -2,6 +2,8 @@
 //!
 //! A try for such a key gives the queue node a moment to reply, also after it has won its quorum.
 //! Any other key is probably free, and must cost no more than a quorum's replies.
+//!
+//! A semaphore's slot that was released without any such clue is probably still free.
 
 use std::time::Duration;
 
@@ -33,6 +35,8 @@ struct Release {
     /// The nodes that had answered the previous release before this one. A loop must not await the
     /// others again and again.
     awaited: NodeSet,
+    /// The key's number, if it is a semaphore's slot that no request has been given since.
+    slot: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,7 +65,8 @@ impl PossibleWaiters {
         let queue = hash_of_queue(key);
         let release = &mut self.releases[index(queue)];
         let awaited = if release.queue == queue { release.answered_by } else { nodes };
-        *release = Release { queue, answered_by: NodeSet::EMPTY, awaited };
+        let slot = key.as_slot().map(|(_, number)| number);
+        *release = Release { queue, answered_by: NodeSet::EMPTY, awaited, slot };
     }
 
     /// Takes a node's reply to a release or an undo.
@@ -88,6 +93,17 @@ impl PossibleWaiters {
         } else {
             None
         }
+    }
+
+    /// The slot that the client released last, for one request. There is none until the queue's
+    /// `node` has replied, or if it had waiters, since the slot may then be on offer to one of them.
+    pub fn take_free_slot(&mut self, queue: &Key, node: NodeId, now: Instant) -> Option<u8> {
+        if self.clue(queue, node, now).is_some() {
+            return None;
+        }
+        let queue = hash_of_queue(queue);
+        let release = &mut self.releases[index(queue)];
+        release.slot.take_if(|_| release.queue == queue && release.answered_by.contains(node))
     }
 }
 
@@ -118,6 +134,26 @@ mod tests {
 
         clues.releasing(&key, NodeSet::first(2));
         assert_eq!(of_both(&clues), [Some(Clue::UnansweredRelease), None]);
+    }
+
+    #[test]
+    fn a_released_slot_is_guessed_once_and_only_after_its_queue_was_found_empty() {
+        let (semaphore, node) = (Semaphore::new(b"k", 9).unwrap(), NodeId::new(0));
+        let mut clues = PossibleWaiters::default();
+        let guess =
+            |clues: &mut PossibleWaiters| clues.take_free_slot(semaphore.queue(), node, at(0));
+
+        // The second release has no clue, because the node has missed the first.
+        for _ in 0..2 {
+            clues.releasing(&semaphore.slot(7), NodeSet::first(1));
+            assert_eq!(guess(&mut clues), None);
+        }
+        clues.released(&semaphore.slot(7), node, &Reply::Granted, at(0));
+        assert_eq!([guess(&mut clues), guess(&mut clues)], [Some(7), None]);
+
+        clues.releasing(&semaphore.slot(7), NodeSet::first(1));
+        clues.released(&semaphore.slot(7), node, &Reply::HandedOver, at(0));
+        assert_eq!(guess(&mut clues), None);
     }
 
     #[test]

@@ -368,6 +368,10 @@ impl Host for RequestHost {
         self.epoch.waiter_hints.possible_waiters.lock().clue(key, node, self.now())
     }
 
+    fn take_free_slot(&mut self, queue: &Key, node: NodeId) -> Option<u8> {
+        self.epoch.waiter_hints.possible_waiters.lock().take_free_slot(queue, node, self.now())
+    }
+
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
         self.epoch.attempts.in_flight(queue)
     }

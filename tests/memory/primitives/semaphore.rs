@@ -205,3 +205,20 @@ async fn a_semaphore_on_unreachable_nodes_is_not_reported_as_free() {
     redlock.close(std::time::Duration::ZERO).await;
     assert!(matches!(redlock.inspect_permits("s").await, Err(redquorum::QueryError::Closed)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_gets_the_last_free_permit_again_in_one_round_trip() {
+    let (_cluster, [holder, redlock]) = start().await;
+    let mut held = exhaust(&holder, 256).await;
+    held.remove(77).release().await.unwrap();
+    let semaphore = redlock.semaphore("s", 256);
+    semaphore.acquire().await.unwrap().release().await.unwrap();
+
+    for _ in 0..3 {
+        sleep(RTT).await;
+        let (permit, took) = timed(semaphore.acquire().into_future()).await;
+        let permit = permit.unwrap();
+        assert!(permit.slot() == 77 && took <= RTT, "{took:?}");
+        permit.release().await.unwrap();
+    }
+}

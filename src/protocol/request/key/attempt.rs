@@ -4,6 +4,7 @@ use super::{Activity, KeyRequest};
 use crate::protocol::lock::lease::{Asking, Lease};
 use crate::protocol::lock::message::Key;
 use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::request::Host;
 use crate::protocol::request::spec::{Role, Spec};
 
@@ -25,8 +26,7 @@ impl KeyRequest {
             Role::Permit(semaphore) => {
                 let next = || {
                     let candidate = self.candidates.as_mut().and_then(Vec::pop);
-                    semaphore
-                        .slot(candidate.unwrap_or_else(|| semaphore.random_slot(host.random())))
+                    semaphore.slot(candidate.unwrap_or_else(|| guess_slot(semaphore, host)))
                 };
                 (slot.unwrap_or_else(next), OwnerKind::Plain)
             }
@@ -59,5 +59,17 @@ impl KeyRequest {
         }
         self.activity = Activity::Attempting;
         host.start_lease(self.index, lease, Some(role.queue()));
+    }
+}
+
+/// The slot that this client has just released, or else any. In a busy semaphore, a wrong guess
+/// costs two round trips and a command that names every slot.
+fn guess_slot(semaphore: &Semaphore, host: &mut impl Host) -> u8 {
+    let ranks = Role::Permit(semaphore).ranks(host).unwrap_or_default();
+    let queue_node = ranks.as_slice().first();
+    match queue_node.and_then(|node| host.take_free_slot(semaphore.queue(), *node)) {
+        // It may be that of a larger semaphore with the same name.
+        Some(slot) if semaphore.slots().contains(&slot) => slot,
+        _ => semaphore.random_slot(host.random()),
     }
 }

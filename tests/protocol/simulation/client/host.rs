@@ -346,6 +346,11 @@ impl Host for Actor<'_> {
         self.world.clients[self.client].possible_waiters.clue(key, node, self.now())
     }
 
+    fn take_free_slot(&mut self, queue: &Key, node: NodeId) -> Option<u8> {
+        let now = self.now();
+        self.world.clients[self.client].possible_waiters.take_free_slot(queue, node, now)
+    }
+
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
         match self.world.injected_bug {
             Some(Bug::CrowdUnnoticed) => 0,
