@@ -1,7 +1,9 @@
 //! Inspecting a lock: its key on every node, and then what is stored beside it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use futures::future::{join, join_all};
 
 use crate::client::Redlock;
@@ -92,22 +94,46 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
         return Err(no_quorum(epoch, key, &probed));
     }
 
-    let inspect = async |slot: usize| (slot, inspection(epoch, &slots[slot]).await);
-    let mut found = join_all(taken.into_iter().map(inspect)).await;
-    found.retain(|(_, slot)| !slot.is_gone());
-    Ok(found)
+    let keys: Vec<_> = taken.iter().map(|slot| slots[*slot].clone()).collect();
+    let inspected = inspections(epoch, &keys).await;
+    Ok(taken.into_iter().zip(inspected).filter(|(_, slot)| !slot.is_gone()).collect())
 }
 
 /// Inspects a lock. One that is held takes a second round trip.
 pub(crate) async fn inspection(epoch: &Epoch, key: &Key) -> Inspection {
-    // Some of a key's waiters queue elsewhere: those of a slot with its semaphore, and others at
-    // the gate.
-    let other_queue = match Semaphore::of_slot(key) {
+    inspection_beside(epoch, key, inspect::inspect(epoch, &other_queue(epoch, key))).await
+}
+
+/// Inspects several locks at once. The slots of a semaphore share one reading of its queue.
+pub(super) async fn inspections(epoch: &Epoch, keys: &[Key]) -> Vec<Inspection> {
+    let mut readings = BTreeMap::new();
+    let mut each = Vec::new();
+    for key in keys {
+        let queue = other_queue(epoch, key);
+        let reading = readings
+            .entry(queue.clone())
+            .or_insert_with(|| async move { inspect::inspect(epoch, &queue).await }.shared());
+        each.push(inspection_beside(epoch, key, reading.clone()));
+    }
+    join_all(each).await
+}
+
+/// Some of a key's waiters queue elsewhere: those of a slot with its semaphore, and others at the
+/// gate.
+fn other_queue(epoch: &Epoch, key: &Key) -> Key {
+    match Semaphore::of_slot(key) {
         Some((queue, _)) => queue,
         None => auxiliary_key(key, &epoch.config.prefix, GATE_SUFFIX),
-    };
-    let (mut replies, others) =
-        join(inspect::inspect(epoch, key), inspect::inspect(epoch, &other_queue)).await;
+    }
+}
+
+/// Inspects a lock while `others` reads its [`other_queue`].
+async fn inspection_beside(
+    epoch: &Epoch,
+    key: &Key,
+    others: impl Future<Output = Vec<Reply>>,
+) -> Inspection {
+    let (mut replies, others) = join(inspect::inspect(epoch, key), others).await;
 
     let is_writer_waiting = is_writer_waiting(epoch.quorum, &replies, &others);
     let has_queue =

@@ -5,10 +5,9 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::FutureExt;
 use futures::future::join_all;
 
-use super::key::inspection;
+use super::key::inspections;
 use crate::client::Redlock;
 use crate::client::error::{InvalidRequest, ListError, NodeTroubles};
 use crate::client::report::holder::HolderInfo;
@@ -201,7 +200,7 @@ impl ListRequest {
         }
 
         for keys in unsettled.chunks(INSPECT_BATCH) {
-            let inspected = join_all(keys.iter().map(|key| inspection(epoch, key).boxed())).await;
+            let inspected = inspections(epoch, keys).await;
             locks.extend(inspected.into_iter().filter(|lock| !lock.is_gone()));
         }
 

@@ -204,9 +204,7 @@ impl Owner {
 /// An owner is not secret, but its first half is enough to identify it in a log.
 impl fmt::Debug for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for byte in &self.0[..8] {
-            write!(f, "{byte:02X}")?;
-        }
+        f.write_str(&String::from_utf8_lossy(&self.to_hex()[..16]))?;
         f.write_str("…")
     }
 }
