@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 [ $# != 0 ] || set -- 0.4
 figures=target/bench
 
-for program in ip nft python3 unshare; do
+for program in ip nft python3 unshare valgrind; do
     command -v $program >/dev/null || { echo "bench-docs: install $program first" >&2 && exit 1; }
 done
 need etcd
@@ -27,11 +27,13 @@ peers() { cargo bench --locked --manifest-path benches/peers/Cargo.toml --target
 # All builds come first, so that an error in one wastes no measurement.
 own --no-run
 peers --no-run
+scripts/bench-previous.sh --build
 built=$SECONDS
 [ "$1" != --build ] || exit 0
 
 rm -rf "$figures"
 peers --bench sick-node --bench calls --bench peers --bench overload -- "$@"
+scripts/bench-previous.sh "$@"
 own -- capacity "$@"
 
 # server-cost only counts commands and mostly sleeps, so it can run beside others.

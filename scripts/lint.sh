@@ -14,6 +14,7 @@ features=$(library_features | grep -vx tls-aws-lc-rs | sed 's|^|redquorum/|' | p
 check_format() {
     cargo fmt --all --check
     cargo fmt --check --manifest-path benches/peers/Cargo.toml
+    rustfmt --check --edition 2024 benches/previous/main.rs
 }
 
 # rustfmt wraps no comments. A table's row, a link's definition and a link on a line of its own cannot be wrapped.
@@ -66,7 +67,7 @@ check_scripts() {
     need ruff
     need mypy
     need actionlint
-    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,compat,compose-test,dependencies,image-test,lint,package,portable,postgres,servers,service,soak,test,test-platforms,test-release,tools}.sh
+    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,bench-previous,compat,compose-test,dependencies,image-test,lint,package,portable,postgres,servers,service,soak,test,test-platforms,test-release,tools}.sh
     ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/{bench_page,mutants}.py
     mypy --strict --cache-dir /dev/null tests/compat/api.py scripts/{bench_page,mutants}.py
     actionlint

@@ -1,4 +1,5 @@
-//! How many calls a second each client completes on loopback, where CPU time is the limit.
+//! How many calls a second complete on loopback with the options that trade something for speed.
+//! `benches/previous` measures the defaults.
 
 use std::error::Error;
 
@@ -8,37 +9,35 @@ use redquorum_bench::locker::Locker;
 use redquorum_bench::measure::{Entrant, interleave};
 use redquorum_bench::results::{HEALTHY, RUNTIMES, Row, ratio};
 use redquorum_bench::settings::{Settings, step};
-use redquorum_bench::table::{Table, client, count};
+use redquorum_bench::table::{Table, client};
 
 use crate::clients::{Client, Way};
 use crate::servers::Persistence::{self, Fsync, Off};
 use crate::servers::Servers;
 
-const OUR_WAYS: [Way; 3] = [Way::Ours, Way::OursInBackground, Way::OursOnCurrentRuntime];
+const OUR_WAYS: [Way; 2] = [Way::OursInBackground, Way::OursOnCurrentRuntime];
 
 struct Load {
     nodes: usize,
     persistence: Persistence,
     tasks: usize,
-    /// The lowest multiples of rslock's better rate: by default, and with the release in the
-    /// background.
-    goals: Option<[f64; 2]>,
+    /// The lowest multiple of rslock's better rate, with the release in the background.
+    goal: Option<f64>,
 }
 
 const LOADS: [Load; 6] = [
-    Load { nodes: 1, persistence: Off, tasks: 1, goals: None },
-    Load { nodes: 1, persistence: Off, tasks: 64, goals: Some([0.7, 0.75]) },
-    Load { nodes: 5, persistence: Off, tasks: 1, goals: Some([0.8, 1.3]) },
-    Load { nodes: 5, persistence: Off, tasks: 64, goals: Some([1.5, 1.95]) },
-    Load { nodes: 5, persistence: Fsync, tasks: 1, goals: None },
-    Load { nodes: 5, persistence: Fsync, tasks: 64, goals: None },
+    Load { nodes: 1, persistence: Off, tasks: 1, goal: None },
+    Load { nodes: 1, persistence: Off, tasks: 64, goal: Some(0.75) },
+    Load { nodes: 5, persistence: Off, tasks: 1, goal: Some(1.3) },
+    Load { nodes: 5, persistence: Off, tasks: 64, goal: Some(1.95) },
+    Load { nodes: 5, persistence: Fsync, tasks: 1, goal: None },
+    Load { nodes: 5, persistence: Fsync, tasks: 64, goal: None },
 ];
 
 pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Box<dyn Error>> {
-    let heads =
-        ["nodes", "tasks", "rslock, calls/s", "with `TCP_NODELAY`", "rslock, unlock spawned"];
+    let heads = ["nodes", "tasks", "rslock, unlock spawned"];
     let heads = heads.into_iter().chain(OUR_WAYS.map(Way::name));
-    let mut table = Table::new(heads.chain(["goal", "goal in the background"]));
+    let mut table = Table::new(heads.chain(["goal in the background"]));
     for load in LOADS {
         let nodes = servers.with(load.persistence);
         let name = load.persistence.label(&load.nodes.to_string());
@@ -61,11 +60,9 @@ pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Bo
         let ours: Vec<_> = ours.iter().map(to_rslock).collect();
         let spawned = to_rslock(faster(spawned, spawned_nodelay));
 
-        let mut cells =
-            vec![name, load.tasks.to_string(), count(default.rate), count(nodelay.rate)];
+        let mut cells = vec![name, load.tasks.to_string()];
         cells.extend([spawned].iter().chain(&ours).map(|ratio| format!("{ratio:.2}")));
-        let goals = load.goals.into_iter().flatten().zip(ours);
-        cells.extend(goals.map(|(least, ratio)| Goal::AtLeast(least).judge(&[ratio])));
+        cells.extend(load.goal.map(|least| Goal::AtLeast(least).judge(&ours[..1])));
         table.push(cells);
     }
     Ok(table)
