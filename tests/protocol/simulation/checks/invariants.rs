@@ -169,8 +169,10 @@ pub fn validity_is_covered(world: &mut World, driver: usize, until: Instant) -> 
     let started = holder.round.started;
     let mut covering = NodeSet::EMPTY;
     for server in &mut world.servers {
-        let excused =
-            server.lost_memory.max(server.membership.demoted).is_some_and(|lost| lost >= started);
+        let excused = server
+            .lost(record.key)
+            .max(server.membership.demoted)
+            .is_some_and(|lost| lost >= started);
         let keeps =
             server.keeps_until(key, record.owner, world.now).is_some_and(|kept| kept >= end);
         if excused || (keeps && !server.membership.is_replica) {
@@ -353,11 +355,16 @@ pub fn still_held_by_quorum(round: &RoundWitness, quorum: Quorum) -> Finding {
 
 /// Rule 7: a node that lost this lock and was healed may have lost another client's key too. An
 /// extension does not count it until all keys that it lost have expired.
-pub fn forgotten_votes_end(world: &World, round: &RoundWitness, quorum: Quorum) -> Finding {
+pub fn forgotten_votes_end(
+    world: &World,
+    key: usize,
+    round: &RoundWitness,
+    quorum: Quorum,
+) -> Finding {
     // Clocks may be wrong by a hundredth of that.
     let forgotten = world.plan.longest_ttl().duration().as_nanos() as u64 * 98 / 100;
     let counts = |server: &&Server| {
-        let lost = server.lost_memory.filter(|lost| *lost < round.started);
+        let lost = server.lost(key).filter(|lost| *lost < round.started);
         let is_intact = lost.is_none_or(|lost| lost + forgotten <= round.started);
         (is_intact && !server.membership.is_replica)
             || server.membership.demoted >= Some(round.started)

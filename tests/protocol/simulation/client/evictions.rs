@@ -51,7 +51,7 @@ impl World {
                 && place.store.remove(&self.keys[key])
             {
                 place.evicted.count += 1;
-                place.lost_memory = Some(self.now);
+                place.evicted_at.insert(key, self.now);
                 self.counters.add(Seen::Evicted);
             }
         }

@@ -648,7 +648,8 @@ impl World {
                     Invariant::StillHeldByQuorum,
                     invariants::still_held_by_quorum(&round, quorum),
                 );
-                let finding = invariants::forgotten_votes_end(self, &round, quorum);
+                let key = self.owners[self.drivers[driver].owner].key;
+                let finding = invariants::forgotten_votes_end(self, key, &round, quorum);
                 self.demand(Invariant::ForgottenVotesEnd, finding);
             }
             _ => {}

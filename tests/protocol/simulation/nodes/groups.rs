@@ -105,6 +105,8 @@ impl Groups {
                 has_permissions: draw.chance(700),
                 ..if injected_bug == Some(Bug::GroupNeedsOneAck) { Setup::FIVE } else { size }
             };
+            // The seeds of `rare_histories` depend on the number of draws.
+            draw.chance(200);
             let mut members = vec![node];
             for number in 1..setup.servers {
                 members.push(servers.len());

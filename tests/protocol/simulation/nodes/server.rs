@@ -75,8 +75,10 @@ pub struct Server {
     /// Nobody may publish on it.
     pub forbids_wake_ups: bool,
     pub evicted: Evicted,
-    /// When it last lost its memory, or a part of it.
+    /// When it last lost its memory.
     pub lost_memory: Option<TrueTime>,
+    /// When it last evicted each key, by the key's index.
+    pub evicted_at: BTreeMap<usize, TrueTime>,
     /// When it comes back.
     pub down_until: TrueTime,
     /// If another server has replaced it: the time by which all keys that it may lack have expired.
@@ -115,6 +117,7 @@ impl Server {
             unread: Vec::new(),
             evicted: Evicted::default(),
             lost_memory: None,
+            evicted_at: BTreeMap::new(),
             down_until: 0,
             is_replaced_until: 0,
         }
@@ -136,6 +139,7 @@ impl Server {
         self.probe_counters.clone_from(&primary.probe_counters);
         (self.marker, self.marked, self.lost_memory) =
             (primary.marker, primary.marked, primary.lost_memory);
+        self.evicted_at.clone_from(&primary.evicted_at);
         self.membership.missed_record = primary.membership.missed_record;
         self.membership.lags = false;
     }
@@ -201,6 +205,11 @@ impl Server {
         };
         self.marked.get_or_insert(time);
         [first, Reading { run: None, marker: self.marker(), probe_count: None, ..first }]
+    }
+
+    /// When it last lost the key with this index, alone or with all others.
+    pub fn lost(&self, key: usize) -> Option<TrueTime> {
+        self.lost_memory.max(self.evicted_at.get(&key).copied())
     }
 
     pub fn marker(&self) -> MarkerSeen {
