@@ -103,6 +103,20 @@ async fn a_standby_gives_each_outage_a_whole_wait() {
             let ended = ended.unwrap();
             assert_eq!(ended.is_ok(), lasts < WAIT, "{begins:?}, {lasts:?}: {ended:?}");
             assert!(took >= WAIT - ms(5_000) && took < WAIT + ms(3_000), "{begins:?}: {took:?}");
+            if let Err(error) = ended {
+                let whole_wait = (begins + took).as_secs_f64();
+                let text = error.to_string();
+                let told: f64 = text
+                    .split("gave up after ")
+                    .nth(1)
+                    .unwrap()
+                    .split('s')
+                    .next()
+                    .unwrap()
+                    .parse()
+                    .unwrap();
+                assert!((told - whole_wait).abs() < 1.0, "{whole_wait}: {text}");
+            }
             healing.abort();
         }
     }
@@ -136,4 +150,17 @@ async fn an_outage_does_not_deny_a_success() {
 
     cluster.nodes().iter().for_each(MemoryNode::hang);
     assert!(matches!(job(&redlock, "1").success().await, Err(QueryError::NoQuorum { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_earlier_failure_does_not_lengthen_the_wait_behind_a_plain_lock() {
+    let (_cluster, [a, b]) = start().await;
+    let failing = async |_: &_| Err::<(), _>(std::io::Error::other("no disk"));
+    job(&a, "1").run(failing).await.unwrap_err();
+    let _plain = a.acquire("job").await.unwrap();
+
+    let (ended, took) = timed(job(&b, "1").begin()).await;
+
+    assert!(matches!(ended, Ok(OnceStart::InProgress)), "{ended:?}");
+    assert!(took < WAIT + ms(3_000), "{took:?}");
 }

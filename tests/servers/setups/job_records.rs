@@ -75,6 +75,30 @@ async fn a_job_is_refused_unless_a_majority_keeps_records() {
     }
 }
 
+/// The success is on one node that keeps it, and on one that does not.
+#[tokio::test]
+async fn a_node_that_can_lose_records_does_not_make_a_period_due() {
+    let kinds = [durable, durable, stock];
+    let servers = ServerSet::start_with(3, |node| kinds[node]());
+    let redlock = connect(servers.urls()).await;
+    let work = async |_: &_| Ok::<_, std::io::Error>(());
+    job(&redlock, "monday").run(work).await.expect("a run");
+    redlock.close(clients::SOON).await;
+    for server in &servers[1..] {
+        let records: Vec<String> =
+            redis::from_redis_value(server.command(&["KEYS", "*monday*"])).expect("keys");
+        assert!(!records.is_empty());
+        records.iter().for_each(|record| drop(server.command(&["DEL", record])));
+    }
+    servers[0].kill9();
+
+    let start = job(&connect(servers.urls()).await, "monday").begin().await;
+
+    let error = start.expect_err("a second run");
+    assert!(matches!(error, AcquireError::PeriodUnknown { .. }), "{error:#}");
+    assert!(format!("{error:#}").contains("can lose one"), "{error:#}");
+}
+
 #[tokio::test]
 async fn a_running_client_notices_that_the_server_was_corrected() {
     let server = stock().args(["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]).start();

@@ -3,6 +3,7 @@
 //! A restart delay makes up for a lost lock, which would soon have expired anyway. Nothing makes up
 //! for a lost record, so a job does not start on nodes that are known to lose them.
 
+use crate::protocol::lock::message::Reply;
 use crate::protocol::lock::{NodeId, NodeSet, Quorum};
 
 /// What a node has told of its settings. One that tells nothing is assumed to keep records.
@@ -44,6 +45,17 @@ impl VolatileNodes {
     pub fn refuse_jobs(self, quorum: Quorum) -> bool {
         !quorum.is_reached_without(self.all())
     }
+}
+
+/// The replies to a read, with a refusal in place of each `volatile` node's lack of a record.
+pub(super) fn without_absences(replies: &[Reply], volatile: NodeSet) -> Vec<Reply> {
+    let judge = |(index, reply): (usize, &Reply)| match reply {
+        Reply::Absent if volatile.contains(NodeId::new(index)) => Reply::Refused(
+            "it has no record, but can lose one, since it can evict or has appendonly no".into(),
+        ),
+        other => other.clone(),
+    };
+    replies.iter().enumerate().map(judge).collect()
 }
 
 #[cfg(test)]

@@ -159,7 +159,9 @@ pub struct Job {
     owner: Vec<u8>,
     relocks: u32,
     wait: JobWait,
-    /// The run of this period that the job last found in its way.
+    /// See [`Job::set_volatile_nodes`].
+    volatile: NodeSet,
+    /// The latest run of this period when the job last looked.
     awaited_run: Option<Run>,
     /// Whether an attempt may have been counted.
     has_sent_count: bool,
@@ -220,6 +222,7 @@ impl Job {
             owner: Vec::new(),
             relocks: 0,
             wait: JobWait::fixed(Wait::Unlimited, Instant::default()),
+            volatile: NodeSet::EMPTY,
             awaited_run: None,
             has_sent_count: false,
             has_ended_locked: false,
@@ -235,6 +238,13 @@ impl Job {
     /// start, unless giving up could waste an attempt that is already counted.
     pub fn set_wait(&mut self, wait: JobWait) {
         self.wait = wait;
+    }
+
+    /// Names the nodes that can lose records. They do not count towards the quorum that finds a
+    /// period due, since one of them may have been all that it shares with the quorum that recorded
+    /// a success.
+    pub fn set_volatile_nodes(&mut self, nodes: NodeSet) {
+        self.volatile = nodes;
     }
 
     /// How long a repeated [`Step::Lock`] may wait.
@@ -290,7 +300,10 @@ impl Job {
 
         match self.state.clone() {
             State::Before(step) => step,
-            State::Peeking => self.skip_if_done(&reading, context).unwrap_or(Step::Lock),
+            State::Peeking => {
+                self.awaited_run = self.latest_run(&reading);
+                self.skip_if_done(&reading, context).unwrap_or(Step::Lock)
+            }
             State::Blocked => self
                 .skip_if_done(&reading, context)
                 .or_else(|| self.skip_if_exhausted(&reading, context))
@@ -349,14 +362,18 @@ impl Job {
         self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
     }
 
+    /// The job's latest run, if it belongs to this period.
+    fn latest_run(&self, reading: &Reading<'_>) -> Option<Run> {
+        reading.history().runs().first().filter(|run| run.period == self.params.period).cloned()
+    }
+
     /// Waits again if the holder may be running this period.
     fn stand_by_or_leave(&mut self, reading: &Reading<'_>, context: Context) -> Step {
-        let history = reading.history();
-        let latest = history.runs().first().filter(|run| run.period == self.params.period);
+        let latest = self.latest_run(reading);
         // After a run that has just failed, the next host may have the lock but no entry yet.
         let is_running =
-            latest.is_some_and(|run| run.ended.is_none() || Some(run) != self.awaited_run.as_ref());
-        self.awaited_run = latest.cloned();
+            latest.as_ref().is_some_and(|run| run.ended.is_none() || latest != self.awaited_run);
+        self.awaited_run = latest;
 
         let is_unknown = !is_read(context.quorum, reading.done);
         if (is_running || is_unknown) && self.wait.restart(context.now, context.now) {
@@ -403,11 +420,12 @@ impl Job {
         }
 
         let limit = self.params.max_attempts;
-        let unread = match is_read(context.quorum, reading.done) {
+        let done = durability::without_absences(reading.done, self.volatile);
+        let unread = match is_read(context.quorum, &done) {
             true => {
                 (limit.is_some() && !reading.is_counted(context.quorum)).then_some(reading.counts)
             }
-            false => Some(reading.done),
+            false => Some(&done[..]),
         };
         match unread {
             Some(replies) if is_retry => return Step::End(End::Unknown(replies.to_vec())),
