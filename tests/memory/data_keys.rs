@@ -144,3 +144,11 @@ async fn foreign_values_of_one_length_are_not_one_holder() {
 
     assert_eq!(redlock.inspect("cache").await.unwrap().holder(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_inspection_shows_data_only_to_who_asks_for_it() {
+    let inspection = client(&nodes_with(DATA)).await.inspect("cache").await.unwrap();
+
+    assert!(!format!("{inspection} {inspection:?}").contains("card"), "{inspection:?}");
+    assert!(inspection.value().unwrap().contains("card"));
+}

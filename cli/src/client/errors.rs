@@ -182,6 +182,10 @@ fn classify(error: &AcquireError) -> (Kind, String) {
             "run `redquorum doctor`, then start the job again; if this attempt counted, that \
              needs --again",
         ),
+        AcquireError::VolatileRecords { lacks_append_only_file: false, .. } => (
+            Kind::Config,
+            "do not set noeviction on a cache: once it is full, it would refuse all writes",
+        ),
         AcquireError::VolatileRecords { .. } => (
             Kind::Config,
             "run `redquorum doctor` before you change a server: a restart with appendonly \
@@ -220,7 +224,9 @@ fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String 
     // Round up and add a second, since the remaining delay is an estimate.
     let limit = remaining.map(|left| format!(" {}s", left.as_secs() + 2)).unwrap_or_default();
     let wait = format!("try again with --wait{limit}");
-    if report.hint().is_some() {
+    if report.follows_eviction() {
+        "if the evictions go on, no wait helps; `redquorum doctor` checks each node".to_owned()
+    } else if report.hint().is_some() {
         format!("{wait}; `redquorum doctor` checks each node")
     } else if !node_errors(report, true).is_empty() {
         format!("run `redquorum doctor` for the nodes that failed, then {wait}")

@@ -288,9 +288,12 @@ impl LockView {
             ),
             _ if young > 0 => {
                 format!(
-                    "{young} of {answered} nodes may have forgotten a held lock, as is normal on \
-                     first use and after a server's start"
+                    "{young} of {answered} nodes may have forgotten a held lock, as on first use, \
+                     or after a server's start or an eviction"
                 )
+            }
+            _ if self.votes.contains(&NodeVote::Unsafe) => {
+                "a node's set-up is unsafe, so it cannot show that the lock is free".to_owned()
             }
             _ => {
                 format!("{answered} of {nodes} nodes answered, and no majority agrees on a holder")

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use redquorum::{
     BuildError, Health, NodeAddress, NodeFault, NodeList, NodeStatus, NodeVote, Outcome, Redlock,
-    Scripts, ServerMessage,
+    RedlockBuilder, Scripts, ServerMessage,
 };
 
 use crate::config::Config;
@@ -261,9 +261,18 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
 /// Connects a client that takes no locks. Returns when every node has been tried, or shortly after
 /// a quorum can vote.
 pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
+    observe(config.builder().without_address_check()).await
+}
+
+/// The same for a command that may call a lock free, which it cannot know behind an address with
+/// several servers.
+pub async fn connect_reader(config: &Config) -> Result<Redlock, BuildError> {
+    observe(config.builder()).await
+}
+
+async fn observe(builder: RedlockBuilder) -> Result<Redlock, BuildError> {
     let began = Instant::now();
-    let redlock =
-        config.builder().client_name(OBSERVER_NAME).without_address_check().build_lazy()?;
+    let redlock = builder.client_name(OBSERVER_NAME).build_lazy()?;
     while is_connecting(&redlock) && !redlock.has_quorum() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

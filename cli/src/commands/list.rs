@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use redquorum::{NodeStatus, NodeVote};
 
 use crate::client::lock_view::{Expiry, LockView};
-use crate::client::nodes::{connect_observer, try_all_nodes};
+use crate::client::nodes::{connect_reader, try_all_nodes};
 use crate::client::permits::Permits;
 use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::Config;
@@ -50,7 +50,7 @@ pub struct Args {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     note_prefixed_name(&config, &args.pattern, output);
-    let redlock = connect_observer(&config).await?;
+    let redlock = connect_reader(&config).await?;
     try_all_nodes(&redlock).await;
 
     let bar = if output.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };

@@ -11,7 +11,7 @@ use crate::client::data_ages::DataAges;
 use crate::client::history;
 use crate::client::latest_period::LatestPeriod;
 use crate::client::lock_view::{Expiry, LockView, State, shown_value};
-use crate::client::nodes::{connect_observer, current, try_all_nodes};
+use crate::client::nodes::{connect_reader, current, try_all_nodes};
 use crate::client::permits::{Permits, namesake_warning};
 use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::Config;
@@ -148,7 +148,7 @@ impl Named {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     note_prefixed_name(&config, &args.key, output);
-    let redlock = connect_observer(&config).await?;
+    let redlock = connect_reader(&config).await?;
     let mut found = Named::fetch(&redlock, &config, &args.key).await?;
     if found.state() == State::Unknown
         || (args.succeeded_within.is_some() && found.history.is_none())

@@ -104,7 +104,10 @@ fn run_refuses_several_servers_unless_the_check_is_turned_off() {
     assert!(error.contains("several independent servers"), "{error}");
     assert!(error.contains("--no-address-check"), "{error}");
 
-    assert_eq!(code(&run(&["nodes", "--check"])), exit::NO_QUORUM);
+    // The other server may have the lock.
+    for words in [&["nodes", "--check"][..], &["status", "job"], &["list"]] {
+        assert_eq!(code(&run(words)), exit::NO_QUORUM, "{words:?}");
+    }
     assert_eq!(code(&run(&["--no-address-check", "run", "job", "--", "true"])), 0);
 }
 

@@ -15,7 +15,7 @@ use crate::runtime::epoch::Epoch;
 
 /// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may
 /// have changed since the nodes replied. `Display` prints one line per node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Inspection {
     key: Key,
     quorum: Quorum,
@@ -43,7 +43,7 @@ pub struct NodeInspection {
 }
 
 /// The state of a lock on one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeState {
     /// The key's value, abbreviated as in [`Outcome::Held`]; `None` if the lock is free.
@@ -69,9 +69,11 @@ impl Inspection {
     pub(crate) fn new(key: &Key, told: Vec<Reply>, epoch: &Epoch) -> Self {
         let quorum = epoch.quorum;
         let now = epoch.clock.now();
-        let state = lock_state(quorum, &told, |node| {
-            epoch.node_table.last_eligibility(node).objection(now)
-        });
+        let state =
+            lock_state(quorum, &told, |node| match told.get(node.index()).and_then(value_in) {
+                Some(_) => epoch.node_table.last_eligibility(node).objection(now),
+                None => epoch.node_table.objection_to_absence(node, now),
+            });
         let held = match Occupancy::of(quorum, &told) {
             Occupancy::Held(value) => Some(value),
             Occupancy::Vacant | Occupancy::Unknown => None,
@@ -212,6 +214,32 @@ impl Inspection {
 impl NodeInspection {
     fn holder(&self) -> Option<&str> {
         self.state.as_ref().ok()?.holder.as_deref()
+    }
+}
+
+/// Leaves out the whole value, which may be an application's secret.
+impl fmt::Debug for Inspection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inspection")
+            .field("key", &self.key)
+            .field("state", &self.state)
+            .field("nodes", &self.nodes)
+            .field("is_revoked", &self.is_revoked)
+            .field("info", &self.info)
+            .field("readers", &self.readers)
+            .field("is_writer_waiting", &self.is_writer_waiting)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Leaves out the whole value, which may be an application's secret.
+impl fmt::Debug for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeState")
+            .field("holder", &self.holder)
+            .field("remaining", &self.remaining)
+            .field("waiting", &self.waiting)
+            .finish_non_exhaustive()
     }
 }
 

@@ -96,6 +96,12 @@ impl Report {
         !self.quorum.is_reached_without(refused.map(|(node, _)| node).collect())
     }
 
+    /// Whether an acquire has met a restart delay that evictions caused. For the CLI.
+    #[doc(hidden)]
+    pub fn follows_eviction(&self) -> bool {
+        self.delay == Some(DelayCause::Eviction)
+    }
+
     pub(crate) fn with_hint(self, hint: Option<String>) -> Self {
         Self { hint: hint.map(Into::into), ..self }
     }

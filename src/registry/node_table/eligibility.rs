@@ -7,7 +7,7 @@ use std::task::Waker;
 use futures::task::AtomicWaker;
 
 use super::{NodeEntry, NodeTable};
-use crate::protocol::lock::message::Operation;
+use crate::protocol::lock::message::{Operation, Uncounted};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Double, Eligibility, PROBE_VALIDITY};
 
@@ -67,6 +67,14 @@ impl NodeTable {
     pub(crate) fn eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let server = self.server_eligibility(node, now);
         self.confirmation(node).map_or(server, |confirmation| confirmation.apply(server, now))
+    }
+
+    /// Why the node's lack of a key does not show that the lock is free.
+    pub(crate) fn objection_to_absence(&self, node: NodeId, now: Instant) -> Option<Uncounted> {
+        if self.server_info(node).has_several_servers {
+            return Some(Uncounted::SeveralServers);
+        }
+        self.last_eligibility(node).objection(now)
     }
 
     /// The eligibility for the reply to `operation`, which is read at `now`.

@@ -185,7 +185,14 @@ impl Job<'_> {
             period.id,
             time(age)
         );
-        let mut cure = "give --schedule and --zone the scheduler's values".to_owned();
+        let mut cure = match self.args.zone {
+            Some(_) => "give --schedule and --zone the scheduler's values".to_owned(),
+            None => {
+                "give --schedule and --zone the scheduler's values; if the job is meant to start \
+                     several times in a period, --zone suffices"
+                    .to_owned()
+            }
+        };
         if self.args.zone.is_none() && std::env::var_os("TZ").is_some() {
             cure += "; periods now follow TZ, which does not move cron's schedule";
         }

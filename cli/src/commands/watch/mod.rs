@@ -13,7 +13,7 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers
 use tokio::sync::mpsc;
 
 use crate::client::lock_view::{LockView, State};
-use crate::client::nodes::{connect_observer, current};
+use crate::client::nodes::{connect_reader, current};
 use crate::client::permits::Permits;
 use crate::client::prefixed_name::without_prefix;
 use crate::client::waiters::Waiters;
@@ -66,7 +66,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
 
     let config = Config::find(global)?;
-    let redlock = connect_observer(&config).await?;
+    let redlock = connect_reader(&config).await?;
     if global.color == Colours::Never {
         ratatui::crossterm::style::force_color_output(false);
     }

@@ -85,6 +85,14 @@ impl AcquireError {
         self
     }
 
+    /// Sets the length of a wait that has run out, for a job that has made several requests.
+    pub(crate) fn after_waiting(mut self, total: Duration) -> Self {
+        if let Self::TimedOut { waited, .. } = &mut self {
+            *waited = total;
+        }
+        self
+    }
+
     /// If an outage has ended a wait behind another holder, how long that outage had lasted.
     pub(crate) fn outage(&self) -> Option<Duration> {
         Some(Duration::from_secs(self.report()?.outage_seconds?.into()))

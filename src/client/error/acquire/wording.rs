@@ -137,22 +137,26 @@ impl fmt::Display for AcquireError {
             }
             Self::VolatileRecords { key, can_evict, lacks_append_only_file, nodes } => {
                 let (seen, cure) = match (can_evict, lacks_append_only_file) {
-                    (false, _) => ("have appendonly no", "set appendonly yes"),
-                    (true, false) => ("can evict keys", "use servers with noeviction"),
+                    (false, _) => (
+                        "has appendonly no",
+                        "set appendonly yes, by the steps that `redquorum doctor` names",
+                    ),
+                    (true, false) => {
+                        ("can evict keys", "move jobs to a server of their own with noeviction")
+                    }
                     (true, true) => (
-                        "can evict keys or have appendonly no",
-                        "use servers with noeviction and appendonly yes",
+                        "can evict keys or has appendonly no",
+                        "move jobs to servers of their own with noeviction and appendonly yes",
                     ),
                 };
-                write!(f, "job \"{key}\" was not started, because too many nodes {seen}")?;
+                write!(f, "job \"{key}\" was not started, because a node that it needs {seen}")?;
                 if f.alternate() {
                     write!(f, " ({nodes})")?;
                 }
                 write!(
                     f,
-                    ", and so can lose its records: {cure}, by the steps that `redquorum doctor` \
-                     names. Or accept with `allow_volatile_records` that a finished job can run \
-                     again"
+                    ", and so can lose its records: {cure}. Or accept with \
+                     `allow_volatile_records` that a finished job can run again"
                 )?;
             }
             Self::Closed => f.write_str("the client is closed")?,

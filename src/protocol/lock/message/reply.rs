@@ -366,7 +366,7 @@ impl fmt::Display for NotSent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Down(why) => write!(f, "not connected ({why})"),
-            Self::Unsafe(_) => f.write_str("its set-up is unsafe, not asked"),
+            Self::Unsafe(_) => f.write_str("not asked, since its set-up is unsafe"),
             Self::Suspect => f.write_str("silent for some time, not asked"),
             Self::Backlog => f.write_str("too many requests waiting, not asked"),
             Self::Closed => f.write_str("client closed, not asked"),

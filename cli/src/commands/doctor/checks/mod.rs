@@ -289,8 +289,8 @@ pub const CHECKS: &[Check] = &[
         Needs::Info("aof_enabled"),
         persistence::no_append_only_file,
         "this is safe for locks, but after a restart this node grants none for one TTL. It also \
-         forgets which jobs have run, so scheduled jobs are refused unless most nodes have an \
-         append-only file"
+         forgets which jobs have run, so scheduled jobs need a majority of nodes with an \
+         append-only file, or else --allow-volatile-records"
     ),
     check!(
         "fsync",

@@ -119,7 +119,8 @@ fn denied_keys(prefix: &str, endpoint: &Endpoint, other_rules: Vec<String>) -> F
     if prefix.is_empty() {
         let what = format!("denies user \"{user}\" access to keys, and doctor has no --prefix");
         let advice = "run doctor again with your service's --prefix. If the locks have none, this \
-                      user needs the ACL rule ~*, which opens every key on the server to it";
+                      user needs ~redquorum:* beside the locks' own keys. The rule ~* has those, \
+                      but opens every key on the server to it";
         return Finding::new(what, Fix::advise(advice)).because(WHY);
     }
 

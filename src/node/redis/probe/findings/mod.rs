@@ -271,6 +271,7 @@ impl Findings {
 
     fn publish(&mut self, cause: Option<Evidence>) {
         self.server_info.evictions = self.memory.evictions();
+        self.server_info.has_several_servers = self.has_several_servers();
         self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.node_table.note(self.node, self.server_info.clone());

@@ -24,6 +24,10 @@ const NO_MARKER: &str = "this client may not use its key redquorum:node, by whic
                          prefix, and let its ACL user run TIME, and GET and SET on keys with that \
                          prefix";
 
+const NO_TIME: &str = "this client may not run TIME, and so cannot write the key redquorum:node, by \
+                       which it notices a flush. A flush could then give a lock two holders. Let \
+                       its ACL user run TIME (+time), and GET and SET on keys with its prefix";
+
 /// The evidence on one node's set-up.
 #[derive(Default)]
 pub(super) struct Setup {
@@ -36,6 +40,7 @@ pub(super) struct Setup {
     is_info_forbidden: bool,
     replicas: Verdict,
     lacks_marker: bool,
+    is_time_forbidden: bool,
     has_several_servers: bool,
 }
 
@@ -74,7 +79,8 @@ impl Setup {
         if self.has_several_servers {
             return Some(SEVERAL_SERVERS.to_owned());
         }
-        self.replica_refusal().or_else(|| self.lacks_marker.then(|| NO_MARKER.to_owned()))
+        let no_marker = if self.is_time_forbidden { NO_TIME } else { NO_MARKER };
+        self.replica_refusal().or_else(|| self.lacks_marker.then(|| no_marker.to_owned()))
     }
 
     fn replica_refusal(&self) -> Option<String> {
@@ -101,7 +107,12 @@ impl Setup {
                      tokens"
                         .to_owned()
                 } else {
-                    format!("Add {}; locks then stop while too few replicas are in sync", add(acks))
+                    let price = if count == 1 {
+                        "either server is down"
+                    } else {
+                        "too few replicas are in sync"
+                    };
+                    format!("Add {}; locks then stop while {price}", add(acks))
                 };
                 format!(
                     "it has {count} {replicas}, and its address has no confirm, so a failover can \
@@ -140,6 +151,7 @@ impl Findings {
         // A client that may read the marker but not write it finds it absent and unusable in turn.
         if self.has_delay && probe.marker != MarkerValue::Absent {
             let is_replica = self.server_info.role == Some(Role::Replica);
+            setup.is_time_forbidden = probe.forbidden.contains(&"TIME");
             setup.lacks_marker = probe.marker == MarkerValue::Unread && !is_replica;
         }
 
