@@ -82,7 +82,8 @@ async fn a_node_that_can_lose_records_does_not_make_a_period_due() {
     let servers = ServerSet::start_with(3, |node| kinds[node]());
     let redlock = connect(servers.urls()).await;
     let work = async |_: &_| Ok::<_, std::io::Error>(());
-    job(&redlock, "monday").run(work).await.expect("a run");
+    let ran = job(&redlock, "monday").run(work).await.expect("a run");
+    assert!(matches!(ran, redquorum::Once::Ran { .. }), "{ran:?}");
     redlock.close(clients::SOON).await;
     for server in &servers[1..] {
         let records: Vec<String> =
