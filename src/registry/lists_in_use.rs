@@ -211,7 +211,8 @@ impl ListsInUse {
 mod tests {
     use super::*;
 
-    /// A client waits if a node shows a possible conflict, and is rejected if one shows a certain one.
+    /// A client waits if a node shows a possible conflict, and is rejected if one shows a certain
+    /// one.
     #[test]
     fn one_node_is_enough_for_a_node_list_conflict() {
         let quorum = Quorum::of(3).unwrap();

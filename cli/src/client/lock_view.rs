@@ -120,9 +120,9 @@ impl LockView {
         self.inspection.looks_like_lock()
     }
 
-    /// The states of the nodes in `list` on which the lock has a holder. Full and refused nodes, and
-    /// those in their restart delay, are included. Replicas, duplicates and unconfirmed primaries
-    /// are not.
+    /// The states of the nodes in `list` on which the lock has a holder. Full and refused nodes,
+    /// and those in their restart delay, are included. Replicas, duplicates and unconfirmed
+    /// primaries are not.
     fn holding_nodes<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
         let is_independent = |vote: &NodeVote| {
             matches!(

@@ -322,8 +322,8 @@ pub async fn until_connected_nodes_vote(redlock: &Redlock) {
 }
 
 /// Warns about each node that is unsafe, or that rejects the first connection because of a setting
-/// or a failed disk. Unlike an outage, this does not fix itself, and it would go unnoticed while the
-/// other nodes form a quorum.
+/// or a failed disk. Unlike an outage, this does not fix itself, and it would go unnoticed while
+/// the other nodes form a quorum.
 pub fn warn_about_rejected_connections(redlock: &Redlock) {
     for index in 0..redlock.nodes().len() {
         let redlock = redlock.clone();

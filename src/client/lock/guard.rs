@@ -303,7 +303,8 @@ impl LockGuard {
 /// # Extending by hand
 impl LockGuard {
     /// Extends the lock to `ttl` from now. Only a guard
-    /// [`without_keep_alive`](crate::LockRequest::without_keep_alive) needs that. The validity never becomes shorter.
+    /// [`without_keep_alive`](crate::LockRequest::without_keep_alive) needs that. The validity
+    /// never becomes shorter.
     ///
     /// A quorum of nodes must have this holder's key, which the client restores on nodes that lack
     /// it. On an auto-renewed lock, the next renewal uses the original TTL again.

@@ -11,7 +11,8 @@ use crate::protocol::request::MAX_KEYS;
 
 /// # Several keys
 impl Redlock {
-    /// A request for 1 to 256 locks, all or none. See [which call to use](crate#which-call). Duplicates count once.
+    /// A request for 1 to 256 locks, all or none. See [which call to use](crate#which-call).
+    /// Duplicates count once.
     ///
     /// Free keys take one round trip. Requests cannot deadlock, in whatever order they name their
     /// keys, unless a caller already holds another lock. Each key is an ordinary lock, and others

@@ -59,7 +59,8 @@ impl Semaphore {
         )
     }
 
-    /// A request for one permit [without waiting](LockRequest::without_waiting). See [which call to use](crate#which-call).
+    /// A request for one permit [without waiting](LockRequest::without_waiting). See
+    /// [which call to use](crate#which-call).
     pub fn try_acquire(&self) -> LockRequest<SemaphorePermit> {
         self.acquire().without_waiting()
     }

@@ -6,8 +6,8 @@
 //!
 //! A forgotten host may start a client with the old list long after a change. That client refuses
 //! to run if one of its nodes shows that the running clients have a list that conflicts with its
-//! own. Two lists *conflict* if they could give one lock to two clients. One node is enough, because
-//! the lists that conflict most share the fewest nodes.
+//! own. Two lists *conflict* if they could give one lock to two clients. One node is enough,
+//! because the lists that conflict most share the fewest nodes.
 //!
 //! The check finds running clients only if they use a node of the starting client's list, and only
 //! if that client may read the key `redquorum:lists`. `build_lazy` never returns the error, and

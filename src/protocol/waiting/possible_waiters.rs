@@ -96,7 +96,8 @@ impl PossibleWaiters {
     }
 
     /// The slot that the client released last, for one request. There is none until the queue's
-    /// `node` has replied, or if it had waiters, since the slot may then be on offer to one of them.
+    /// `node` has replied, or if it had waiters, since the slot may then be on offer to one of
+    /// them.
     pub fn take_free_slot(&mut self, queue: &Key, node: NodeId, now: Instant) -> Option<u8> {
         if self.clue(queue, node, now).is_some() {
             return None;

@@ -230,8 +230,9 @@ impl Epoch {
         }
     }
 
-    /// Lets this client's restart delay cover a lock whose remaining TTL exceeds it. Returns whether
-    /// that lock is redquorum's. It then also warns once, since it may not meet the next one.
+    /// Lets this client's restart delay cover a lock whose remaining TTL exceeds it. Returns
+    /// whether that lock is redquorum's. It then also warns once, since it may not meet the next
+    /// one.
     pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) -> bool {
         let Some(holder) = holder.filter(|holder| may_be_owner(&holder.value)) else {
             return false;

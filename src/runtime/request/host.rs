@@ -217,7 +217,8 @@ impl RequestHost {
         progress
     }
 
-    /// Logs a lease's event, and notes what it shows of other holders. Returns a reason if the request must stop.
+    /// Logs a lease's event, and notes what it shows of other holders. Returns a reason if the
+    /// request must stop.
     fn report(&self, index: usize, event: Event) -> Option<NotAcquired> {
         let key = self.lease(index)?.key();
         match event {

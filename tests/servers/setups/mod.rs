@@ -1,8 +1,8 @@
-//! Set-ups that could give a lock two holders, repeat a job or leak a password, and the healthy ones
-//! that look like them.
+//! Set-ups that could give a lock two holders, repeat a job or leak a password, and the healthy
+//! ones that look like them.
 //!
-//! Clients here have the default settings, apart from a short TTL. A case that uses an opt-out names
-//! it. Each refusal is followed by the cure that its message gives.
+//! Clients here have the default settings, apart from a short TTL. A case that uses an opt-out
+//! names it. Each refusal is followed by the cure that its message gives.
 
 mod common_node;
 mod evictions;

@@ -3,8 +3,8 @@
 //! A [`Fix`](super::fix::Fix) gets its commands only from a [`Change`]. So no check can offer a
 //! command without saying what it does to everything else on that server.
 //!
-//! No change concerns persistence or an ACL. Those can lose data or lock users out in more ways than
-//! a price can state, so the manual has their steps.
+//! No change concerns persistence or an ACL. Those can lose data or lock users out in more ways
+//! than a price can state, so the manual has their steps.
 
 use super::server::{Administrator, ServerInfo};
 use crate::config::endpoint::Endpoint;

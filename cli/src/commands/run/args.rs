@@ -235,8 +235,8 @@ pub struct Args {
 
     /// Runs the command even if the period has succeeded or has no attempt left
     ///
-    /// It also overrides the refusal of a start with a wrong clock, time zone or schedule. A failure
-    /// does not undo an earlier success.
+    /// It also overrides the refusal of a start with a wrong clock, time zone or schedule. A
+    /// failure does not undo an earlier success.
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub again: bool,
 

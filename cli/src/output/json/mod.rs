@@ -1,5 +1,5 @@
-//! The JSON interface. Scripts depend on its names, so `make compat` compares them with the previous
-//! release's.
+//! The JSON interface. Scripts depend on its names, so `make compat` compares them with the
+//! previous release's.
 //!
 //! After a change, run `redquorum schema > docs/cli.schema.json`.
 

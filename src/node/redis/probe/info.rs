@@ -68,8 +68,8 @@ impl Info {
         info
     }
 
-    /// Finds `evicted_keys` in a reply to `INFO stats`. It is read for every grant, so this skips the
-    /// other fields.
+    /// Finds `evicted_keys` in a reply to `INFO stats`. It is read for every grant, so this skips
+    /// the other fields.
     pub(crate) fn evicted_keys_in(stats: &Value) -> Option<u64> {
         let text = match stats {
             Value::BulkString(bytes) => str::from_utf8(bytes).ok()?,

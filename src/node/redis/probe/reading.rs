@@ -126,7 +126,8 @@ pub(crate) async fn read(
         Some(command!("INFO", "replication")),
         prefix.filter(|_| plan.reads_evictions).map(|prefix| stamp::get(prefix, stamp::EVICTED)),
         plan.reads_pass.clone(),
-        // Read the settings before the count, which then includes all that earlier ones have evicted.
+        // Read the settings before the count, which then includes all that earlier ones have
+        // evicted.
         (reads_settings || plan.reads_memory).then(|| command!("INFO", "memory")),
         // Read the count before `TIME`, so that it already had this value at that time.
         (whole || plan.reads_evictions).then(|| command!("INFO", "stats")),

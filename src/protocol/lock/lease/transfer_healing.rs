@@ -20,7 +20,8 @@ use crate::protocol::lock::{Instant, NodeSet};
 const CONNECTION_WAIT: Duration = Duration::from_millis(400);
 
 /// The same for a node that has answered, and whose address is being checked. That takes about a
-/// dozen round trips. A process that left earlier would store no pass, and so would every later one.
+/// dozen round trips. A process that left earlier would store no pass, and so would every later
+/// one.
 const ADDRESS_CHECK_WAIT: Duration = Duration::from_secs(3);
 
 /// The pause before each check for a node that has another value. A rival's failing attempt is gone

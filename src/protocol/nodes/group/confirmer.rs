@@ -302,8 +302,8 @@ impl Confirmer {
 /// How many of `WAIT`'s `acks` count. A migration tool acknowledges writes as a replica does, but
 /// does not leave when another server is promoted, so it would confirm a cut-off primary.
 ///
-/// `WAIT` does not say who acknowledged. Subtracting the tools would fail a healthy group whose tool
-/// is slow, so the count is only limited to the servers that are known to follow.
+/// `WAIT` does not say who acknowledged. Subtracting the tools would fail a healthy group whose
+/// tool is slow, so the count is only limited to the servers that are known to follow.
 pub fn acks_of_servers(acks: u64, servers_in_sync: u64, tools: u64) -> u64 {
     if tools == 0 { acks } else { acks.min(servers_in_sync) }
 }

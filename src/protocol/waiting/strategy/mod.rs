@@ -175,8 +175,8 @@ pub struct WaitStrategy {
 }
 
 impl Failed {
-    /// Whether retrying is pointless, because too many nodes have exhausted fencing counters, forbid
-    /// the commands, or are unsafe.
+    /// Whether retrying is pointless, because too many nodes have exhausted fencing counters,
+    /// forbid the commands, or are unsafe.
     pub fn is_final(&self) -> bool {
         self.tokens_exhausted() || self.failure == Failure::Unavailable && self.round.is_forbidden()
     }

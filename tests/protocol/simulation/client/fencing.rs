@@ -134,7 +134,8 @@ impl Fencing {
     }
 
     /// A node's clock at the beginning of the history, in nanoseconds: servers use the time of day.
-    /// All nodes except the first may be wrong by hours, even if the clients' clocks are synchronised.
+    /// All nodes except the first may be wrong by hours, even if the clients' clocks are
+    /// synchronised.
     pub fn node_origin(&mut self) -> u64 {
         let first = std::mem::replace(&mut self.next_node, 1) == 0;
         let is_far_off = !first && self.draw.chance(500);
@@ -430,8 +431,8 @@ fn micros(local: Instant) -> u64 {
     local.as_nanos() / 1_000
 }
 
-/// Synchronised clocks differ by little. So tokens have to rise after every loss, except in the slowest
-/// rounds.
+/// Synchronised clocks differ by little. So tokens have to rise after every loss, except in the
+/// slowest rounds.
 #[test]
 fn generated_clock_skew_stays_below_the_restart_delay() {
     for seed in 0..1_000 {

@@ -16,8 +16,8 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// `confirm`.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
-/// The TTL that the manual advises for a group, and the time to detect a failure that it allows for.
-/// No advice is lower, since a server can hide settings that lengthen a failover.
+/// The TTL that the manual advises for a group, and the time to detect a failure that it allows
+/// for. No advice is lower, since a server can hide settings that lengthen a failover.
 const ADVISED_TTL_SECS: f64 = 30.0;
 const ADVISED_DETECTION_SECS: f64 = 5.0;
 

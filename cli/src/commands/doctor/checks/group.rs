@@ -227,7 +227,8 @@ fn required_acks(survey: &Survey, index: usize) -> Option<usize> {
 pub fn too_many_replicas(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |index, _| {
         let confirm = required_acks(survey, index)?;
-        // A migration tool counts, since it raises the number of acknowledgements that clients need.
+        // A migration tool counts, since it raises the number of acknowledgements that clients
+        // need.
         let server = survey.servers.get(index)?;
         let replicas = server.field_number("connected_slaves")?.saturating_sub(server.backups());
         let replicas = usize::try_from(replicas).ok()?;

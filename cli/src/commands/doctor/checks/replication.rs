@@ -119,8 +119,8 @@ pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Reports primaries that clients refuse because they have or hide replicas, but no `confirm` option.
-/// Replicas that are themselves configured as nodes are reported by [`replica`] instead.
+/// Reports primaries that clients refuse because they have or hide replicas, but no `confirm`
+/// option. Replicas that are themselves configured as nodes are reported by [`replica`] instead.
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
     each_node(survey, |index, endpoint, server| {
         let is_accepted = survey.probes.get(index).is_some_and(|node| !node.is_refused());
