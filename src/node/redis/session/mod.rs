@@ -226,7 +226,7 @@ impl<'a> Session<'a> {
         if self.inbox.is_corked(cx) {
             return Ok(false);
         }
-        if self.coalescing.should_yield(self.inbox) {
+        if self.coalescing.should_yield(self.inbox, &self.settings.clock) {
             cx.waker().wake_by_ref();
             return Ok(false);
         }
