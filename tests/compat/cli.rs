@@ -266,7 +266,8 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
 /// The JSON fields that a version prints for a Sentinel group.
 fn group_output(version: &str) -> BTreeSet<String> {
     let (group, mut found) = (Group::start(3, 1), BTreeSet::new());
-    for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
+    let doctor = "doctor --ignore no-append-only-file";
+    for arguments in ["run --ttl 1s job -- true", "config", "nodes", doctor, "status job"] {
         let mut command = redquorum(version);
         command.env("REDQUORUM_NODES", group.url()).env("REDQUORUM_TTL", "1s");
         command.args(["--json", "--restart-delay", "1s"]);

@@ -92,7 +92,7 @@ fn the_service_tells_a_held_lock_from_an_outage() {
         compile(&source().replace(".run_to_completion(", ".without_waiting().run_to_completion("));
     let instance = Instance::start(&folder, &servers);
 
-    servers.command(&["SET", KEY, "another holder", "EX", "600"]);
+    servers.command(&["SET", KEY, "6f1c0b9e4d7a42e8b35c9a0d1e2f3a4b5c6d7e8f", "EX", "600"]);
     let held = body(instance.ask_to_pay(), 423);
     assert!(held.contains("invoice:4711"), "{held}");
 
