@@ -263,6 +263,21 @@ impl Epoch {
         true
     }
 
+    /// Updates the avoided nodes, and returns the quorum's delay.
+    pub(crate) fn judge_nodes(&self) -> Option<Delay> {
+        let now = self.clock.now();
+        let latest = *self.verdicts.lock();
+        // Any other clock can stand still while the nodes change.
+        if latest.are_fresh(now) && matches!(self.clock, Clock::System(_)) {
+            return latest.quorum_delay;
+        }
+
+        self.update_avoided_nodes();
+        let quorum_delay = self.quorum_delay();
+        *self.verdicts.lock() = Verdicts::new(quorum_delay, now);
+        quorum_delay
+    }
+
     /// Whether a quorum needs a node that keeps evicting keys.
     pub(crate) fn is_blocked_by_evictions(&self) -> bool {
         let now = self.clock.now();

@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use super::Epoch;
-use crate::clock::Clock;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::Instant;
 
@@ -15,22 +13,15 @@ const LIFETIME: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Verdicts {
     until: Instant,
-    quorum_delay: Option<Delay>,
+    pub(crate) quorum_delay: Option<Delay>,
 }
 
-impl Epoch {
-    /// Updates the avoided nodes, and returns the quorum's delay.
-    pub(crate) fn judge_nodes(&self) -> Option<Delay> {
-        let now = self.clock.now();
-        let latest = *self.verdicts.lock();
-        // Any other clock can stand still while the nodes change.
-        if now < latest.until && matches!(self.clock, Clock::System(_)) {
-            return latest.quorum_delay;
-        }
+impl Verdicts {
+    pub(crate) fn new(quorum_delay: Option<Delay>, now: Instant) -> Self {
+        Self { until: now.after(LIFETIME), quorum_delay }
+    }
 
-        self.update_avoided_nodes();
-        let quorum_delay = self.quorum_delay();
-        *self.verdicts.lock() = Verdicts { until: now.after(LIFETIME), quorum_delay };
-        quorum_delay
+    pub(crate) fn are_fresh(&self, now: Instant) -> bool {
+        now < self.until
     }
 }

@@ -153,7 +153,7 @@ async fn a_restart_delay_shorter_than_a_ttl_causes_one_warning() {
     cluster
         .nodes()
         .iter()
-        .for_each(|node| node.put("k", b"9f86d081884c7d659a2feaa0c55ad015", Some(2 * TTL)));
+        .for_each(|node| node.put("k", b"9F86D081884C7D659A2FEAA0C55AD015", Some(2 * TTL)));
     for (guard, waits, times) in [(TTL, true, 1), (TTL, false, 1), (2 * TTL, true, 0)] {
         let (logs, _listening) = LogCapture::start();
         let redlock = cluster.builder().restart_delay(guard).build().await.unwrap();

@@ -290,7 +290,8 @@ pub const CHECKS: &[Check] = &[
         persistence::no_append_only_file,
         "this is safe for locks, but after a restart this node grants none for one TTL. It also \
          forgets which jobs have run, so scheduled jobs need a majority of nodes with an \
-         append-only file, or else --allow-volatile-records"
+         append-only file. With --allow-volatile-records they need none, but a finished job can \
+         run again"
     ),
     check!(
         "fsync",
