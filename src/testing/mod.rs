@@ -600,6 +600,7 @@ impl RawNode {
             return Err(crate::BuildError::NoNodes);
         };
         let settings = Settings {
+            has_own_thread: false,
             address: Address::parse(url).map_err(crate::BuildError::malformed)?,
             connect_timeout: None,
             connection: crate::config::ConnectionOptions::default(),

@@ -18,6 +18,8 @@ use crate::registry::{ListsInUse, NodeTable, Wakeups};
 pub(crate) struct Settings {
     pub(crate) node: NodeId,
     pub(crate) clock: Clock,
+    /// Whether the node's task runs on the client's thread, and not among the application's tasks.
+    pub(crate) has_own_thread: bool,
     pub(crate) address: Address,
     /// The total time for DNS, connecting and the handshake, if the user has set one.
     pub(crate) connect_timeout: Option<Duration>,

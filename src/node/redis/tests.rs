@@ -35,6 +35,7 @@ pub(super) fn settings(address: &str) -> Settings {
         address: Address::parse(address).unwrap(),
         node: NodeId::new(0),
         clock: clock.clone(),
+        has_own_thread: false,
         connection: ConnectionOptions::default(),
         connect_timeout: Some(Duration::from_secs(30)),
         timeouts: Timeouts::fixed(Duration::from_millis(100)),

@@ -134,6 +134,7 @@ pub(crate) fn start(
                     connection: config.connection.clone(),
                     node: id,
                     clock,
+                    has_own_thread: settings.executor.has_own_thread(),
                     backlog: BACKLOG,
                     client_name: client_name.to_owned(),
                     prefix: config.prefix.as_slice().into(),

@@ -157,7 +157,7 @@ impl<'a> Session<'a> {
             replicator: Replicator::new(settings),
             watch: link.discovered.clone().map(|discovered| Watch::new(settings, discovered)),
             liveness: Liveness::new(settings.connection.probe_interval, now),
-            coalescing: Coalescing::default(),
+            coalescing: Coalescing::new(settings.has_own_thread),
             changes: refresh::changes(settings, &link),
             link,
             long_values,
@@ -226,7 +226,7 @@ impl<'a> Session<'a> {
         if self.inbox.is_corked(cx) {
             return Ok(false);
         }
-        if self.coalescing.should_yield(self.inbox, &self.settings.clock) {
+        if self.coalescing.should_yield(self.inbox) {
             cx.waker().wake_by_ref();
             return Ok(false);
         }

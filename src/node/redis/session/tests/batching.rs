@@ -96,3 +96,18 @@ async fn a_batch_script_is_given_up_only_after_a_lasting_error() {
         assert_eq!(batches(capabilities, operation, error).await.len(), expected, "{error}");
     }
 }
+
+#[test]
+fn a_write_waits_for_one_yield_on_an_applications_runtime_and_for_none_with_one_caller() {
+    for (has_own_thread, calls, expected) in [(true, 4, 8), (false, 4, 1), (true, 3, 0)] {
+        let Fixture { node, mut inbox, mailbox, .. } = Fixture::new();
+        inbox.open(NodeName::of(b"name"), false);
+        (0..calls).for_each(|_| send(&node, &mailbox, release(Key::new(*b"k"))));
+        let mut coalescing = Coalescing::new(has_own_thread);
+
+        for _write in 0..2 {
+            let yields = (0..99).take_while(|_| coalescing.should_yield(&inbox)).count();
+            assert_eq!(yields, expected, "{has_own_thread}, {calls}");
+        }
+    }
+}
