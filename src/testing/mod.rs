@@ -445,7 +445,8 @@ impl MemoryNode {
         self.server.with_store(|store, _| store.remove(&Key::new(key.as_ref())))
     }
 
-    /// Sets a key to another client's value, with or without an expiry.
+    /// Sets a key to another client's value, with or without an expiry. Only a value that looks
+    /// like a random token counts as a lock; any other is an application's data.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -454,10 +455,10 @@ impl MemoryNode {
     /// # use redquorum::testing::MemoryCluster;
     /// # let cluster = MemoryCluster::new(3);
     /// # let redlock = cluster.builder().build().await?;
-    /// cluster
-    ///     .nodes()
-    ///     .iter()
-    ///     .for_each(|node| node.put("order:1", b"another", Some(Duration::from_secs(5))));
+    /// let token = b"9f86d081884c7d659a2feaa0c55ad015";
+    /// for node in cluster.nodes() {
+    ///     node.put("order:1", token, Some(Duration::from_secs(5)));
+    /// }
     /// assert!(redlock.try_acquire("order:1").await.is_err_and(|error| error.is_contention()));
     /// assert!(redlock.acquire("order:1").await.is_ok(), "after five seconds");
     /// # Ok(())
@@ -519,7 +520,7 @@ impl MemoryNode {
     /// # use redquorum::testing::MemoryCluster;
     /// # let cluster = MemoryCluster::new(3);
     /// # let redlock = cluster.builder().build().await?;
-    /// let guard = redlock.lock("order:1").ttl(Duration::from_secs(3)).await?;
+    /// let guard = redlock.lock("order:1").ttl(Duration::from_secs(3)).without_keep_alive().await?;
     /// tokio::time::sleep(Duration::from_secs(1)).await;
     /// assert!(cluster.node(0).remaining("order:1") <= Some(Duration::from_secs(2)));
     /// # drop(guard);
