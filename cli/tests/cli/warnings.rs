@@ -87,7 +87,7 @@ fn run_warns_about_a_minority_with_an_unwritable_disk() {
 #[test]
 fn a_key_ttl_above_the_restart_delay_causes_a_warning() {
     let server = Server::start();
-    server.command(&["SET", "job", "9f86d081884c7d659a2feaa0c55ad015", "EX", "3600"]);
+    server.command(&["SET", "job", "9F86D081884C7D659A2FEAA0C55AD015", "EX", "3600"]);
     let call = |args: &[&str]| cli_without_nodes(&[&["-n", &server.url()], args].concat());
     assert_eq!(err(&run_to_end(call(&["status", "job"]))), "", "it takes no lock");
     spawn(call(&["run", "job", "--", "true"])).wait_for_stderr("set --restart-delay");

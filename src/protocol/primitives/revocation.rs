@@ -119,7 +119,8 @@ pub fn may_be_owner(value: &HolderValue) -> bool {
 fn is_random_token(text: &str) -> bool {
     let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
     let has_mixed_case = has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
-    if text.len() >= MIN_TOKEN_LEN && has_mixed_case && !is_words(text) {
+    let is_base_64 = text.ends_with("==") || (has_mixed_case && !is_words(text));
+    if text.len() >= MIN_TOKEN_LEN && is_base_64 {
         return true;
     }
     text.split('_').any(|part| {
@@ -160,7 +161,7 @@ mod tests {
 
     #[test]
     fn random_tokens_may_be_owners_and_application_values_may_not() {
-        let owners: [&[u8]; 12] = [
+        let owners: [&[u8]; 13] = [
             b"0123456789ABCDEF0123456789ABCDEF",
             b"9f86d081884c7d659a2feaa0c55ad015",
             b"1b4e28ba-2fa1-11d2-883f-0016d3cca427",
@@ -168,6 +169,7 @@ mod tests {
             b"n4bQgYhMfWWaL+qgxVrQFQ==",
             b"kZqPwXbTyNcVrLmAoEsDgH",
             b"qhzmXkvbtrdwplYcnsgfaw==",
+            b"qhzm4kvbt+dwpl7cnsgfaw==",
             b"k3q9w1b7y2n8c4v6",
             b"65a1f3c2d4e5b",
             b"web-3_4711_9f86d081884c7d659a2feaa0c55ad015",

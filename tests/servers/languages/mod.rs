@@ -303,10 +303,12 @@ async fn a_waiter_acquires_after_another_library_releases() {
         eventually(SOON, "on all nodes", || cluster.iter().all(|server| server.exists(KEY))).await;
         let waiting = tokio::spawn(redlock.lock(KEY).into_future());
         until_waiting(redlock, KEY, 1).await;
-        // A value that is shown in quotes is known to be another library's, and is polled every
-        // 100 ms.
+        // A value that is known to be another library's is polled every 100 ms.
         let found = redlock.inspect(KEY).await.expect("a key");
-        assert!(found.holder().is_some_and(|holder| holder.starts_with('"')), "{kind:?}: {found}");
+        assert!(
+            found.holder().is_some_and(|holder| holder.contains("foreign value")),
+            "{kind:?}: {found}"
+        );
 
         assert!(other.release().await, "{kind:?}");
 
@@ -335,6 +337,7 @@ async fn an_expired_lock_passes_between_libraries() {
             .await
             .lock(KEY)
             .ttl(life)
+            .without_keep_alive()
             .wait(SOON)
             .await
             .expect("free");

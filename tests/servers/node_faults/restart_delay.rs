@@ -277,7 +277,9 @@ async fn only_durable_nodes_vote_after_a_restart() {
         cluster.iter().for_each(Server::kill9);
         cluster.iter().for_each(Server::restart);
         eventually(SOON, "connected to the new runs", || {
+            // A node's run is known before its address has been checked.
             runs().iter().zip(&before).all(|(now, before)| now.is_some() && now != before)
+                && redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up)
         })
         .await;
         let now: Vec<_> = redlock.nodes().iter().map(|node| node.vote).collect();

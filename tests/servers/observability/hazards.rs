@@ -120,6 +120,7 @@ async fn a_refused_node_is_logged_and_has_no_vote_in_the_metrics() {
         };
 
         eventually(SOON, "it is up", || has_gauge("redquorum_node_up{", " 1")).await;
+        eventually(SOON, "its vote is reported", || has_gauge("redquorum_node_votes{", "")).await;
         assert!(has_gauge("redquorum_node_votes{", " 0"));
         assert_eq!(monitoring.logs.text().matches("this node is refused: its INFO").count(), 1);
     })

@@ -87,7 +87,7 @@ async fn a_node_that_can_lose_records_does_not_make_a_period_due() {
     redlock.close(clients::SOON).await;
     for server in &servers[1..] {
         let records: Vec<String> =
-            redis::from_redis_value(server.command(&["KEYS", "*monday*"])).expect("keys");
+            redis::from_redis_value(server.command(&["KEYS", "*:redquorum:done"])).expect("keys");
         assert!(!records.is_empty());
         records.iter().for_each(|record| drop(server.command(&["DEL", record])));
     }
