@@ -189,7 +189,7 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 const CALLS: &[(&str, i32)] = &[
     ("config", 0),
     ("nodes", 0),
-    ("doctor --only eviction", 2),
+    ("--config cache doctor --only eviction", 2),
     ("doctor --only replica", 0),
     ("doctor --list", 0),
     ("status free", 0),
@@ -237,9 +237,10 @@ const CALLS: &[(&str, i32)] = &[
     ("run -v --schedule @yearly --zone UTC o -- true", 0),
     ("run -v --schedule @yearly --zone UTC o -- false", 0),
     ("status --succeeded-within 400d o", 0),
-    ("run -v --once today --allow-volatile-records p -- true", 0),
+    ("--config cache run -v --once today --allow-volatile-records p -- true", 0),
+    ("--config cache run --once today q -- true", 0),
     ("revoke taken", 64),
-    ("revoke --holder another taken", 0),
+    ("revoke --holder 65a1f3c2d4e5b taken", 0),
     ("nodes --check", 0),
     ("--config three doctor --only step-open,step-skipped,other-lists", 0),
     ("--config three bench --rate 20 --duration 500ms", 0),
@@ -302,12 +303,15 @@ fn printed_fields(arguments: &str, output: &Output) -> impl Iterator<Item = Stri
 fn output(version: &str) -> BTreeSet<String> {
     let closed = Port::reserve().expect("a port");
     let closed_url = format!("redis://127.0.0.1:{}", closed.number());
-    let (cluster, folder) = (ServerSet::start(1), tempfile::tempdir().expect("a folder"));
-    cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
-    cluster[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
-    cluster[0].command(&["SET", "taken", "another", "EX", "50"]);
-    let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", cluster.urls());
-    std::fs::write(folder.path().join("config"), config).expect("written");
+    let folder = tempfile::tempdir().expect("a folder");
+    let (durable, cache) = (ServerSet::durable(1), ServerSet::start(1));
+    durable.command(&["SET", "taken", "65a1f3c2d4e5b", "EX", "50"]);
+    cache.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    cache.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    for (name, servers) in [("config", &durable), ("cache", &cache)] {
+        let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", servers.urls());
+        std::fs::write(folder.path().join(name), config).expect("written");
+    }
     // Some fields of `bench` are null with a single node.
     let three = ServerSet::start(3);
     std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls()))

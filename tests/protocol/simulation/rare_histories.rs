@@ -111,9 +111,9 @@ fn a_request_that_is_admitted_after_its_wait_yields_like_a_try() {
 
 #[test]
 fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
-    assert_passes(
-        82_796_937_310_663,
-        &["is o36 at n1", "c0: connected to n1 (s4)", "c0 → n1 #29: hand over o36"],
+    assert_world_passes(
+        redrawn(world(82_796_937_310_663), 1_734),
+        &["n2: Promote", "c0: connected to n2 (s8)", "is o34 at n1", "w2 (task 0) is o58 at n2"],
     );
 }
 
@@ -122,8 +122,8 @@ fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
 #[test]
 fn waiters_that_keep_waking_each_other_still_get_the_lock() {
     let untraced = |seed| World::new(seed, None, Trace::default());
-    let two_nodes = untraced(118_844_791_315_972);
-    let two_queues = redrawn(untraced(21_646_575_146_193), 57);
+    let two_nodes = redrawn(untraced(118_844_791_315_972), 239);
+    let two_queues = redrawn(untraced(21_646_575_146_193), 457);
     for (name, mut world) in [("two nodes", two_nodes), ("two queues", two_queues)] {
         let violation = world.run();
 
