@@ -239,8 +239,9 @@ const CALLS: &[(&str, i32)] = &[
     ("status --succeeded-within 400d o", 0),
     ("--config cache run -v --once today --allow-volatile-records p -- true", 0),
     ("--config cache run --once today q -- true", 0),
-    ("revoke taken", 64),
-    ("revoke --holder 65a1f3c2d4e5b taken", 0),
+    ("run --wait 0 data -- true", 75),
+    ("revoke data", 64),
+    ("revoke --holder another data", 0),
     ("nodes --check", 0),
     ("--config three doctor --only step-open,step-skipped,other-lists", 0),
     ("--config three bench --rate 20 --duration 500ms", 0),
@@ -306,6 +307,7 @@ fn output(version: &str) -> BTreeSet<String> {
     let folder = tempfile::tempdir().expect("a folder");
     let (durable, cache) = (ServerSet::durable(1), ServerSet::start(1));
     durable.command(&["SET", "taken", "65a1f3c2d4e5b", "EX", "50"]);
+    durable.command(&["SET", "data", "another", "EX", "50"]);
     cache.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     cache.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
     for (name, servers) in [("config", &durable), ("cache", &cache)] {
