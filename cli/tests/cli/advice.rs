@@ -142,7 +142,8 @@ fn the_documented_stop_hook_needs_no_permission_to_execute() {
 
 #[test]
 fn the_command_that_promotes_a_replica_comes_with_a_warning() {
-    let cluster = ServerSet::start(3);
+    // A quorum must remain without the replica and its refused primary.
+    let cluster = ServerSet::start(5);
     cluster[1].command(&["REPLICAOF", "127.0.0.1", &cluster[0].port().to_string()]);
 
     let shown = out(&call(&cluster, "--json doctor --only replica", exit::DANGER));

@@ -83,11 +83,15 @@ fn no_command_prints_an_applications_value() {
     cluster.command(&["SET", "session", "9f86d081884c7d659a2feaa0c55ad015", "EX", "600"]);
     cluster.command(&["SET", "cart", r#"{"card":"9f86d081"}"#, "EX", "600"]);
 
+    // The refusals of Redis 6.2 name no value, so a job's try cannot tell data from a lock.
+    let names_values = cluster[0].version().at_least((7, 0), (0, 0));
+
     for (key, refused) in [("session", exit::HELD), ("cart", exit::CONFIG)] {
+        let job_refused = if names_values { refused } else { exit::HELD };
         for (words, expected) in [
             (format!("run --nonblock {key} -- true"), refused),
             (format!("run --wait 2s {key} -- true"), refused),
-            (format!("run --nonblock --once 1 {key} -- true"), refused),
+            (format!("run --nonblock --once 1 {key} -- true"), job_refused),
             (format!("status {key}"), 0),
             (format!("list {key}"), 0),
             (format!("revoke {key}"), exit::USAGE),

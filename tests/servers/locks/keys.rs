@@ -41,7 +41,10 @@ async fn application_data_is_never_touched() {
         // An acquire of a held lock uses a script, which finds the same data.
         let waited = redlock.lock(key).wait(ms(150)).await;
         let error = waited.expect_err("taken");
-        assert_eq!(error.is_contention(), key == "almost", "{key}: {error:#}");
+        // The refusals of Redis 6.2 name no value.
+        if cluster[0].version().at_least((7, 0), (0, 0)) {
+            assert_eq!(error.is_contention(), key == "almost", "{key}: {error:#}");
+        }
         assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
         assert_eq!(redlock.pending_cleanups(), 0, "{key}");
         assert_eq!(dump(key), before, "{key}");

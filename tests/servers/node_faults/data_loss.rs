@@ -341,7 +341,8 @@ fn move_address(address: &Proxy, server: &Server) {
 
 /// Two clients for which the node behind the address counts.
 async fn holder_and_rival(address: &Proxy) -> (Redlock, Redlock) {
-    let build = || delayed([address.url()]).ttl(3 * TTL);
+    // Otherwise a client that sees the replica leave stops using the server, and so takes no lock.
+    let build = || delayed([format!("{}?confirm=0", address.url())]).ttl(3 * TTL);
     let (holder, rival) = (built(build).await, built(build).await);
     for redlock in [&holder, &rival] {
         until_status(redlock, 2 * SOON, "it counts", all_count).await;
