@@ -112,8 +112,9 @@ async fn acquire_sleeps_until_the_restart_delay_ends() {
     let redlock = client(&cluster).await;
     clients::all_connected(&redlock).await;
 
-    let once = redlock.try_acquire("k").await;
-    let short = redlock.lock("k").wait(ms(100)).await;
+    // On a slow machine these succeed, and their guards would keep the lock.
+    let once = redlock.try_acquire("k").await.map(drop);
+    let short = redlock.lock("k").wait(ms(100)).await.map(drop);
     let early = started.elapsed() + ms(100) < GUARD;
     let held = redlock.lock("k").wait(SOON).await.expect("the guard ends");
     let waited = started.elapsed();
