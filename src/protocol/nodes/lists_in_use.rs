@@ -131,6 +131,10 @@ impl NodeLists {
         Some((quorum?, connected))
     }
 
+    fn has_addresses_of(&self, other: &Self) -> bool {
+        self.to_string() == other.to_string()
+    }
+
     fn write(&self) -> String {
         let member = |member: &Member| match member.name {
             Some(name) => format!("{:016x}@{}", name.to_bits(), member.address),
@@ -316,7 +320,7 @@ impl Record {
     /// - A conflicting client is running.
     /// - No compatible client is running.
     pub fn compatibility(&self, mine: &NodeLists, first: &Self) -> Compatibility {
-        if self.last_start().is_none_or(|last| mine.exclude(&last.lists)) {
+        if !self.last_start_conflicts_with(mine) {
             return Compatibility::Clear;
         }
         let used = self.entries.iter().filter(|entry| entry.kind == Kind::Use);
@@ -385,6 +389,14 @@ impl Record {
             theirs.len() == next.len()
                 && next.iter().all(|node| theirs.iter().any(|other| node.is_same(other)))
         })
+    }
+
+    /// The later entries of that client count too, since it may have connected to further nodes.
+    fn last_start_conflicts_with(&self, mine: &NodeLists) -> bool {
+        let Some(last) = self.last_start() else { return false };
+        let is_of_that_client =
+            |entry: &&Entry| entry.at >= last.at && entry.lists.has_addresses_of(&last.lists);
+        self.entries.iter().filter(is_of_that_client).any(|entry| !mine.exclude(&entry.lists))
     }
 
     fn last_start(&self) -> Option<&Entry> {
@@ -470,6 +482,19 @@ mod tests {
         let mut renamed = mine.clone();
         renamed.0[0][0].name = Some(NodeName::of(b"a lie"));
         assert!(mine.exclude(&renamed));
+    }
+
+    #[test]
+    fn a_client_that_started_without_one_of_its_nodes_conflicts_once_it_has_that_node() {
+        let verdict = |connected: &str| {
+            let at = |time| {
+                record(time, &[("start", lists("Abc", ""), 1), ("use", lists(connected, ""), time)])
+            };
+            at(25).compatibility(&lists("cdE", ""), &at(20))
+        };
+
+        assert_eq!(verdict("Abc"), Compatibility::Clear);
+        assert_eq!(verdict("abc"), Compatibility::Conflict(lists("abc", "")));
     }
 
     #[test]
