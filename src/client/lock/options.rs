@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::{Config, InvalidRequest, KeepAlive};
 use crate::protocol::lock::Quorum;
 use crate::protocol::lock::lease::Params;
-use crate::protocol::waiting::strategy::Wait;
+use crate::protocol::lock::wait::Wait;
 
 /// The options of one request. `None` means the client's setting.
 #[derive(Clone, Copy, Debug)]

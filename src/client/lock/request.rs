@@ -14,7 +14,7 @@ use super::options::Options;
 use super::target::{Acquired, Kind, Target};
 use crate::client::Redlock;
 use crate::client::error::AcquireError;
-use crate::protocol::waiting::strategy::Wait;
+use crate::protocol::lock::wait::Wait;
 
 /// # Taking a lock
 impl Redlock {

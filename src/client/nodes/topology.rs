@@ -99,8 +99,8 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
     let are = if nodes.len() == 1 { "is a Sentinel" } else { "are Sentinels" };
     Some(format!(
         "{} {are} and cannot store locks. Use the one address \
-         {scheme}+sentinel://{seed}/{group}{database}{query}{choices} (with more than two replicas, add the option \
-         confirm: half their number, rounded up)",
+         {scheme}+sentinel://{seed}/{group}{database}{query}{choices} (with more than two \
+         replicas, add the option confirm: half their number, rounded up)",
         list(nodes)
     ))
 }

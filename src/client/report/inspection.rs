@@ -142,15 +142,8 @@ impl Inspection {
     /// During a reconfiguration a majority of either list suffices, because the holder may know
     /// only that list.
     pub fn holder(&self) -> Option<&str> {
-        let states = || self.nodes.iter().map(|node| node.state.as_ref().ok());
-        let has_majority = |held: &&NodeState| {
-            let is_same =
-                |state: Option<&NodeState>| state.is_some_and(|state| state.value == held.value);
-            let nodes = states().enumerate().filter(|(_, state)| is_same(*state));
-            held.value.is_some()
-                && self.quorum.may_hold(nodes.map(|(index, _)| NodeId::new(index)).collect())
-        };
-        states().flatten().find(has_majority)?.holder.as_deref()
+        let mut states = self.nodes.iter().filter_map(|node| node.state.as_ref().ok());
+        states.find(|state| state.value == self.value)?.holder.as_deref()
     }
 
     /// The key on the servers, prefix included.

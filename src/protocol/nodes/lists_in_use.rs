@@ -132,7 +132,11 @@ impl NodeLists {
     }
 
     fn has_addresses_of(&self, other: &Self) -> bool {
-        self.to_string() == other.to_string()
+        self.addresses() == other.addresses()
+    }
+
+    fn addresses(&self) -> Vec<Vec<&str>> {
+        self.0.iter().map(|list| list.iter().map(|member| &*member.address).collect()).collect()
     }
 
     fn write(&self) -> String {
@@ -165,8 +169,7 @@ impl NodeLists {
 /// Shows the addresses, for errors and logs.
 impl fmt::Display for NodeLists {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, list) in self.0.iter().enumerate() {
-            let addresses: Vec<_> = list.iter().map(|member| &*member.address).collect();
+        for (number, addresses) in self.addresses().iter().enumerate() {
             write!(f, "{}{}", if number == 0 { "" } else { " and next " }, addresses.join(" "))?;
         }
         Ok(())

@@ -119,8 +119,8 @@ pub fn may_be_owner(value: &HolderValue) -> bool {
 fn is_random_token(text: &str) -> bool {
     let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
     let has_mixed_case = has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
-    let is_base_64 = text.ends_with("==") || (has_mixed_case && !is_words(text));
-    if text.len() >= MIN_TOKEN_LEN && is_base_64 {
+    let is_base_62_or_64 = text.ends_with("==") || (has_mixed_case && !is_words(text));
+    if text.len() >= MIN_TOKEN_LEN && is_base_62_or_64 {
         return true;
     }
     text.split('_').any(|part| {

@@ -70,7 +70,7 @@ impl Semaphore {
         Key::new(name)
     }
 
-    /// Visits the key of each slot, with one allocation for all.
+    /// Visits the key of each slot, in one buffer for all.
     pub fn for_each_slot(&self, mut visit: impl FnMut(&[u8])) {
         let mut name = Vec::new();
         for number in self.slots() {
@@ -85,13 +85,7 @@ impl Semaphore {
         name.reserve(self.queue.len());
         name.extend_from_slice(self.queue.strip_suffix(PERMITS_SUFFIX).unwrap_or_default());
         name.extend_from_slice(SLOT_INFIX);
-        if number >= 100 {
-            name.push(b'0' + number / 100);
-        }
-        if number >= 10 {
-            name.push(b'0' + number / 10 % 10);
-        }
-        name.push(b'0' + number % 10);
+        name.extend_from_slice(number.to_string().as_bytes());
     }
 
     /// The numbers of the semaphore's slots.

@@ -37,9 +37,10 @@ use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Event, Failure, Lease};
 use crate::protocol::lock::message::Reply;
 use crate::protocol::lock::renewal::{Due, Renewal};
+use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{Instant, Validity};
 use crate::protocol::waiting::signal::Signals;
-use crate::protocol::waiting::strategy::{End, Failed, Wait};
+use crate::protocol::waiting::strategy::{End, Failed};
 use crate::protocol::waiting::waiter::Waiter;
 
 /// A multi-key request may acquire its first keys long before its last. Before it succeeds, it

@@ -6,8 +6,8 @@
 //! clock.
 
 use super::{AdmissionState, Host, Part, Phase, Request};
+use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{Instant, NodeSet};
-use crate::protocol::waiting::strategy::Wait;
 
 impl Request {
     /// Postpones the end of a [`Wait::AfterDelay`] that has run out, if a restart delay has taken

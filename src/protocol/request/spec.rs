@@ -7,12 +7,12 @@ use super::Host;
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::lease::{Options, Params, QueueNodes};
 use crate::protocol::lock::message::Key;
+use crate::protocol::lock::wait::Wait;
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::waiting::SILENT_AFTER;
 use crate::protocol::waiting::backoff::Backoff;
-use crate::protocol::waiting::strategy::Wait;
 
 /// The most keys of one request: an eighth of the most attempts that a client has in flight.
 pub const MAX_KEYS: usize = 256;

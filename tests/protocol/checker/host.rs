@@ -14,6 +14,7 @@ use redquorum::protocol::lock::lease::{Lease, Options, Params};
 use redquorum::protocol::lock::message::{
     ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply,
 };
+use redquorum::protocol::lock::wait::Wait;
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
 use redquorum::protocol::nodes::restart::Eligibility;
@@ -23,7 +24,6 @@ use redquorum::protocol::waiting::backoff::Backoff;
 use redquorum::protocol::waiting::cohort::Cohorts;
 use redquorum::protocol::waiting::possible_waiters::Clue;
 use redquorum::protocol::waiting::signal::Signals;
-use redquorum::protocol::waiting::strategy::Wait;
 use redquorum::protocol::waiting::waiter::{ToSend, Waiter};
 
 use super::client::{Client, Driver, Effects, LEASES};

@@ -12,12 +12,11 @@ use super::{Host, RequestEvent, Retries, Retry};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Event, Failure};
 use crate::protocol::lock::message::{NotSent, Reply};
+use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{Instant, NodeSet};
 use crate::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::waiting::signal::Signals;
-use crate::protocol::waiting::strategy::{
-    Availability, End, Failed, Rules, Step, Wait, WaitStrategy,
-};
+use crate::protocol::waiting::strategy::{Availability, End, Failed, Rules, Step, WaitStrategy};
 use crate::protocol::waiting::waiter::{Event as WaiterEvent, Waiter};
 
 /// The state of acquiring one lease.

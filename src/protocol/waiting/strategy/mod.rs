@@ -14,11 +14,11 @@ use std::time::Duration;
 use crate::protocol::lock::lease::{Asking, Failure};
 use crate::protocol::lock::message::{Holder, Reply, Unknown};
 use crate::protocol::lock::round::Round;
+use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::backoff::{Backoff, RetryReason};
 
-pub use crate::protocol::lock::wait::Wait;
 pub use availability::Availability;
 
 /// The shortest pause, which lets other tasks on the thread run.

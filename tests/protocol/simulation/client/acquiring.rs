@@ -6,12 +6,13 @@ use std::time::Duration;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::lease::{Event as LeaseEvent, Failure};
 use redquorum::protocol::lock::message::{HolderValue, Key, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::lock::wait::Wait;
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet};
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::request::{AdmissionState, Outcome, Request, Spec, Target};
 use redquorum::protocol::waiting::backoff::Backoff;
 use redquorum::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
-use redquorum::protocol::waiting::strategy::{Availability, End, Wait};
+use redquorum::protocol::waiting::strategy::{Availability, End};
 
 use super::host::Actor;
 use super::leases::Driver;

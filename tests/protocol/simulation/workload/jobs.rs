@@ -19,8 +19,8 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
 use redquorum::protocol::lock::Instant;
+use redquorum::protocol::lock::wait::Wait;
 use redquorum::protocol::primitives::once::JobWait;
-use redquorum::protocol::waiting::strategy::Wait;
 
 /// The most periods of each key's job.
 pub const PERIODS: usize = 8;
