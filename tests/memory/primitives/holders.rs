@@ -72,6 +72,24 @@ async fn one_tombstone_ends_a_renewed_lock() {
     }
 }
 
+/// The first tombstone then decides each round, before a quorum has replied.
+#[tokio::test(start_paused = true)]
+async fn a_revoked_holder_frees_its_lock_while_a_minority_is_down() {
+    let (cluster, [holder, other]) = start().await;
+    cluster.minority().iter().for_each(|node| node.crash());
+    sleep(TTL).await;
+    let guard = holder.acquire("k").await.unwrap();
+    other.revoke("k", &guard.value().unwrap()).await.unwrap();
+    assert_eq!(guard.lost().await, Lost::TakenOver);
+    let cause = guard.extension_failure();
+
+    let released = guard.release().await;
+
+    assert!(matches!(released, Err(redquorum::ReleaseError::TakenOver { .. })), "{released:?}");
+    other.try_acquire("k").await.expect("free").release().await.unwrap();
+    assert_eq!(cause, None, "the nodes that are down did not cause the loss");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_refused_revocation_changes_nothing() {
     let (cluster, [redlock]) = start().await;

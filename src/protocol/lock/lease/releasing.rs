@@ -141,8 +141,9 @@ impl Lease {
         match self.end() {
             _ if is_gone && self.looks_taken_over() => Released::TakenOver,
             _ if is_gone => Released::Gone,
+            // With a minority down, the first tombstone decides the round without a quorum.
+            Some(End::TakenOver) => Released::TakenOver,
             // A reported loss is final, even if heals have put the key back on a quorum.
-            Some(End::TakenOver) if verdict == Verdict::Reached => Released::TakenOver,
             Some(End::Lost) if verdict == Verdict::Reached => Released::Gone,
             _ if verdict == Verdict::Reached || (self.was_valid_at_release && has_replied) => {
                 Released::Confirmed

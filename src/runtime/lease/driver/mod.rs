@@ -274,7 +274,9 @@ impl Driver {
             }),
             Event::NotExtended(NotExtended::Unconfirmed | NotExtended::Lost) => {
                 let round = self.lease.round();
-                self.obstacle = Obstacle::of(round);
+                // One tombstone ends the lock, whatever the other nodes do.
+                let is_revoked = round.is_revoked(self.lease.owner());
+                self.obstacle = if is_revoked { None } else { Obstacle::of(round) };
                 // Rivals come and go, so this round may have met none.
                 self.displaced_on
                     .take_if(|node| (round.with_key() | round.revoked()).contains(*node));
