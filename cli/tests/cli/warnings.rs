@@ -62,7 +62,10 @@ fn assert_run_warns(servers: &ServerSet, reason: &str) {
     run.wait_for_stderr(reason);
     std::fs::write(warned, "").expect("create the file");
     let output = run.end();
-    assert!(code(&output) == 0 && err(&output).matches(reason).count() == 1, "{output:?}");
+    // If another node is late, the note on the wait quotes the reason too.
+    let stderr = err(&output);
+    let warnings = stderr.lines().filter(|line| line.contains("warning") && line.contains(reason));
+    assert!(code(&output) == 0 && warnings.count() == 1, "{output:?}");
 }
 
 #[test]
