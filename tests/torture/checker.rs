@@ -201,13 +201,17 @@ fn saw_failover(holds: &[&Request], unserved: &[&Request], waiter: &Request, nod
 /// The confirmation of the place in which each request waited last: its time and its node.
 ///
 /// Places belong to a client. A task that gets its turn cedes it to a task of the same client that
-/// has asked earlier, and then waits in that task's place, which is a later one.
+/// has begun earlier, and then waits in that task's place, which is a later one.
+///
+/// A thread can pause between noting a request and beginning it. So a task is known to have begun
+/// first only if its place was confirmed before the other asked.
 fn places<'a>(holds: &[&'a Request]) -> Vec<Option<&'a (Nanos, String)>> {
     let mut places: Vec<_> = holds.iter().map(|request| request.queued.first()).collect();
     for (index, waiter) in holds.iter().enumerate() {
+        let Some(&(begun_by, _)) = waiter.queued.first() else { continue };
         let meanwhile = (0..index).rev().take_while(|other| granted(holds[*other]) > waiter.asked);
         let sibling = meanwhile.filter(|other| holds[*other].process == waiter.process);
-        for served in sibling.filter(|other| holds[*other].asked < waiter.asked) {
+        for served in sibling.filter(|other| holds[*other].asked < begun_by) {
             let Some((own, _)) = places[index] else { break };
             if *own > granted(holds[served]) {
                 continue;
@@ -573,6 +577,23 @@ mod tests {
         assert_eq!(overtakings(&[12], &[13], 20), 1, "nothing was ceded");
         assert_eq!(overtakings(&[], &[12, 60], 20), 0, "the later place is confirmed afterwards");
         assert_eq!(overtakings(&[], &[12, 60], 70), 1, "the rival is behind that place too");
+    }
+
+    #[test]
+    fn a_turn_can_be_ceded_to_a_task_that_noted_its_request_later() {
+        let request = |process, asked, queued, granted| Request {
+            process,
+            queued: vec![(queued, "n1".to_owned())],
+            ..held(asked, granted, granted + 1, 0)
+        };
+        let overtakings = |sibling_asked| {
+            let paused = request(1, 10, 15, 90);
+            let sibling = request(1, sibling_asked, 30, 50);
+            found(&[paused, sibling, request(2, 20, 21, 80)]).overtakings.len()
+        };
+
+        assert_eq!(overtakings(11), 0, "the sibling may have begun first");
+        assert_eq!(overtakings(16), 2, "it began later, so both have overtaken");
     }
 
     #[test]
