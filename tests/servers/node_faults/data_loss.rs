@@ -149,14 +149,12 @@ fn a_promotion_while_no_client_runs_is_detected() {
     let address = Proxy::start(primary);
     let build = || delayed([address.url()]).ttl(longer).on_current_runtime();
     running.block_on(aged(&cluster, longer.mul_f64(1.01)));
-    let (known, guard) = stopped.block_on(async {
-        let known = counting(SOON, build).await;
-        replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
-        eventually(2 * SOON, "in step", || replica.get("redquorum:node").is_some()).await;
-        replica.command(&["REPLICAOF", "NO", "ONE"]);
-        let guard = known.acquire("k").await.expect("free");
-        (known, guard)
-    });
+    let known = stopped.block_on(counting(SOON, build));
+    // The client stands still meanwhile. If it saw the replica leave, it would refuse the primary.
+    replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+    running.block_on(eventually(2 * SOON, "in step", || replica.get("redquorum:node").is_some()));
+    replica.command(&["REPLICAOF", "NO", "ONE"]);
+    let guard = stopped.block_on(async { known.acquire("k").await.expect("free") });
 
     move_address(&address, replica);
     let seconds =
