@@ -4,6 +4,8 @@
 //! Counting permits on each node would be unsafe: with two permits on nodes A, B and C, three
 //! clients can win AB, BC and AC.
 
+use std::io::Write;
+
 use super::nodes_where;
 use super::owner::OwnerKind;
 use crate::protocol::lock::Quorum;
@@ -85,7 +87,8 @@ impl Semaphore {
         name.reserve(self.queue.len());
         name.extend_from_slice(self.queue.strip_suffix(PERMITS_SUFFIX).unwrap_or_default());
         name.extend_from_slice(SLOT_INFIX);
-        name.extend_from_slice(number.to_string().as_bytes());
+        // `to_string` would allocate for each slot of each poll. Writing to a `Vec` cannot fail.
+        let _ = write!(name, "{number}");
     }
 
     /// The numbers of the semaphore's slots.
