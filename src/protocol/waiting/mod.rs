@@ -3,7 +3,8 @@
 //!
 //! The queue only decides who tries next. The node that keeps the queue (the *queue node*)
 //! *reserves* the key for that waiter (`Reply::Reserved`), and the waiter must still claim the key
-//! on a quorum. So nothing here affects safety.
+//! on a quorum. But a waiter writes and deletes owners as any request does, so a mistake here can
+//! break safety too.
 
 pub mod avoided_nodes;
 pub mod backoff;

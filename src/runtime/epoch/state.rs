@@ -31,8 +31,7 @@ use crate::registry::{AttemptCounts, Backlog, ListsInUse, NodeTable, WaiterHints
 use crate::runtime::executor::Executor;
 use crate::sync::Mutex;
 
-/// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as
-/// held.
+/// Worded as a guess, since some libraries lock with a value such as `1`.
 pub(crate) const DATA_HINT: &str = "its value does not look like a lock's: if the key holds data, \
                                     give locks a prefix, or names of their own";
 

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::nodes::group::CONFIRMATION_VALIDITY;
+
 use super::each::each_group;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
@@ -11,10 +13,6 @@ use crate::output::format::count;
 
 /// The estimated time that the Sentinels or the cluster need to elect a new primary.
 const ELECTION: Duration = Duration::from_secs(1);
-
-/// How long after a failover the new primary's extensions start to count, if the address has
-/// `confirm`.
-const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
 /// The TTL that the manual advises for a group, and the time to detect a failure that it allows
 /// for. No advice is lower, since a server can hide settings that lengthen a failover.
@@ -26,12 +24,13 @@ const SYNC_RATE: u64 = 50_000_000;
 
 /// A lock survives an outage if its TTL is at least this multiple of the outage's length.
 ///
-/// `run` stops its command 0.74 TTL after the last renewal. That renewal may be 0.1 TTL old when
-/// the outage begins, and the first retry after the outage may come 0.05 TTL late.
+/// `run` stops its command 0.74 TTL after the last renewal. A group's locks are renewed after a
+/// fortieth of the TTL, but less often if they are many or the TTL is short. So this allows for a
+/// renewal that is 0.1 TTL old when the outage begins, and for a first retry that is 0.05 TTL late.
 const TTL_PER_OUTAGE: f64 = 1.8;
 
-/// Like [`TTL_PER_OUTAGE`], for an address without `confirm`. Locks are then renewed after a third
-/// of the TTL instead of a tenth.
+/// Like [`TTL_PER_OUTAGE`], for an address without `confirm`. Locks are then renewed only after a
+/// third of the TTL.
 const TTL_PER_OUTAGE_UNCONFIRMED: f64 = 2.9;
 
 /// Reports the TTL that a held lock needs to survive a failover. Applies to a single node only:
@@ -47,64 +46,107 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             return None;
         }
 
-        let mut outage = ELECTION;
-        let mut causes = Vec::new();
-        let mut settings = Vec::new();
-        let detection = detection(survey, index);
-        if let Some(Detection { time, setting, value }) = &detection {
-            outage = outage.saturating_add(*time);
-            causes.push(format!("{setting} {value}"));
-            settings.push(*setting);
-        }
-        if group.confirm > Some(0) {
-            let delay = sync_delay(survey, index);
-            outage =
-                outage.saturating_add(PREDECESSOR_WAIT).saturating_add(Duration::from_secs(delay));
-            causes.extend((delay > 0).then(|| format!("repl-diskless-sync-delay {delay}")));
-            settings.extend((delay > 0).then_some("repl-diskless-sync-delay"));
-            let copy = copy_time(survey, index);
-            outage = outage.saturating_add(Duration::from_secs(copy));
-            causes.extend(
-                (copy > 0).then(|| format!("an estimated {copy} s to copy the data to a replica")),
-            );
-        }
+        let is_confirmed = group.confirm > Some(0);
+        let outage = Outage::estimate(survey, index, is_confirmed);
+        let factor = if is_confirmed { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
+        let needed_ttl = (outage.time.as_secs_f64() * factor).ceil();
 
-        let factor =
-            if group.confirm > Some(0) { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
-        let ttl = (outage.as_secs_f64() * factor).ceil();
-
-        let causes =
-            if causes.is_empty() { String::new() } else { format!(" ({})", causes.join(", ")) };
-        if detection.is_none() {
-            let base = ttl.max((ADVISED_TTL_SECS - factor * ADVISED_DETECTION_SECS).floor());
-            let example = (base + factor * ADVISED_DETECTION_SECS).ceil();
-            let what = "does not show whether it fails over automatically, or how soon";
-            let advice = format!(
-                "if it does, find out the time T in which a failure is detected. With Sentinel, \
-                 that is down-after-milliseconds, and in a cluster 1.5 × cluster-node-timeout. For \
-                 a hosted server, ask your provider. Held locks need a TTL of {factor} × T + {base} \
-                 s: for example, {example} s if T is {ADVISED_DETECTION_SECS} s"
-            );
-            return Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)));
-        }
-
-        let duration = format!("would take about {:.0} s to fail over", outage.as_secs_f64());
-        if survey.ttl.as_secs_f64() >= ttl {
-            let what = format!("{duration}{causes}, which a TTL of {:?} outlasts", survey.ttl);
-            return Some(Finding::new(what, Fix::advise("there is nothing to do")));
-        }
-
-        let verdict = if survey.ttl <= outage { "would be lost" } else { "could be lost" };
-        let what = format!("{duration}{causes}, so locks with a TTL of {:?} {verdict}", survey.ttl);
-        let advice = format!(
-            "to keep them, lower {} throughout the group, or use a TTL of {}s, which includes a \
-             margin. New locks wait at least one TTL after a failover, and up to one after a \
-             holder's crash. If your service has another TTL, pass it as --ttl",
-            settings.join(" and "),
-            ttl.max(ADVISED_TTL_SECS)
-        );
-        Some(Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl)))
+        Some(if outage.includes_detection {
+            known_outage(&outage, survey.ttl, needed_ttl)
+        } else {
+            unknown_detection(factor, needed_ttl)
+        })
     })
+}
+
+/// The time in which a group that fails over extends no locks.
+struct Outage {
+    time: Duration,
+    /// Whether the group has shown how long it takes to detect a crash.
+    includes_detection: bool,
+    /// What lengthens it, with the values.
+    causes: Vec<String>,
+    /// The settings that can shorten it.
+    settings: Vec<&'static str>,
+}
+
+impl Outage {
+    fn estimate(survey: &Survey, index: usize, is_confirmed: bool) -> Self {
+        let mut outage = Self {
+            time: ELECTION,
+            includes_detection: false,
+            causes: Vec::new(),
+            settings: Vec::new(),
+        };
+        if let Some(Detection { time, setting, value }) = detection(survey, index) {
+            outage.includes_detection = true;
+            outage.add_setting(time, setting, value);
+        }
+        if !is_confirmed {
+            return outage;
+        }
+
+        // The new primary waits out its predecessor's confirmation, and needs a replica in sync.
+        outage.time = outage.time.saturating_add(CONFIRMATION_VALIDITY);
+        let delay = sync_delay(survey, index);
+        if delay > 0 {
+            outage.add_setting(
+                Duration::from_secs(delay),
+                "repl-diskless-sync-delay",
+                delay.into(),
+            );
+        }
+        let copy = copy_time(survey, index);
+        if copy > 0 {
+            outage.time = outage.time.saturating_add(Duration::from_secs(copy));
+            outage.causes.push(format!("an estimated {copy} s to copy the data to a replica"));
+        }
+        outage
+    }
+
+    fn add_setting(&mut self, time: Duration, setting: &'static str, value: u128) {
+        self.time = self.time.saturating_add(time);
+        self.causes.push(format!("{setting} {value}"));
+        self.settings.push(setting);
+    }
+}
+
+/// Says whether `ttl` outlasts the outage, for which it needs `needed_ttl` seconds.
+fn known_outage(outage: &Outage, ttl: Duration, needed_ttl: f64) -> Finding {
+    let duration = format!(
+        "would take about {:.0} s to fail over ({})",
+        outage.time.as_secs_f64(),
+        outage.causes.join(", ")
+    );
+    if ttl.as_secs_f64() >= needed_ttl {
+        let what = format!("{duration}, which a TTL of {ttl:?} outlasts");
+        return Finding::new(what, Fix::advise("there is nothing to do"));
+    }
+
+    let fate = if ttl <= outage.time { "would be lost" } else { "could be lost" };
+    let what = format!("{duration}, so locks with a TTL of {ttl:?} {fate}");
+    let advice = format!(
+        "to keep them, lower {} throughout the group, or use a TTL of {}s, which includes a \
+         margin. New locks wait at least one TTL after a failover, and up to one after a holder's \
+         crash. If your service has another TTL, pass it as --ttl",
+        outage.settings.join(" and "),
+        needed_ttl.max(ADVISED_TTL_SECS)
+    );
+    Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl))
+}
+
+/// Gives the formula for the TTL. The rest of the outage needs `needed_ttl` seconds of it.
+fn unknown_detection(factor: f64, needed_ttl: f64) -> Finding {
+    let base = needed_ttl.max((ADVISED_TTL_SECS - factor * ADVISED_DETECTION_SECS).floor());
+    let example = (base + factor * ADVISED_DETECTION_SECS).ceil();
+    let what = "does not show whether it fails over automatically, or how soon";
+    let advice = format!(
+        "if it does, find out the time T in which a failure is detected. With Sentinel, that is \
+         down-after-milliseconds, and in a cluster 1.5 × cluster-node-timeout. For a hosted \
+         server, ask your provider. Held locks need a TTL of {factor} × T + {base} s: for example, \
+         {example} s if T is {ADVISED_DETECTION_SECS} s"
+    );
+    Finding::new(what, Fix::advise(advice).note(Note::RaiseTtl))
 }
 
 /// How long it takes to detect a crash of the primary, and the setting responsible.
