@@ -6,9 +6,14 @@
 //!
 //! The results decide whether operations use scripts or native commands.
 
+mod lost_features;
+
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisResult, Value};
 
+pub(super) use self::lost_features::{
+    GET_MARKER, INCREMENT_COUNTER, READ_COUNTER, SET_MARKER, USES, lost_feature,
+};
 use super::command::{Capabilities, Form, NativeDelete, RUN_SCRIPTS, delete_if, script_probes};
 use super::names;
 use super::query::{Response, command, is_forbidden, is_withheld, query_all, query_some};
@@ -26,11 +31,21 @@ pub(super) struct Permissions {
     no_time: bool,
     batches: bool,
     conditional_expire: bool,
-    /// Whether `SET IFEQ`, and a native compare-and-delete, worked when tested. `None` means
-    /// untested, so that the server's version decides.
+    /// Whether `SET IFEQ` worked when tested. `None` means untested, so that the server's version
+    /// decides.
     set_ifeq: Option<bool>,
-    delete: Option<Option<NativeDelete>>,
+    delete: TestedDelete,
     asked: Asked,
+}
+
+/// What a test of the native compare-and-delete commands has shown.
+#[derive(Clone, Copy, Debug, Default)]
+enum TestedDelete {
+    /// Nothing, so the server's version decides.
+    #[default]
+    Unknown,
+    Works(NativeDelete),
+    Unavailable,
 }
 
 /// Replies with 1 (allowed), 0 (forbidden) or -1 (not known) for each field of [`Asked`], and runs
@@ -90,8 +105,6 @@ impl Permissions {
         in_queue: bool,
     ) -> RedisResult<Self> {
         let none = names::none(prefix);
-        let called =
-            if in_queue { &SCRIPT_COMMANDS[..] } else { &SCRIPT_COMMANDS[..LOCK_COMMANDS] };
         let mut commands = Vec::from(script_probes(&none));
         commands.push(command!(
             "EVAL",
@@ -102,7 +115,9 @@ impl Permissions {
         commands.push(command!("PEXPIRE", &none, 1000, "GT"));
         commands.push(command!("MGET", &none));
         commands.push(command!("EVAL", ASK_SCRIPT, 1, &none));
-        commands.extend(called.iter().map(|(name, arguments)| command!(name, &none, *arguments)));
+        commands.extend(
+            script_commands(in_queue).map(|(name, arguments)| command!(name, &none, arguments)),
+        );
 
         let responses = query_all(connection, commands).await?;
         let [digest, text, time, compare, mget, asked, responses @ ..] = &responses[..] else {
@@ -120,7 +135,7 @@ impl Permissions {
             return Ok(Self { missing, no_scripts: Some(RUN_SCRIPTS), ..Self::default() });
         }
 
-        for ((name, _), response) in called.iter().zip(responses) {
+        for ((name, _), response) in script_commands(in_queue).zip(responses) {
             missing.extend(error(response).filter(|error| error.lacks(name)).map(|_| name));
         }
         let asked = Asked::read(asked);
@@ -166,8 +181,9 @@ impl Permissions {
         if self.allow_scripts() {
             let [response] =
                 query_some(connection, [self.allowed_delete(by_version).map(delete)]).await?;
+            let is_refused = matches!(response, Some(Err(error)) if is_forbidden(&error));
             self.delete =
-                matches!(response, Some(Err(error)) if is_forbidden(&error)).then_some(None);
+                if is_refused { TestedDelete::Unavailable } else { TestedDelete::Unknown };
             return Ok(());
         }
 
@@ -181,10 +197,10 @@ impl Permissions {
         let has = |at: usize, expected: &Value| is_known(responses.get(at)?, expected);
         self.set_ifeq = has(0, &Value::Nil);
         self.delete = match (has(1, &Value::Int(0)), has(2, &Value::Int(0))) {
-            (Some(true), _) => Some(Some(NativeDelete::Delifeq)),
-            (_, Some(true)) => Some(Some(NativeDelete::Delex)),
-            (Some(false), Some(false)) => Some(None),
-            _ => None,
+            (Some(true), _) => TestedDelete::Works(NativeDelete::Delifeq),
+            (_, Some(true)) => TestedDelete::Works(NativeDelete::Delex),
+            (Some(false), Some(false)) => TestedDelete::Unavailable,
+            _ => TestedDelete::Unknown,
         };
         Ok(())
     }
@@ -197,7 +213,11 @@ impl Permissions {
             batches: self.batches,
             conditional_expire: self.conditional_expire,
             set_ifeq: self.set_ifeq.unwrap_or(by_version.set_ifeq),
-            delete: self.delete.unwrap_or(self.allowed_delete(by_version)),
+            delete: match self.delete {
+                TestedDelete::Unknown => self.allowed_delete(by_version),
+                TestedDelete::Works(delete) => Some(delete),
+                TestedDelete::Unavailable => None,
+            },
             multi_set: by_version.multi_set && self.asked.msetex != Some(false),
             no_touch: self.asked.no_touch == Some(true),
             ..by_version
@@ -222,7 +242,7 @@ pub(crate) fn permission_probes(prefix: &[u8], client_name: &str) -> Vec<(&'stat
     let none = names::none(prefix);
     let [digest, text] = script_probes(&none);
     let called =
-        SCRIPT_COMMANDS.iter().map(|(name, arguments)| (*name, command!(name, &none, *arguments)));
+        script_commands(true).map(|(name, arguments)| (name, command!(name, &none, arguments)));
     let others = [
         ("EVAL", text),
         ("EVALSHA", digest),
@@ -251,85 +271,11 @@ pub(super) fn script_use(capabilities: Capabilities) -> Scripts {
     }
 }
 
-/// Uses of a command that an ACL may forbid by their key, although it allows the command.
-pub(super) const GET_MARKER: &str = "GET of redquorum:node";
-pub(super) const SET_MARKER: &str = "SET of redquorum:node";
-pub(super) const READ_COUNTER: &str = "HGET of the probe counter";
-pub(super) const INCREMENT_COUNTER: &str = "HINCRBY of the probe counter";
+/// A command that scripts call, with arguments that do nothing to a missing key.
+type ScriptCommand = (&'static str, &'static [&'static str]);
 
-/// Each of those uses, with its command.
-pub(super) const USES: [(&str, &str); 4] = [
-    (GET_MARKER, "GET"),
-    (SET_MARKER, "SET"),
-    (READ_COUNTER, "HGET"),
-    (INCREMENT_COUNTER, "HINCRBY"),
-];
-
-/// For each permission, what stops working without it.
-const LOST_FEATURES: [(&str, &str); 37] = [
-    ("PING", "nothing but convenience"),
-    ("CLIENT SETNAME", "the client's name in CLIENT LIST"),
-    ("CLIENT TRACKING", "flush notifications: a flush is noticed only at the next probe"),
-    (
-        "INFO",
-        "run id and uptime: each new connection waits out the restart delay; use of newer commands",
-    ),
-    ("TIME", "the age of the node's data; the wait queue, fenced locks"),
-    ("CONFIG", "a durable node is not recognised, and waits out the restart delay after a restart"),
-    (GET_MARKER, "the age of the node's data: a flush is not noticed"),
-    (SET_MARKER, "the age of the node's data: a flush is not noticed"),
-    (READ_COUNTER, "detection of a restored backup"),
-    (INCREMENT_COUNTER, "detection of a restored backup"),
-    ("SCRIPT LOAD", "noticing that a node was flushed while no client was connected"),
-    ("EVALSHA", "scripts are sent as text each time"),
-    ("EVAL", "scripts that the server forgot are there again with the next connection only"),
-    ("SET", "everything: no lock can be set"),
-    ("GET", "extending and releasing by scripts, the holder's name in refusals"),
-    ("GETRANGE", "some speed, if a lock's key holds a long value"),
-    ("MGET", "batching: each release is a separate command"),
-    ("DEL", "releasing by scripts"),
-    ("PEXPIRE", "extending by scripts"),
-    ("PTTL", "how much longer a lock is held; before Redis 7.0, extending"),
-    ("EXISTS", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("EXPIRE", "the wait queue: waiters retry"),
-    ("HDEL", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("HGET", "the wait queue: waiters retry"),
-    ("HKEYS", "pruning of old probe counters"),
-    ("HSET", "the wait queue: waiters retry"),
-    ("ZADD", "fenced locks; the wait queue: waiters retry"),
-    ("ZCARD", "the wait queue: waiters retry"),
-    ("ZPOPMIN", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("ZRANGE", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("ZRANK", "the wait queue: waiters retry"),
-    ("ZREM", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("ZREVRANGE", "the wait queue: waiters retry"),
-    ("ZSCORE", "fenced locks; the wait queue: waiters retry"),
-    (
-        "scripts",
-        "order among waiters, and fenced locks: locks are extended by SET IFEQ and released \
-         natively",
-    ),
-    (
-        "scripts, and SET IFEQ in their place",
-        "all locks: none is set that could not be extended or released",
-    ),
-    (
-        "CLIENT TRACKING (RESP2 only)",
-        "flush notifications: a flush is noticed only at the next probe",
-    ),
-];
-
-/// Describes what stops working without `permission`.
-pub(super) fn lost_feature(permission: &str) -> &'static str {
-    LOST_FEATURES
-        .iter()
-        .find(|(name, _)| *name == permission)
-        .map_or("", |(_, lost_feature)| lost_feature)
-}
-
-/// The commands that scripts call, with arguments that do nothing to a missing key. Locks need the
-/// first [`LOCK_COMMANDS`]; the rest are for the wait queue and the probe counters.
-const SCRIPT_COMMANDS: [(&str, &[&str]); 19] = [
+/// The commands that the scripts of locks call.
+const LOCK_COMMANDS: &[ScriptCommand] = &[
     ("SET", &["", "XX"]),
     ("GET", &[]),
     ("GETRANGE", &["0", "0"]),
@@ -338,6 +284,10 @@ const SCRIPT_COMMANDS: [(&str, &[&str]); 19] = [
     ("PTTL", &[]),
     ("ZADD", &["XX", "1", "m"]),
     ("ZSCORE", &["m"]),
+];
+
+/// The further commands of the wait queue and the probe counters.
+const QUEUE_COMMANDS: &[ScriptCommand] = &[
     ("EXISTS", &[]),
     ("EXPIRE", &["1"]),
     ("HDEL", &["f"]),
@@ -351,7 +301,10 @@ const SCRIPT_COMMANDS: [(&str, &[&str]); 19] = [
     ("ZREVRANGE", &["0", "0"]),
 ];
 
-const LOCK_COMMANDS: usize = 8;
+fn script_commands(in_queue: bool) -> impl Iterator<Item = ScriptCommand> {
+    let of_queue = if in_queue { QUEUE_COMMANDS } else { &[] };
+    LOCK_COMMANDS.iter().chain(of_queue).copied()
+}
 
 /// The commands without which scripts cannot extend or release a lock.
 const REQUIRED_COMMANDS: [&str; 3] = ["GET", "DEL", "PEXPIRE"];
@@ -370,26 +323,14 @@ fn is_known(reply: &RedisResult<Value>, expected: &Value) -> Option<bool> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn each_optional_permission_describes_its_lost_feature() {
-        for (name, _) in &SCRIPT_COMMANDS {
-            assert!(!lost_feature(name).is_empty(), "{name}");
-        }
-        assert!(
-            LOST_FEATURES
-                .iter()
-                .all(|(name, lost_feature)| !name.is_empty() && lost_feature.len() > 5)
-        );
-        assert_eq!(lost_feature("something else"), "");
-    }
-
     /// The ACL in the manual lists exactly the probed commands, plus the four that cannot be
     /// probed.
     #[test]
     fn the_documented_acl_matches_the_probed_commands() {
         use std::collections::BTreeSet;
-        let acl =
-            include_str!("../../../docs/acl.md").lines().find(|line| line.starts_with("user app "));
+        let acl = include_str!("../../../../docs/acl.md")
+            .lines()
+            .find(|line| line.starts_with("user app "));
         let documented: BTreeSet<_> = acl
             .unwrap()
             .split(' ')
@@ -429,7 +370,7 @@ mod tests {
 
         let permissions = Permissions {
             no_scripts: Some(RUN_SCRIPTS),
-            delete: Some(None),
+            delete: TestedDelete::Unavailable,
             ..Permissions::default()
         };
         let capabilities = permissions.capabilities(by_version);
