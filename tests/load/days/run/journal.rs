@@ -23,6 +23,7 @@ pub struct Journal {
 }
 
 impl Journal {
+    /// Records that `node` has executed an operation of `client`, after which its key has `holder`.
     pub fn record(
         &mut self,
         client: usize,
@@ -33,6 +34,22 @@ impl Journal {
     ) {
         self.commands += 1;
         let Some(owner) = operation.owner() else { return };
+        self.record_owner(client, owner, operation, now);
+        if let Operation::Queue { key, .. } = operation {
+            self.last_polls.insert((node, owner), now);
+            self.polls.push(Poll { key: text(key), node, client, at: now });
+        }
+
+        if self.update_present_key(node, owner, operation, holder.as_ref(), now) {
+            return;
+        }
+        if let Some(holder) = holder {
+            self.add_key(node, operation, holder, now);
+        }
+    }
+
+    /// Records whose the owner is, and when it was first released.
+    fn record_owner(&mut self, client: usize, owner: Owner, operation: &Operation, now: Time) {
         if operation.creates() {
             self.clients.insert(owner, client);
         }
@@ -42,58 +59,61 @@ impl Journal {
                 self.keys[index].released = now;
             }
         }
-        if let Operation::Queue { key, .. } = operation {
-            self.last_polls.insert((node, owner), now);
-            self.polls.push(Poll {
-                key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
-                node,
-                client,
-                at: now,
-            });
-        }
-        let is_queues = matches!(operation, Operation::Queue { .. } | Operation::HandOver { .. });
+    }
+
+    /// Prolongs or ends the value that the key had before. Returns whether it still has it.
+    fn update_present_key(
+        &mut self,
+        node: usize,
+        owner: Owner,
+        operation: &Operation,
+        holder: Option<&Holder>,
+        now: Time,
+    ) -> bool {
         let place = (node, operation.key().clone());
-        let expires =
-            holder.as_ref().and_then(|holder| holder.remaining).map_or(NEVER, |left| now + left);
-        if let Some((value, index)) = self.present.get(&place) {
-            let stored = &mut self.keys[*index];
-            if now <= stored.during.end
-                && holder.as_ref().is_some_and(|holder| holder.value == *value)
-            {
-                stored.during.end = expires;
-                if !is_queues && *value == HolderValue::Owner(owner) {
-                    stored.claimed = stored.claimed.min(now);
-                }
-                return;
-            }
+        let Some((value, index)) = self.present.get(&place) else { return false };
+        let stored = &mut self.keys[*index];
+
+        let unchanged = holder.filter(|holder| holder.value == *value && now <= stored.during.end);
+        let Some(holder) = unchanged else {
             stored.during.end = stored.during.end.min(now);
             self.present.remove(&place);
+            return false;
+        };
+
+        stored.during.end = expiry(holder, now);
+        if !may_reserve(operation) && *value == HolderValue::Owner(owner) {
+            stored.claimed = stored.claimed.min(now);
         }
-        let Some(Holder { value, .. }) = holder else { return };
-        let mut client = None;
-        let mut polled = None;
-        let mut released = NEVER;
-        if let HolderValue::Owner(owner) = value {
-            client = Some(self.clients[&owner]);
-            if is_queues {
-                polled = self.last_polls.get(&(node, owner)).copied();
+        true
+    }
+
+    /// Records the new value that `operation` has left under its key.
+    fn add_key(&mut self, node: usize, operation: &Operation, holder: Holder, now: Time) {
+        let is_reservation = may_reserve(operation);
+        let mut stored = StoredKey {
+            key: text(operation.key()),
+            node,
+            client: None,
+            polled: None,
+            claimed: if is_reservation { NEVER } else { now },
+            released: NEVER,
+            during: now..expiry(&holder, now),
+        };
+
+        if let HolderValue::Owner(owner) = holder.value {
+            stored.client = Some(self.clients[&owner]);
+            if is_reservation {
+                stored.polled = self.last_polls.get(&(node, owner)).copied();
             }
             match self.releases.get(&owner) {
-                Some(at) => released = *at,
+                Some(at) => stored.released = *at,
                 None => self.unreleased.entry(owner).or_default().push(self.keys.len()),
             }
         }
-        let key = String::from_utf8_lossy(operation.key().as_bytes()).into_owned();
-        self.present.insert(place, (value, self.keys.len()));
-        self.keys.push(StoredKey {
-            key,
-            node,
-            client,
-            polled,
-            claimed: if is_queues { NEVER } else { now },
-            released,
-            during: now..expires,
-        });
+
+        self.present.insert((node, operation.key().clone()), (holder.value, self.keys.len()));
+        self.keys.push(stored);
     }
 
     pub fn wipe(&mut self, node: usize, now: Time) {
@@ -102,4 +122,17 @@ impl Journal {
             key.during.end = key.during.end.min(now);
         }
     }
+}
+
+/// Whether a value that the operation writes is a reservation, which its waiter has yet to claim.
+fn may_reserve(operation: &Operation) -> bool {
+    matches!(operation, Operation::Queue { .. } | Operation::HandOver { .. })
+}
+
+fn expiry(holder: &Holder, now: Time) -> Time {
+    holder.remaining.map_or(NEVER, |left| now + left)
+}
+
+fn text(key: &Key) -> String {
+    String::from_utf8_lossy(key.as_bytes()).into_owned()
 }

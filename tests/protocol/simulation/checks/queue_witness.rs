@@ -24,9 +24,9 @@ pub struct QueueWitness {
     /// The waiters in the order of their arrival.
     pub waiting: Vec<usize>,
     /// The waiters that got a reservation, in that order, and neither hold the lock nor have left.
-    pub voted: Vec<usize>,
+    pub reserved: Vec<usize>,
     /// The owner that has the reservation and has not claimed yet.
-    pub idle_vote: Option<usize>,
+    pub unclaimed: Option<usize>,
     /// The last owner whose reservation expired.
     lapsed: Option<usize>,
     /// The deadline for the hand-over that must follow a release that left the key free.
@@ -38,6 +38,20 @@ pub struct QueueWitness {
 pub struct Change {
     pub before: Option<HolderValue>,
     pub after: Option<HolderValue>,
+}
+
+/// A command that a node has executed.
+#[derive(Clone, Copy)]
+struct Execution<'a> {
+    key: usize,
+    node: usize,
+    /// The command's owner.
+    subject: usize,
+    /// The owner that has the key afterwards.
+    holder: Option<usize>,
+    operation: &'a Operation,
+    reply: &'a Reply,
+    change: &'a Change,
 }
 
 impl World {
@@ -71,103 +85,130 @@ impl World {
     ) {
         let key = self.key_number(operation.key());
         let holder = self.owner_of(change.after.as_ref());
+        let execution = Execution { key, node, subject, holder, operation, reply, change };
         // The waiters that were woken without a reservation: readers, and waiters for a permit.
         let woken = wake_ups.iter().filter_map(|wake_up| self.owner_number(wake_up.owner));
         let mut turns: Vec<_> = woken.filter(|owner| Some(*owner) != holder).collect();
-        self.see_lapsed_vote(key, node, subject, operation, change);
+
+        self.see_lapsed_reservation(key, node, subject, operation, change);
         match operation {
             Operation::Queue { rename_from, yields, .. } => {
                 let earlier = rename_from.and_then(|earlier| self.owner_number(earlier));
-                let is_accepted =
-                    matches!(reply, Reply::Queued(_) | Reply::Offered { .. } | Reply::Reserved);
-                if let Some(earlier) = earlier.filter(|_| is_accepted) {
-                    self.owners[earlier].nodes[node].in_queue = false;
-                }
-                match reply {
-                    Reply::Queued(place) => {
-                        self.see_place(key, node, subject, place.entered, *yields);
-                        if let Some(next) = holder.filter(|_| change.before != change.after) {
-                            self.see_handed(key, node, next);
-                            self.counters.add(Seen::HandedOverByPoll);
-                        }
-                    }
-                    Reply::Offered { score, .. } => {
-                        std::mem::take(&mut turns)
-                            .into_iter()
-                            .for_each(|owner| self.see_turn(node, owner, true));
-                        let waits = self.owners[subject].nodes[node].in_queue;
-                        if earlier.is_none()
-                            && (waits
-                                || self.waiter_of(subject).is_some_and(|waiter| {
-                                    waiter.arrival.is_none() && !waiter.had_turn
-                                }))
-                        {
-                            self.see_turn(node, subject, false);
-                        }
-                        if let (Some(_), Some(waiter)) = (score, self.owners[subject].waiter) {
-                            self.waiters[waiter].arrival.get_or_insert(self.now);
-                        }
-                        // An owner that missed an offer may have re-entered. Repeating that offer
-                        // leaves the new entry.
-                        let place = &mut self.servers[node];
-                        let entries =
-                            place.store.in_queue(operation.key(), place.clock.at(self.now));
-                        self.owners[subject].nodes[node].in_queue =
-                            waits && entries.contains(&self.owners[subject].owner);
-                    }
-                    Reply::Reserved => {
-                        // A claim without a wake-up is a reason for the client's next waiter to
-                        // poll early.
-                        self.idle_polls.remove(&(self.owners[subject].client, key, node));
-                        let by_poll =
-                            change.before == change.after && self.owners[subject].wake_lost;
-                        if by_poll {
-                            self.counters.add(Seen::LostWakeUpMadeUpFor);
-                        }
-                        if earlier.is_none() && change.before != change.after {
-                            self.see_vote(key, node, subject, false);
-                        }
-                        self.owners[subject].nodes[node].in_queue = false;
-                        // A waiter that claimed the free key before its turn had kept its entry
-                        // until now.
-                        let waiter = self.owners[subject].waiter;
-                        let line = self.queue_record(key, node);
-                        line.waiting.retain(|other| Some(*other) != waiter);
-                        line.idle_vote = Some(subject);
-                    }
-                    _ => {}
-                }
+                self.see_poll(execution, earlier, *yields, &mut turns);
             }
-            Operation::HandOver { .. } | Operation::Release { .. } => {
-                // An entry names its client, so the receiver of a transfer cannot remove the
-                // giver's.
-                if let Operation::HandOver { client, .. } = operation
-                    && self
-                        .waiter_of(subject)
-                        .is_none_or(|waiter| self.clients[waiter.client].id == *client)
-                {
-                    self.witness_dequeue(node, subject);
-                }
-                let own = self.owner_of(change.before.as_ref()) == Some(subject);
-                if let Some(waiter) = self.owners[subject].waiter.filter(|_| own) {
-                    // It has returned its reservation, although it leaves only with the reply.
-                    self.queue_record(key, node).voted.retain(|other| *other != waiter);
-                }
-                match holder {
-                    Some(next) if next != subject && change.before != change.after => {
-                        self.see_handed(key, node, next);
-                        if own && self.owners[subject].undone {
-                            self.counters.add(Seen::UndoHandedOver);
-                        }
-                    }
-                    None if own => self.witness_release_that_asked(node, subject, reply),
-                    _ => {}
-                }
-            }
+            Operation::HandOver { .. } | Operation::Release { .. } => self.see_release(execution),
             _ => {}
         }
+
         turns.into_iter().for_each(|owner| self.see_turn(node, owner, true));
         self.see_taken(key, node, change);
+    }
+
+    /// A waiter has polled. Its owner takes the place of the `earlier` one, if there is one.
+    fn see_poll(
+        &mut self,
+        execution: Execution<'_>,
+        earlier: Option<usize>,
+        yields: bool,
+        turns: &mut Vec<usize>,
+    ) {
+        let Execution { key, node, subject, holder, reply, change, .. } = execution;
+        let is_accepted =
+            matches!(reply, Reply::Queued(_) | Reply::Offered { .. } | Reply::Reserved);
+        if let Some(earlier) = earlier.filter(|_| is_accepted) {
+            self.owners[earlier].nodes[node].in_queue = false;
+        }
+
+        match reply {
+            Reply::Queued(place) => {
+                self.see_place(key, node, subject, place.entered, yields);
+                if let Some(next) = holder.filter(|_| change.before != change.after) {
+                    self.see_handed(key, node, next);
+                    self.counters.add(Seen::HandedOverByPoll);
+                }
+            }
+            Reply::Offered { score, .. } => {
+                // The waiters that the poll has woken come before its own.
+                turns.drain(..).for_each(|owner| self.see_turn(node, owner, true));
+                self.see_offer(execution, earlier.is_some(), score.is_some());
+            }
+            Reply::Reserved => self.see_own_reservation(execution, earlier.is_some()),
+            _ => {}
+        }
+    }
+
+    /// A poll has been offered a slot.
+    fn see_offer(&mut self, execution: Execution<'_>, is_rename: bool, has_position: bool) {
+        let Execution { node, subject, operation, .. } = execution;
+        let waits = self.owners[subject].nodes[node].in_queue;
+        let is_newcomer = self
+            .waiter_of(subject)
+            .is_some_and(|waiter| waiter.arrival.is_none() && !waiter.had_turn);
+        if !is_rename && (waits || is_newcomer) {
+            self.see_turn(node, subject, false);
+        }
+        if has_position && let Some(waiter) = self.owners[subject].waiter {
+            self.waiters[waiter].arrival.get_or_insert(self.now);
+        }
+
+        // An owner that missed an offer may have re-entered. Repeating that offer leaves the new
+        // entry.
+        let server = &mut self.servers[node];
+        let entries = server.store.in_queue(operation.key(), server.clock.at(self.now));
+        self.owners[subject].nodes[node].in_queue =
+            waits && entries.contains(&self.owners[subject].owner);
+    }
+
+    /// A poll has found the key reserved for its own owner, or has reserved it.
+    fn see_own_reservation(&mut self, execution: Execution<'_>, is_rename: bool) {
+        let Execution { key, node, subject, change, .. } = execution;
+        // A claim without a wake-up is a reason for the client's next waiter to poll early.
+        self.idle_polls.remove(&(self.owners[subject].client, key, node));
+
+        let is_new = change.before != change.after;
+        if !is_new && self.owners[subject].wake_lost {
+            self.counters.add(Seen::LostWakeUpMadeUpFor);
+        }
+        if is_new && !is_rename {
+            self.see_reservation(key, node, subject, false);
+        }
+
+        // A waiter that claimed the free key before its turn had kept its entry until now.
+        self.owners[subject].nodes[node].in_queue = false;
+        let waiter = self.owners[subject].waiter;
+        let queue = self.queue_record(key, node);
+        queue.waiting.retain(|other| Some(*other) != waiter);
+        queue.unclaimed = Some(subject);
+    }
+
+    /// An owner has been released, with or without a hand-over.
+    fn see_release(&mut self, execution: Execution<'_>) {
+        let Execution { key, node, subject, holder, operation, reply, change } = execution;
+        // An entry names its client, so the receiver of a transfer cannot remove the giver's.
+        if let Operation::HandOver { client, .. } = operation
+            && self
+                .waiter_of(subject)
+                .is_none_or(|waiter| self.clients[waiter.client].id == *client)
+        {
+            self.witness_dequeue(node, subject);
+        }
+
+        let own = self.owner_of(change.before.as_ref()) == Some(subject);
+        if let Some(waiter) = self.owners[subject].waiter.filter(|_| own) {
+            // It has returned its reservation, although it leaves only with the reply.
+            self.queue_record(key, node).reserved.retain(|other| *other != waiter);
+        }
+
+        match holder {
+            Some(next) if next != subject && change.before != change.after => {
+                self.see_handed(key, node, next);
+                if own && self.owners[subject].undone {
+                    self.counters.add(Seen::UndoHandedOver);
+                }
+            }
+            None if own => self.witness_release_that_asked(node, subject, reply),
+            _ => {}
+        }
     }
 
     /// A node removes the owner's entry, if it has one.
@@ -208,7 +249,7 @@ impl World {
     fn see_turn(&mut self, node: usize, owner: usize, woken: bool) {
         let is_reader = self.plan.primitive == Primitive::ReadWrite;
         self.counters.add(if is_reader { Seen::ReadersWokenTogether } else { Seen::SlotOffered });
-        self.see_vote(self.owners[owner].key, node, owner, woken);
+        self.see_reservation(self.owners[owner].key, node, owner, woken);
         self.owners[owner].nodes[node].in_queue = false;
     }
 
@@ -221,8 +262,9 @@ impl World {
         if *reply == Reply::Awaited {
             self.counters.add(Seen::ReleaseAwaited);
             let until = self.now + queue_invariants::ANSWER_AND_COMMAND * self.plan.latency;
-            let line = self.queue_record(key, node);
-            line.awaited = line.awaited.or(Some(until)).filter(|_| is_free && !waiting.is_empty());
+            let queue = self.queue_record(key, node);
+            queue.awaited =
+                queue.awaited.or(Some(until)).filter(|_| is_free && !waiting.is_empty());
         } else if is_free && self.plan.calm {
             let finding = queue_invariants::release_hands_over(&waiting, node);
             self.demand(Invariant::ReleaseHandsOver, finding);
@@ -232,12 +274,12 @@ impl World {
     /// A key that was left free for a hand-over has an owner again, or no waiter is left.
     fn see_taken(&mut self, key: usize, node: usize, change: &Change) {
         let now = self.now;
-        let line = self.queue_record(key, node);
+        let queue = self.queue_record(key, node);
         if change.after.is_none() {
-            line.awaited = line.awaited.filter(|_| !line.waiting.is_empty());
+            queue.awaited = queue.awaited.filter(|_| !queue.waiting.is_empty());
             return;
         }
-        let Some(until) = line.awaited.take() else { return };
+        let Some(until) = queue.awaited.take() else { return };
         if self.plan.calm {
             let finding = queue_invariants::hand_over_follows(now, until, node);
             self.demand(Invariant::ReleaseHandsOver, finding);
@@ -245,13 +287,13 @@ impl World {
     }
 
     fn see_handed(&mut self, key: usize, node: usize, next: usize) {
-        self.see_vote(key, node, next, true);
+        self.see_reservation(key, node, next, true);
         self.owners[next].nodes[node].in_queue = false;
-        self.queue_record(key, node).idle_vote = Some(next);
+        self.queue_record(key, node).unclaimed = Some(next);
     }
 
     /// Detects a reservation that expired unused.
-    fn see_lapsed_vote(
+    fn see_lapsed_reservation(
         &mut self,
         key: usize,
         node: usize,
@@ -259,30 +301,30 @@ impl World {
         operation: &Operation,
         change: &Change,
     ) {
-        let Some(voted) = self.queue_record(key, node).idle_vote else { return };
+        let Some(reserved) = self.queue_record(key, node).unclaimed else { return };
         let renames = matches!(operation, Operation::Queue { rename_from: Some(earlier), .. }
-            if self.owner_number(*earlier) == Some(voted));
-        if self.owner_of(change.before.as_ref()) == Some(voted) {
-            if voted == subject || renames {
-                self.queue_record(key, node).idle_vote = None;
+            if self.owner_number(*earlier) == Some(reserved));
+        if self.owner_of(change.before.as_ref()) == Some(reserved) {
+            if reserved == subject || renames {
+                self.queue_record(key, node).unclaimed = None;
             }
             return;
         }
-        self.queue_record(key, node).idle_vote = None;
-        self.queue_record(key, node).lapsed = Some(voted);
+        self.queue_record(key, node).unclaimed = None;
+        self.queue_record(key, node).lapsed = Some(reserved);
         for waiter in self.queue_record(key, node).waiting.clone() {
             self.waiters[waiter].may_be_skipped |=
-                self.waiters[waiter].client == self.owners[voted].client;
+                self.waiters[waiter].client == self.owners[reserved].client;
         }
-        note!(self, "the vote of {} for o{voted} has run out", NodeId::new(node));
+        note!(self, "the reservation of {} for o{reserved} has run out", NodeId::new(node));
         self.counters.add(Seen::VoteRanOut);
         // A waiter that claimed before its turn may have won on the other nodes. While it holds the
         // lock, the reservation delays nobody.
-        let is_holder = self.holders.iter().any(|driver| self.drivers[*driver].owner == voted);
-        if self.plan.calm && !is_holder && !self.owners[voted].has_queued_as_holder {
+        let is_holder = self.holders.iter().any(|driver| self.drivers[*driver].owner == reserved);
+        if self.plan.calm && !is_holder && !self.owners[reserved].has_queued_as_holder {
             self.demand(
                 Invariant::VotesAreUsed,
-                queue_invariants::votes_are_used(Some(voted), node),
+                queue_invariants::votes_are_used(Some(reserved), node),
             );
         }
     }
@@ -298,9 +340,9 @@ impl World {
         // A waiter that yields has had the reservation, so nobody on this node came before it.
         let arrival =
             *self.waiters[waiter].arrival.get_or_insert(if yields { 0 } else { self.now });
-        let QueueWitness { waiting, voted, .. } =
+        let QueueWitness { waiting, reserved, .. } =
             &mut self.queue_records[key * self.plan.nodes + node];
-        voted.retain(|other| !yields || *other != waiter);
+        reserved.retain(|other| !yields || *other != waiter);
         if !waiting.contains(&waiter) {
             // After a failed claim, a reader, a waiter for a permit or one that yields re-enters at
             // its old position. Waiters that arrived in the same instant came over one connection,
@@ -323,7 +365,7 @@ impl World {
 
     /// A node reserves the key for an owner: by a hand-over, or because its poll found the key
     /// free.
-    fn see_vote(&mut self, key: usize, node: usize, owner: usize, handed: bool) {
+    fn see_reservation(&mut self, key: usize, node: usize, owner: usize, handed: bool) {
         if handed {
             let finding =
                 queue_invariants::handed_only_to_the_queue(&self.owners[owner], node, owner);
@@ -360,10 +402,10 @@ impl World {
         self.waiters[waiter].had_turn = true;
         // Readers and waiters for a permit claim concurrently, so their order is not recorded.
         let left = self.waiters[waiter].over || self.waiters[waiter].takes_turns;
-        let line = self.queue_record(key, node);
-        line.waiting.retain(|other| *other != waiter);
-        if !left && !line.voted.contains(&waiter) {
-            line.voted.push(waiter);
+        let queue = self.queue_record(key, node);
+        queue.waiting.retain(|other| *other != waiter);
+        if !left && !queue.reserved.contains(&waiter) {
+            queue.reserved.push(waiter);
         }
     }
 
@@ -379,8 +421,8 @@ impl World {
     /// An earlier waiter was passed over.
     fn see_skipped(&mut self, key: usize, node: usize, waiter: usize) {
         let Queued { client, owner, .. } = self.waiters[waiter];
-        let listens = |line: &crate::simulation::nodes::network::Connection| {
-            line.listens && (line.client, line.node) == (client, node)
+        let listens = |connection: &crate::simulation::nodes::network::Connection| {
+            connection.listens && (connection.client, connection.node) == (client, node)
         };
         let present = self.connections.iter().any(listens);
         let lapsed = self.queue_record(key, node).lapsed;
@@ -396,20 +438,20 @@ impl World {
     pub fn grant_in_queue(&mut self, waiter: usize) {
         let Queued { key, node, takes_turns, arrival, .. } = self.waiters[waiter];
         self.counters.add(Seen::HandOverClaimed);
-        let mut voted = self.queue_record(key, node).voted.clone();
+        let mut reserved = self.queue_record(key, node).reserved.clone();
         // A later waiter can get the reservation if this one has already removed its entry. It is
         // not overtaken.
-        voted.retain(|other| arrival.is_none() || self.waiters[*other].arrival <= arrival);
+        reserved.retain(|other| arrival.is_none() || self.waiters[*other].arrival <= arrival);
         // After a release by its own client, the next waiter claims without a reservation. It
         // cannot know that the node has made one for another waiter since its last poll, for one
         // that is first again after a failed claim, or after skipping its client.
         let was_first = self.waiters[waiter].place.is_some_and(|(_, _, position)| position == 0);
         let was_skipped = self.waiters[waiter].may_be_skipped;
         let has_failed = |first: &usize| self.waiters[*first].owners.len() > 1;
-        let has_claimed_early = !voted.contains(&waiter)
-            && (was_first || was_skipped || voted.first().is_some_and(has_failed));
+        let has_claimed_early = !reserved.contains(&waiter)
+            && (was_first || was_skipped || reserved.first().is_some_and(has_failed));
         if self.plan.calm && !takes_turns && !has_claimed_early {
-            let finding = queue_invariants::grants_follow_votes(&voted, waiter);
+            let finding = queue_invariants::grants_follow_votes(&reserved, waiter);
             self.demand(Invariant::FirstComeFirstServed, finding);
         }
         let holders = match self.plan.primitive {
@@ -435,14 +477,14 @@ impl World {
             }
         }
         for node in 0..self.plan.nodes {
-            self.queue_record(key, node).voted.retain(|other| *other != waiter);
+            self.queue_record(key, node).reserved.retain(|other| *other != waiter);
         }
     }
 
     /// A lease that never queued was acquired. Counts it if the key was reserved for a waiter.
     pub fn grant_beside_the_queue(&mut self, key: usize) {
         let overtaken =
-            (0..self.plan.nodes).any(|node| self.queue_record(key, node).idle_vote.is_some());
+            (0..self.plan.nodes).any(|node| self.queue_record(key, node).unclaimed.is_some());
         if overtaken {
             self.counters.add(Seen::NewcomerWon);
         }
@@ -461,7 +503,7 @@ impl World {
             self.demand(Invariant::ReleaseReachesEveryWrite, finding);
         }
         for node in 0..self.plan.nodes {
-            self.queue_record(key, node).voted.retain(|other| *other != waiter);
+            self.queue_record(key, node).reserved.retain(|other| *other != waiter);
         }
     }
 

@@ -100,7 +100,7 @@ impl World {
     fn has_lock_of(&mut self, owner: usize, node: usize) -> bool {
         let OwnerWitness { key, owner: value, has_queued_as_holder, .. } = self.owners[owner];
         let is_stray =
-            self.queue_record(key, node).idle_vote == Some(owner) && !has_queued_as_holder;
+            self.queue_record(key, node).unclaimed == Some(owner) && !has_queued_as_holder;
         !is_stray && self.servers[node].carries(&self.keys[key], value, self.now)
     }
 
