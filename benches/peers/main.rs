@@ -1,4 +1,4 @@
-//! Compares redquorum with other lock clients (`make bench-peers`).
+//! Compares redquorum with other lock clients (`make bench PARTS=peers`).
 
 mod clients;
 mod etcd;
@@ -96,7 +96,7 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
 /// Free locks on five healthy nodes of each kind.
 async fn latency(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
     let valkey = std::env::var_os("REDQUORUM_VALKEY")
-        .ok_or("REDQUORUM_VALKEY is not set; use `make bench-peers`")?;
+        .ok_or("REDQUORUM_VALKEY is not set; use `make bench PARTS=peers`")?;
     let valkey = Nodes::start_with(|| Server::builder().binary(&valkey));
     let version = valkey.healthy()[0].version();
     let (plain, durable) = (Nodes::start()?, Nodes::start_durable());

@@ -1,5 +1,5 @@
 //! The wait for contended keys while one node is dead or half works, or one client is cut off,
-//! beside rslock (`make bench-sick-node`).
+//! beside rslock (`make bench PARTS=sick-node`).
 //!
 //! Free keys would hide such a fault, since they need only a quorum. Contended ones also need the
 //! node that keeps their queue.

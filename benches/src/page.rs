@@ -1,5 +1,5 @@
 //! The tables and plots of `docs/benchmarks.md`. A run leaves them in `target/bench/`, where
-//! `make bench-docs` collects them.
+//! `make bench PARTS=docs` collects them.
 
 use std::path::PathBuf;
 use std::{fs, io};

@@ -243,8 +243,8 @@ fn tables_contain_no_blank_lines() {
     none(wrong);
 }
 
-/// `make bench-docs` rewrites only what stands between its markers, so any other table would go
-/// stale.
+/// `make bench PARTS=docs` rewrites only what stands between its markers, so any other table would
+/// go stale.
 #[test]
 fn every_table_of_the_benchmark_page_is_generated() {
     let page = fs::read_to_string(top().join("docs/benchmarks.md")).expect("the page");

@@ -1,7 +1,7 @@
 //! What each operation costs a server: its own processor time for a call, in each version that is
 //! here.
 //!
-//! `make bench-scripts` prints it. Commands come as from a busy client, some together. The
+//! `make bench PARTS=scripts` prints it. Commands come as from a busy client, some together. The
 //! processor's time is measured and not the clock's, so other work on the machine changes little.
 
 use std::collections::BTreeMap;
@@ -259,7 +259,7 @@ fn programs() -> Vec<(String, PathBuf)> {
 }
 
 #[test]
-#[ignore = "measures: make bench-scripts"]
+#[ignore = "measures: make bench PARTS=scripts"]
 fn operation_costs_are_measured_on_the_server() {
     let programs = programs();
     let mut names = Vec::new();

@@ -188,7 +188,7 @@ fn dead_waiters_are_skipped_in_bounded_batches() {
 /// A benchmark: it prints the times for the largest crowd that a queue takes, beside their goals.
 /// It asserts only that the batches are bounded, since the times depend on the machine.
 #[test]
-#[ignore = "measures: make bench-scripts"]
+#[ignore = "measures: make bench PARTS=scripts"]
 fn skipping_a_full_queue_of_dead_waiters_is_measured() {
     for crowd in [Crowd::Silent, Crowd::Deaf] {
         let Figures { middle, longest, ping } = pass_over(crowd, harness::soak_size(99_900));
