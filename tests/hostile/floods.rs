@@ -103,7 +103,7 @@ async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
         .await;
     let mut held = Vec::new();
     for number in 0..20 {
-        let lock = redlock.lock(format!("held{number}")).ttl(ms(5_000)).keep_alive();
+        let lock = redlock.lock(format!("held{number}")).ttl(ms(5_000));
         held.push(lock.wait(SOON).await.expect("acquired"));
     }
     let owner = cluster[0].get("app:held0").expect("it is held");

@@ -99,11 +99,7 @@ async fn use_every_call(redlock: &Redlock, key: &str) -> bool {
             assert_blames_the_nodes(&error, key);
         }
     }
-    match soon(
-        "an auto-renewed, fenced lock",
-        redlock.lock(key).fenced().keep_alive().wait(REPLY_TIMEOUT),
-    )
-    .await
+    match soon("an auto-renewed, fenced lock", redlock.lock(key).fenced().wait(REPLY_TIMEOUT)).await
     {
         Ok(guard) => {
             succeeded &= soon("releasing", guard.release())

@@ -133,7 +133,7 @@ async fn an_oversized_value_counts_as_a_holder() {
             cluster.iter().map(harness::Server::total_connections_received).collect()
         };
         let (before, connected) = (resident(), connections());
-        let beside = redlock.lock("beside").keep_alive().wait(SOON).await.expect("acquired");
+        let beside = redlock.lock("beside").wait(SOON).await.expect("acquired");
 
         let mut peak = 0;
         for _ in 0..6 {

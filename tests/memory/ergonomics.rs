@@ -24,7 +24,7 @@ async fn run_returns_lock_and_work_errors_in_one_result() -> anyhow::Result<()> 
 
     let failing = async |_: &_| -> Result<(), ServiceError> { Err(io::Error::other("disk full"))? };
     assert!(matches!(redlock.run("k", failing).await, Err(ServiceError::Io(_))));
-    let _released_after_the_failure = redlock.lock("k").without_waiting().keep_alive().await?;
+    let _released_after_the_failure = redlock.lock("k").without_waiting().await?;
     assert!(
         matches!(redlock.run("k", failing).await, Err(ServiceError::Lock(error)) if error.is_contention())
     );
@@ -195,7 +195,7 @@ async fn blocking_work_that_owns_its_guard_outlives_a_cancelled_handler() {
     let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
     let (started, has_started) = tokio::sync::oneshot::channel();
     let (finish, may_finish) = std::sync::mpsc::channel::<()>();
-    let request = redlock.lock("report").keep_alive();
+    let request = redlock.lock("report");
     let handler = tokio::spawn(async move {
         let guard = request.await?;
         let work = tokio::task::spawn_blocking(move || {

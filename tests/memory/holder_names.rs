@@ -12,7 +12,7 @@ const TTL: Duration = Duration::from_secs(10);
 const ONE_RENEWAL: Duration = Duration::from_secs(4);
 
 async fn named(cluster: &MemoryCluster, name: &str) -> Redlock {
-    cluster.builder().holder_name(name).keep_alive().build().await.unwrap()
+    cluster.builder().holder_name(name).build().await.unwrap()
 }
 
 async fn shown(redlock: &Redlock, key: &str) -> Option<String> {
@@ -52,7 +52,7 @@ async fn a_lock_is_named_from_its_first_renewal_with_the_time_of_its_grant() {
 async fn added_commands(work: impl AsyncFn(&Redlock)) -> u64 {
     let count = async |configure: fn(RedlockBuilder) -> RedlockBuilder| {
         let cluster = MemoryCluster::new(3);
-        let redlock = configure(cluster.builder()).keep_alive().build().await.unwrap();
+        let redlock = configure(cluster.builder()).build().await.unwrap();
         work(&redlock).await;
         sleep(TTL).await;
         cluster.node(0).executed()

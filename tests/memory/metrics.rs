@@ -103,7 +103,7 @@ async fn metrics_are_recorded_under_their_documented_names() {
         counts.map(|count| count.parse::<u64>().expect("a count")).sum::<u64>()
     };
     let (before, keeping) = (extended(), cluster.builder().ttl(ttl).build().await.expect("nodes"));
-    let renewed = keeping.lock("kept").keep_alive().await.expect("free");
+    let renewed = keeping.lock("kept").await.expect("free");
     tokio::time::sleep(3 * ttl).await;
     assert!(extended() >= before + 8, "{} in three TTLs", extended() - before);
     renewed.release().await.expect("released");
@@ -149,7 +149,7 @@ async fn the_kind_label_is_kept_from_acquire_to_release() {
     let _counting = metrics::set_default_local_recorder(&recorder);
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await.expect("nodes");
-    let request = || redlock.lock("customer-4711").metrics_kind("invoice").keep_alive();
+    let request = || redlock.lock("customer-4711").metrics_kind("invoice");
 
     let first = request().await.expect("free");
     let queued = tokio::spawn(request().into_future());

@@ -102,8 +102,7 @@ async fn every_loss_in_an_outage_is_logged_with_its_cause() {
 #[tokio::test]
 async fn a_loss_is_logged_even_if_no_renewal_was_sent() {
     let clock = ManualClock::new();
-    let redlock =
-        MemoryCluster::with_clock(3, clock.clone()).builder().keep_alive().build().await.unwrap();
+    let redlock = MemoryCluster::with_clock(3, clock.clone()).builder().build().await.unwrap();
     let (logs, _listening) = LogCapture::start();
     let (dropped, released) = tokio::try_join!(redlock.acquire("a"), redlock.acquire("b")).unwrap();
 

@@ -13,7 +13,7 @@ const TTL: Duration = Duration::from_secs(10);
 
 async fn start() -> (MemoryCluster, Redlock) {
     let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().prefix("app:").keep_alive().build().await.unwrap();
+    let redlock = cluster.builder().prefix("app:").build().await.unwrap();
     (cluster, redlock)
 }
 
@@ -111,7 +111,7 @@ async fn a_wait_that_times_out_makes_no_node_look_slow() {
     let (cluster, redlock) = start().await;
     cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(2)));
     let other = cluster.builder().build().await.unwrap();
-    let _held = other.lock("app:k").keep_alive().await.unwrap();
+    let _held = other.lock("app:k").await.unwrap();
 
     let error = redlock.lock("k").await.unwrap_err();
 
@@ -138,7 +138,7 @@ async fn an_inspection_does_not_count_the_waiters_of_a_silent_node_as_none() {
 async fn a_process_that_pauses_after_sending_its_renewal_is_not_said_to_have_sent_none() {
     let clock = ManualClock::new();
     let cluster = MemoryCluster::with_clock(1, clock.clone());
-    let redlock = cluster.builder().keep_alive().build().await.unwrap();
+    let redlock = cluster.builder().build().await.unwrap();
     let guard = redlock.lock("k").await.unwrap();
     let pausing = clock.clone();
     cluster.node(0).observe(move |operation, _| {

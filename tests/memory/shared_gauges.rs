@@ -61,7 +61,7 @@ async fn a_client_that_is_closed_under_load_leaves_no_trace() {
     let cluster = MemoryCluster::new(3);
     let _first = client(cluster.nodes()).await;
     let second = client(cluster.nodes()).await;
-    let renewed = second.lock("renewed").keep_alive().await.expect("free");
+    let renewed = second.lock("renewed").await.expect("free");
     let plain = second.lock("plain").await.expect("free");
     drop(second.lock("minimum").hold_at_least(9 * SECOND).await.expect("free"));
     let mut calls = vec![tokio::spawn(second.lock("renewed").into_future())];

@@ -38,7 +38,7 @@ async fn a_free_lock_is_renewed_during_the_work_and_then_released() -> anyhow::R
 #[tokio::test(start_paused = true)]
 async fn every_held_primitive_is_skipped_whatever_the_clients_wait() -> anyhow::Result<()> {
     let cluster = MemoryCluster::new(3);
-    let rival = cluster.builder().keep_alive().build().await?;
+    let rival = cluster.builder().build().await?;
     let _lock = rival.acquire("k").await?;
     let _permit = rival.semaphore("s", 1).acquire().await?;
     let redlock = cluster.builder().wait_forever().build().await?;
@@ -74,7 +74,7 @@ async fn the_requests_own_wait_applies() -> anyhow::Result<()> {
 async fn contention_inside_the_work_stays_an_error() -> Result<(), Error> {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await?;
-    let _held = redlock.lock("inner").keep_alive().await?;
+    let _held = redlock.lock("inner").await?;
 
     let result = redlock.try_run("outer", async |_| redlock.run("inner", must_not_run).await).await;
 

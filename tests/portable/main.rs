@@ -65,7 +65,7 @@ async fn the_program_of_the_readme_works_and_releases_its_lock() -> TestResult {
 #[ignore = "needs nodes: scripts/portable.sh"]
 async fn a_renewed_lock_outlasts_its_ttl() -> TestResult {
     let (holder, rival) = tokio::join!(client(), client());
-    let guard = holder.lock("portable:renewal").keep_alive().await?;
+    let guard = holder.lock("portable:renewal").await?;
 
     sleep(guard.remaining() + Duration::from_secs(1)).await;
 
@@ -80,7 +80,7 @@ async fn a_renewed_lock_outlasts_its_ttl() -> TestResult {
 async fn a_waiter_gets_the_lock_after_its_release() -> TestResult {
     let key = "portable:waiting";
     let (holder, waiter) = tokio::join!(client(), client());
-    let guard = holder.lock(key).keep_alive().await?;
+    let guard = holder.lock(key).await?;
     eventually("all nodes have the lock", async || {
         guard.report().granted() == holder.nodes().len()
     })

@@ -118,7 +118,7 @@ impl Service {
     async fn work(&self, style: &str, key: String, takes: Duration) -> Result<(), Error> {
         let request = self.redlock.lock(key);
         if style == "thread" {
-            let guard = request.keep_alive().await?;
+            let guard = request.await?;
             let service = self.clone();
             let work = tokio::task::spawn_blocking(move || {
                 let work = Work::begin(&service, &guard);
@@ -283,9 +283,8 @@ fn torture(plan: Plan) {
     let witness = Arc::<Witness>::default();
     let instances = [(); 2].map(|()| Instance::start(&servers, plan.ttl, &witness));
     let callers = Builder::new_current_thread().enable_all().build().unwrap();
-    let leader = callers
-        .block_on(instances[0].service.redlock.lock("leader").keep_alive().into_future())
-        .unwrap();
+    let leader =
+        callers.block_on(instances[0].service.redlock.lock("leader").into_future()).unwrap();
 
     let faults = thread::scope(|scope| {
         let faults = scope

@@ -429,7 +429,7 @@ async fn the_job_of_a_named_client_counts_as_running() {
     let Ok(redquorum::OnceStart::Due(_job)) = job.begin().await else { panic!("it is not due") };
 
     // By the second renewal of a later lock, the job's lock has been renewed too.
-    let _later = redlock.lock("later").keep_alive().await.expect("free");
+    let _later = redlock.lock("later").await.expect("free");
     let is_named = || cluster[0].exists("{later}:redquorum:holder");
     eventually("the first renewal", is_named);
     cluster[0].command(&["DEL", "{later}:redquorum:holder"]);

@@ -65,7 +65,7 @@ async fn the_rate_returns_even_at_a_distance_of_over_a_second() {
 async fn a_busy_fleet_survives_more_load_and_less_capacity() {
     for (earlier_rate, rate) in [(1_800, 4_000), (3_600, 3_600), (9_000, 9_000)] {
         let (cluster, clients) = nodes(20, ms(1), Duration::ZERO).await;
-        let held = clients[0].lock("held").keep_alive().await.unwrap();
+        let held = clients[0].lock("held").await.unwrap();
         let call =
             |name, key| cycle(clients[scatter(key) % 20].lock(format!("{name}{key}")), ms(500));
         offer(earlier_rate, 3, |key| call('a', key)).await;
@@ -81,7 +81,7 @@ async fn a_busy_fleet_survives_more_load_and_less_capacity() {
 #[tokio::test(start_paused = true)]
 async fn a_fleet_on_very_weak_nodes_reports_its_losses_and_recovers() {
     let (cluster, clients) = nodes(20, ms(1), ms(5)).await;
-    let held = clients[0].lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
+    let held = clients[0].lock("held").ttl(2 * SECOND).await.unwrap();
     let call = |name, key| cycle(clients[scatter(key) % 20].lock(format!("{name}{key}")), ms(500));
     let watch = async {
         while held.is_valid() {
@@ -112,7 +112,7 @@ async fn a_weak_node_builds_no_backlog_and_can_replace_a_failed_one() {
         let mut held = Vec::new();
         for key in 0..10 {
             sleep(ms(800)).await;
-            held.push(clients[0].lock(format!("held{key}")).keep_alive().await.unwrap());
+            held.push(clients[0].lock(format!("held{key}")).await.unwrap());
         }
         cluster.node(1).crash();
         held
@@ -152,7 +152,7 @@ async fn requests_that_waited_for_silent_nodes_do_not_return_all_at_once() {
 #[tokio::test(start_paused = true)]
 async fn the_polls_for_many_keys_leave_room_for_renewals() {
     let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
-    let held = clients[0].lock("held").keep_alive().await.unwrap();
+    let held = clients[0].lock("held").await.unwrap();
     let mut waiters = JoinSet::new();
     for key in 0..900 {
         cluster
@@ -171,7 +171,7 @@ async fn the_polls_for_many_keys_leave_room_for_renewals() {
 #[tokio::test(start_paused = true)]
 async fn patient_waiters_do_not_saturate_their_queue_node() {
     let (_cluster, clients) = nodes(10, ms(1), SUPPORTED_SPACING).await;
-    let held = clients[0].lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
+    let held = clients[0].lock("held").ttl(2 * SECOND).await.unwrap();
     let hot = offer(3_000, 8, |call| work(clients[scatter(call) % 10].lock("k"), 100 * TTL));
     let others = offer(10, 8, |key| cycle(clients[key % 10].lock(format!("k{key}")), ms(500)));
     let (hot, others) = tokio::join!(hot, others);
@@ -184,7 +184,7 @@ async fn patient_waiters_do_not_saturate_their_queue_node() {
 #[tokio::test(start_paused = true)]
 async fn waiters_keep_their_order_and_are_counted_after_the_nodes_have_moved_away() {
     let (cluster, clients) = nodes(3, ms(1), Duration::ZERO).await;
-    let held = clients[0].lock("k").keep_alive().await.unwrap();
+    let held = clients[0].lock("k").await.unwrap();
     for client in &clients {
         client.inspect("k").await.unwrap();
     }

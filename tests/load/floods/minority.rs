@@ -64,7 +64,7 @@ async fn a_loss_leaves_the_keys_until_the_guard_is_dropped<G: Guard>(make: Make<
 async fn a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes<G: Guard>(make: Make<G>) {
     for fail in [MemoryNode::crash, MemoryNode::hang, MemoryNode::lose_replies] {
         let (cluster, [redlock]) = start_delayed(5).await;
-        let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+        let guard = on_a_bare_quorum(&cluster, make(&redlock)).await;
 
         fail(cluster.node(0));
         sleep(3 * TTL).await;
@@ -75,7 +75,7 @@ async fn a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes<G: Guard>(mak
 
 async fn a_renewed_lock_on_a_bare_quorum_soon_survives_an_empty_restart<G: Guard>(make: Make<G>) {
     let (cluster, [redlock]) = start_delayed(5).await;
-    let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+    let guard = on_a_bare_quorum(&cluster, make(&redlock)).await;
     sleep(ms(210)).await;
 
     cluster.node(0).wipe();
@@ -88,7 +88,7 @@ async fn a_renewed_lock_on_a_bare_quorum_soon_survives_an_empty_restart<G: Guard
 /// once.
 async fn a_lock_that_a_rival_without_restart_delay_has_won_is_lost<G: Guard>(make: Make<G>) {
     let (cluster, [redlock]) = start_delayed(5).await;
-    let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+    let guard = on_a_bare_quorum(&cluster, make(&redlock)).await;
     let key = guard.locks()[0].key();
 
     cluster.node(0).wipe();
@@ -123,7 +123,7 @@ async fn a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause
     make: Make<G>,
 ) {
     let (cluster, [redlock, rival]) = start_delayed(5).await;
-    let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+    let guard = on_a_bare_quorum(&cluster, make(&redlock)).await;
     cluster.nodes().iter().for_each(|node| node.delay(2 * RTT));
     cluster.nodes()[..2].iter().for_each(MemoryNode::hang);
     let mut rivals = JoinSet::new();
@@ -148,7 +148,7 @@ async fn a_key_is_restored_beside_a_rival_on_a_timer<G: Guard>(make: Make<G>) {
     for (round_trip, period) in [(ms(40), ms(100)), (ms(100), ms(200)), (ms(250), ms(500))] {
         for phase in 0..10 {
             let (cluster, [redlock, rival]) = start_delayed(3).await;
-            let guard = make(&redlock).keep_alive().await.unwrap();
+            let guard = make(&redlock).await.unwrap();
             let key = guard.locks()[0].key().clone();
             cluster.nodes().iter().for_each(|node| node.delay(round_trip));
             sleep(period * phase / 10).await;
@@ -172,7 +172,7 @@ async fn a_key_is_restored_beside_a_rival_on_a_timer<G: Guard>(make: Make<G>) {
 #[tokio::test(start_paused = true)]
 async fn a_lock_survives_if_a_slow_majority_returns_in_time_for_one_renewal() {
     let (cluster, [redlock]) = start_delayed(3).await;
-    let guard = redlock.lock("k").keep_alive().await.unwrap();
+    let guard = redlock.lock("k").await.unwrap();
     sleep(ms(1)).await;
     cluster.nodes()[..2].iter().for_each(MemoryNode::crash);
     sleep(ms(8_300)).await;
@@ -188,7 +188,7 @@ async fn a_lock_survives_if_a_slow_majority_returns_in_time_for_one_renewal() {
 #[tokio::test(start_paused = true)]
 async fn a_permit_without_a_quorum_queues_for_its_slot() {
     let (cluster, [redlock, rival]) = start_delayed(5).await;
-    let permit = on_a_bare_quorum(&cluster, redlock.semaphore("k", 1).acquire().keep_alive()).await;
+    let permit = on_a_bare_quorum(&cluster, redlock.semaphore("k", 1).acquire()).await;
     let others = &cluster.nodes()[3..];
     cluster.node(0).crash();
     let on_others = Redlock::builder().nodes(others).without_restart_delay().build().await.unwrap();
@@ -252,7 +252,7 @@ async fn a_stray_key_on_one_node_blocks_no_waiter<G: Guard>(make: Make<G>) {
 async fn a_renewed_lock_survives_reboots_in_quick_succession<G: Guard>(make: Make<G>) {
     for offset in 0..8 {
         let (cluster, [redlock]) = start_delayed(3).await;
-        let guard = make(&redlock).keep_alive().await.unwrap();
+        let guard = make(&redlock).await.unwrap();
         sleep(offset * ms(400)).await;
 
         for node in cluster.nodes() {
@@ -268,11 +268,11 @@ async fn a_renewed_lock_survives_reboots_in_quick_succession<G: Guard>(make: Mak
 async fn a_renewed_lock_survives_a_rolling_restart_beside_rivals<G: Guard>(make: Make<G>) {
     for wait in [Duration::ZERO, ms(1_000), 100 * TTL] {
         let (cluster, [redlock, rival]) = start_delayed(3).await;
-        let guard = make(&redlock).keep_alive().await.unwrap();
+        let guard = make(&redlock).await.unwrap();
         cluster.nodes().iter().for_each(|node| node.delay(4 * RTT));
         let key = guard.locks()[0].key().clone();
         let is_shared = cluster.node(0).holder(&key).is_some_and(|value| value.contains("readers"));
-        let other_permit = rival.semaphore("k", 2).acquire().keep_alive().await.unwrap();
+        let other_permit = rival.semaphore("k", 2).acquire().await.unwrap();
         let mut rivals = JoinSet::new();
         for _ in 0..8 {
             let (rival, key) = (rival.clone(), key.clone());

@@ -69,9 +69,8 @@ async fn a_burst_of_runs_costs_no_more_requests_than_one_after_the_other() {
 async fn free_keys_are_served_at_capacity_and_held_locks_stay_held() {
     for (rate, patience) in [(2_000, ms(500)), (6_000, 100 * TTL)] {
         let (_cluster, redlock) = weak_nodes().await;
-        let held = (0..20).map(|key| {
-            redlock.lock(format!("held{key}")).ttl(2 * SECOND).keep_alive().into_future()
-        });
+        let held =
+            (0..20).map(|key| redlock.lock(format!("held{key}")).ttl(2 * SECOND).into_future());
         let held = futures::future::try_join_all(held).await.unwrap();
 
         let served = offer(rate, 3, |key| cycle(redlock.lock(format!("k{key}")), patience)).await;
@@ -91,7 +90,7 @@ where
 {
     let (_cluster, clients) = nodes(1, ms(1), SUPPORTED_SPACING).await;
     let redlock = &clients[0];
-    let held = redlock.lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
+    let held = redlock.lock("held").ttl(2 * SECOND).await.unwrap();
     let flood = offer(16_000, 3, |key| {
         timeout(patience, call(redlock.clone(), format!("f{key}"))).map(|_| true)
     });
@@ -166,7 +165,7 @@ async fn callers_that_cancel_before_the_reply_do_not_cap_a_distant_client() {
 #[tokio::test(start_paused = true)]
 async fn inspect_and_success_wait_for_their_turn() {
     let (_cluster, redlock) = weak_nodes().await;
-    let _held = redlock.lock("k").keep_alive().await.unwrap();
+    let _held = redlock.lock("k").await.unwrap();
     assert!(job(redlock.lock("job")).await);
     let ask = |call: usize, redlock: Redlock| async move {
         if call.is_multiple_of(2) {
@@ -187,7 +186,7 @@ async fn ten_times_the_capacity_costs_no_lock_and_little_of_the_rate() {
         [(1, TTL, ms(500)), (20, TTL, ms(500)), (20, ms(500), TTL), (20, TTL, TTL)]
     {
         let (_cluster, clients) = nodes(count, ms(1), SUPPORTED_SPACING).await;
-        let held = clients[0].lock("held").keep_alive().await.unwrap();
+        let held = clients[0].lock("held").await.unwrap();
         let call = |key: usize| {
             cycle(clients[scatter(key) % count].lock(format!("k{key}")).wait(wait), patience)
         };
@@ -215,7 +214,7 @@ async fn twice_the_capacity_wastes_little_on_callers_that_cancel_soon() {
 async fn an_overloaded_fleet_keeps_its_locks_and_its_rate_through_an_outage() {
     for fail in [redquorum::testing::MemoryNode::crash, redquorum::testing::MemoryNode::hang] {
         let (cluster, clients) = nodes(20, ms(1), SUPPORTED_SPACING).await;
-        let held = clients[0].lock("held").keep_alive().await.unwrap();
+        let held = clients[0].lock("held").await.unwrap();
         let outage = async {
             sleep(4 * SECOND).await;
             cluster.nodes()[..2].iter().for_each(fail);
@@ -250,7 +249,7 @@ async fn a_job_that_is_done_does_not_flood_the_nodes() {
 async fn too_many_jobs_cost_no_held_lock_and_some_are_recorded() {
     for count in [1, 20] {
         let (_cluster, clients) = nodes(count, ms(1), SUPPORTED_SPACING).await;
-        let held = clients[0].lock("held").keep_alive().await.unwrap();
+        let held = clients[0].lock("held").await.unwrap();
         let call = |key: usize| job(clients[key % count].lock(format!("k{key}")).wait(ms(500)));
         let served = offer(3_200, 15, call).await;
         assert!(

@@ -9,7 +9,7 @@ use super::*;
 async fn acquire_many_renewed(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
     let mut guards = Vec::new();
     for i in 0..count {
-        guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
+        guards.push(redlock.lock(format!("k{i}")).await.unwrap());
     }
     guards
 }

@@ -210,7 +210,7 @@ async fn timeout_names_the_holder_and_not_an_earlier_outage<G: Guard>(make: Make
     let requests = clients.iter().map(|client| make(client).wait(3 * TTL).into_future());
     let hold = async {
         sleep(TTL / 2).await;
-        holder.lock_all(BLOCKING).keep_alive().await.unwrap()
+        holder.lock_all(BLOCKING).await.unwrap()
     };
 
     let (results, _held) = tokio::join!(join_all(requests), hold);
@@ -307,7 +307,7 @@ async fn close_waits_for_a_minimum_hold_that_ends_in_time<G: Guard>(make: Make<G
 
 async fn close_counts_a_release_after_its_deadline<G: Guard>(make: Make<G>) {
     let (cluster, [redlock]) = start().await;
-    let guard = make(&redlock).keep_alive().await.unwrap();
+    let guard = make(&redlock).await.unwrap();
     tokio::spawn(async move { guard.lost().await });
 
     assert!(redlock.close(SECOND).await);

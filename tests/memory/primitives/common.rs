@@ -13,7 +13,7 @@ for_each_primitive!(
 
 /// Plain locks that block every primitive here.
 async fn block(redlock: &Redlock) -> impl Guard {
-    redlock.lock_all(["k", "k:slot:0", "k:slot:1"]).keep_alive().await.unwrap()
+    redlock.lock_all(["k", "k:slot:0", "k:slot:1"]).await.unwrap()
 }
 
 async fn expires_unless_extended<G: Guard>(make: Make<G>) {

@@ -30,7 +30,7 @@ async fn succession<G: Guard>(guard: &G, rival: &Redlock) -> (Instant, Instant) 
 
 async fn close_leaves_the_keys_of_a_living_guard<G: Guard>(make: Make<G>) {
     let (_cluster, [redlock, rival]) = start().await;
-    let guard = make(&redlock).keep_alive().await.unwrap();
+    let guard = make(&redlock).await.unwrap();
 
     let (is_clean, (next, shown)) =
         tokio::join!(redlock.close(TTL / 2), succession(&guard, &rival));
@@ -41,7 +41,7 @@ async fn close_leaves_the_keys_of_a_living_guard<G: Guard>(make: Make<G>) {
 
 async fn close_frees_the_lock_of_work_that_stops_when_told<G: Guard>(make: Make<G>) {
     let (cluster, [redlock]) = start().await;
-    let guard = make(&redlock).keep_alive().await.unwrap();
+    let guard = make(&redlock).await.unwrap();
     let work = async move {
         guard.lost().await;
         sleep(ms(100)).await;
@@ -71,7 +71,7 @@ async fn a_change_of_nodes_frees_no_key_of_a_living_guard<G: Guard>(make: Make<G
     let build =
         async || Redlock::builder().nodes(old).without_restart_delay().build().await.unwrap();
     let (redlock, rival) = (build().await, build().await);
-    let guard = make(&redlock).keep_alive().await.unwrap();
+    let guard = make(&redlock).await.unwrap();
     let close = async {
         sleep(2 * TTL).await;
         assert!(guard.is_valid());

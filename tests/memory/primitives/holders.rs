@@ -8,7 +8,7 @@ use super::*;
 async fn metadata_lasts_as_long_as_its_holder_and_is_shown_escaped() {
     let (_cluster, [redlock]) = start().await;
     let text = "é \"x\"\n\x1b[2J\u{202e}";
-    let guard = redlock.lock("k").metadata(text).fenced().keep_alive().await.unwrap();
+    let guard = redlock.lock("k").metadata(text).fenced().await.unwrap();
     sleep(3 * TTL).await;
 
     let seen = redlock.inspect("k").await.unwrap();
@@ -33,10 +33,9 @@ async fn extra_commands_are_sent_only_for_metadata() {
 #[tokio::test(start_paused = true)]
 async fn revocation_frees_the_lock_only_after_the_holders_validity() {
     let (_cluster, [a, b]) = start().await;
-    for (request, expected) in [
-        (a.lock("k").without_keep_alive(), Lost::Expired),
-        (a.lock("k").keep_alive(), Lost::TakenOver),
-    ] {
+    for (request, expected) in
+        [(a.lock("k").without_keep_alive(), Lost::Expired), (a.lock("k"), Lost::TakenOver)]
+    {
         let guard = request.metadata("hung").await.unwrap();
         let value = guard.value().unwrap();
         b.revoke("k", &value).await.unwrap();
@@ -61,7 +60,7 @@ async fn revocation_frees_the_lock_only_after_the_holders_validity() {
 async fn one_tombstone_ends_a_renewed_lock() {
     for delay in [Duration::ZERO, 5 * RTT] {
         let (cluster, [redlock]) = start().await;
-        let guard = redlock.lock("k").keep_alive().await.unwrap();
+        let guard = redlock.lock("k").await.unwrap();
         let on_one_node = Redlock::builder().nodes(&cluster.nodes()[..1]).without_restart_delay();
         on_one_node.build().await.unwrap().revoke("k", &guard.value().unwrap()).await.unwrap();
         cluster.node(0).delay(delay);

@@ -21,7 +21,7 @@ fn keep_asking<G: Guard>(request: LockRequest<G>) -> JoinSet<()> {
 #[tokio::test(start_paused = true)]
 async fn a_multi_key_request_that_gives_up_frees_its_first_key() {
     let (_cluster, [redlock, other]) = start().await;
-    let _held = other.lock("b").keep_alive().await.unwrap();
+    let _held = other.lock("b").await.unwrap();
     let _asking = keep_asking(redlock.lock_all(["a", "b"]));
     sleep(ms(2_200)).await;
 
@@ -33,7 +33,7 @@ async fn a_multi_key_request_that_gives_up_frees_its_first_key() {
 #[tokio::test(start_paused = true)]
 async fn writers_that_give_up_let_new_readers_in() {
     let (_cluster, [redlock, other]) = start().await;
-    let _reading = other.rw_lock("k").read().keep_alive().await.unwrap();
+    let _reading = other.rw_lock("k").read().await.unwrap();
     let _asking = keep_asking(redlock.rw_lock("k").write());
     sleep(ms(2_200)).await;
 
@@ -45,7 +45,7 @@ async fn writers_that_give_up_let_new_readers_in() {
 #[tokio::test(start_paused = true)]
 async fn max_hold_does_not_count_the_time_of_earlier_callers() {
     let (_cluster, [redlock, other]) = start().await;
-    let held = other.lock("b").keep_alive().await.unwrap();
+    let held = other.lock("b").await.unwrap();
     let request = redlock.lock_all(["a", "b"]).max_hold(8 * SECOND);
     let asking = keep_asking(request.clone());
     sleep(ms(4_200)).await;
@@ -61,10 +61,10 @@ async fn max_hold_does_not_count_the_time_of_earlier_callers() {
 
 async fn a_patient_waiter_behind_clients_that_give_up_gets_the_lock<G: Guard>(make: Make<G>) {
     let (_cluster, clients) = nodes(14, ms(20), Duration::ZERO).await;
-    let first_key = clients[0].lock("a").keep_alive().await.unwrap();
-    let permit = async || clients[0].semaphore("k", 2).acquire().keep_alive().await.unwrap();
+    let first_key = clients[0].lock("a").await.unwrap();
+    let permit = async || clients[0].semaphore("k", 2).acquire().await.unwrap();
     let permits = [permit().await, permit().await];
-    let writer = clients[0].rw_lock("k").write().keep_alive().await.unwrap();
+    let writer = clients[0].rw_lock("k").write().await.unwrap();
     for client in &clients[2..] {
         tokio::spawn(make(client).wait(ms(300)).into_future());
         sleep(ms(5)).await;

@@ -29,7 +29,7 @@ async fn lock_all_gives_each_key_its_own_fencing_token() {
 #[tokio::test(start_paused = true)]
 async fn a_waiting_lock_all_renews_earlier_keys_and_holds_no_later_one() {
     let (cluster, [redlock, other]) = start().await;
-    let held = other.lock("b").keep_alive().await.unwrap();
+    let held = other.lock("b").await.unwrap();
     let waiter =
         waiting(redlock.lock_all(["c", "b", "a"]).wait_forever().without_keep_alive()).await;
     let first = cluster.node(0).holder("a");
@@ -50,7 +50,7 @@ async fn a_waiting_lock_all_renews_earlier_keys_and_holds_no_later_one() {
 #[tokio::test(start_paused = true)]
 async fn a_key_lost_during_the_wait_is_acquired_again() {
     let (cluster, [redlock, other]) = start().await;
-    let held = other.lock("b").keep_alive().await.unwrap();
+    let held = other.lock("b").await.unwrap();
     let waiter = waiting(redlock.lock_all(["a", "b"])).await;
     cluster.nodes().iter().for_each(|node| node.put("a", b"rival", Some(TTL)));
     sleep(TTL / 2).await;
@@ -81,9 +81,8 @@ async fn lock_all_in_opposite_orders_does_not_deadlock() {
 async fn lock_all_sends_a_linear_number_of_requests_as_keys_become_free() {
     let (cluster, [redlock, other]) = start().await;
     let names: Vec<_> = (0..256).map(|key| format!("{key:03}")).collect();
-    let held = futures::future::try_join_all(
-        names.iter().map(|name| other.lock(name).keep_alive().into_future()),
-    );
+    let held =
+        futures::future::try_join_all(names.iter().map(|name| other.lock(name).into_future()));
     let held = held.await.unwrap();
     let before = cluster.node(0).executed();
     let waiter = waiting(redlock.lock_all(&names).wait_forever()).await;
@@ -145,7 +144,7 @@ async fn max_hold_counts_from_the_last_key_and_then_frees_all() {
     for (ttl, max_hold) in [(seconds(30), seconds(5)), (seconds(10), seconds(40))] {
         let cluster = MemoryCluster::new(3);
         let redlock = cluster.builder().ttl(ttl).build().await.unwrap();
-        let held = redlock.lock("b").keep_alive().await.unwrap();
+        let held = redlock.lock("b").await.unwrap();
         let waiter = waiting(redlock.lock_all(["a", "b"]).max_hold(max_hold)).await;
         sleep(max_hold * 3 / 5).await;
         drop(held);
@@ -214,7 +213,7 @@ async fn max_hold_frees_the_first_key_although_its_last_extension_fails() {
 async fn max_hold_also_limits_how_long_a_waiting_request_keeps_an_earlier_key() {
     let max_hold = Duration::from_secs(5);
     let (_cluster, [redlock, other]) = start().await;
-    let _held = other.lock("b").keep_alive().await.unwrap();
+    let _held = other.lock("b").await.unwrap();
     let _waiter = waiting(redlock.lock_all(["a", "b"]).max_hold(max_hold).wait_forever()).await;
 
     let (guard, took) = timed(other.lock("a")).await;

@@ -113,7 +113,7 @@ async fn writing_the_success_record_is_retried_before_the_lock_is_released() {
 #[tokio::test(start_paused = true)]
 async fn closing_the_client_does_not_cut_a_minimum_hold_short() {
     let (cluster, [redlock]) = start().await;
-    let request = |key| redlock.lock(key).keep_alive().hold_at_least(TTL / 2);
+    let request = |key| redlock.lock(key).hold_at_least(TTL / 2);
     drop(request("dropped").await.unwrap());
     let _held = request("held").await.unwrap();
     assert!(request("parts").await.unwrap().into_parts().await.is_err());

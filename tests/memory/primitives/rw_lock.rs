@@ -33,7 +33,7 @@ async fn the_key_stays_until_the_last_reader_has_left() {
 #[tokio::test(start_paused = true)]
 async fn a_waiting_writer_holds_back_new_readers() {
     let (_cluster, [a, b, c]) = start().await;
-    let first = a.rw_lock("k").read().keep_alive().await.unwrap();
+    let first = a.rw_lock("k").read().await.unwrap();
     let writer = waiting(b.rw_lock("k").write()).await;
     let late = [waiting(c.rw_lock("k").read()).await, waiting(a.rw_lock("k").read()).await];
     sleep(2 * TTL).await;
@@ -52,7 +52,7 @@ async fn a_waiting_writer_holds_back_new_readers() {
 #[tokio::test(start_paused = true)]
 async fn a_hung_writer_blocks_nobody_after_revocation() {
     let (_cluster, [a, b]) = start().await;
-    let writer = a.rw_lock("k").write().keep_alive().await.unwrap();
+    let writer = a.rw_lock("k").write().await.unwrap();
     b.revoke("k", &writer.value().unwrap()).await.unwrap();
 
     let (reader, took) = timed(b.rw_lock("k").read()).await;

@@ -7,7 +7,7 @@ use super::*;
 async fn exhaust(redlock: &Redlock, permits: usize) -> Vec<SemaphorePermit> {
     let mut held = Vec::new();
     for _ in 0..permits {
-        held.push(redlock.semaphore("s", permits).try_acquire().keep_alive().await.unwrap());
+        held.push(redlock.semaphore("s", permits).try_acquire().await.unwrap());
     }
     held.sort_by_key(SemaphorePermit::slot);
     held

@@ -59,7 +59,7 @@ async fn close_names_a_bounded_number_of_the_locks_that_keep_it_waiting() {
 async fn an_ordinary_close_names_no_lock() {
     let (logs, _capture) = LogCapture::start();
     let (cluster, [redlock]) = start(3).await;
-    let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+    let guard = redlock.lock(KEY).await.unwrap();
 
     // The work ends within seconds. Only its cleanup on a hung node takes longer.
     let closing = spawn_close(&redlock, Duration::from_secs(9));
@@ -147,7 +147,7 @@ fn close_returns_false_if_the_runtime_ended_while_a_renewed_lock_was_held() {
     let first = build();
     let (redlock, guard) = first.block_on(async {
         let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
-        let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+        let guard = redlock.lock(KEY).await.unwrap();
         (redlock, guard)
     });
     drop(first);
@@ -177,7 +177,7 @@ async fn an_invalid_client_name_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_a_task_closes_the_client() {
     let (cluster, [redlock]) = start(3).await;
-    let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+    let guard = redlock.lock(KEY).await.unwrap();
     let _log = tracing::subscriber::set_default(LogCapture::full());
 
     // The renewal warns of the loss.

@@ -101,7 +101,7 @@ async fn renewed_locks_keep_their_token() {
     let cluster = MemoryCluster::new(3);
     let ttl = Duration::from_secs(1);
     let redlock = cluster.builder().ttl(ttl).fencing_retention(2 * ttl).build().await.unwrap();
-    let guard = redlock.lock(KEY).fenced().keep_alive().await.unwrap();
+    let guard = redlock.lock(KEY).fenced().await.unwrap();
     let token = guard.fencing_token().unwrap();
     for node in cluster.nodes() {
         node.wipe();

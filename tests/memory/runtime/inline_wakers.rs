@@ -66,7 +66,7 @@ fn an_inline_waker_may_drop_a_write_guard_without_deadlock() {
 fn an_inline_waker_may_use_a_lost_guard_without_deadlock() {
     does_not_hang(async {
         let (cluster, [redlock]) = start_with_ttl(3).await;
-        let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+        let guard = redlock.lock(KEY).await.unwrap();
         let value = guard.value();
         let (sender, releases) = std::sync::mpsc::channel();
         cluster.nodes().iter().for_each(|node| assert!(node.forget(KEY)));

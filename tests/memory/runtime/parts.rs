@@ -145,14 +145,13 @@ async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
             if hung {
                 cluster.node(1).hang();
             }
-            let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+            let guard = redlock.lock(KEY).await.unwrap();
 
             let parts = cancelled_after(polls, guard.into_parts()).await;
             if let Some(parts) = parts {
                 let parts = parts.unwrap();
                 assert_eq!(parts.is_portable(), !hung, "a hung node has not replied");
-                let resumed =
-                    cancelled_after(polls, redlock.resume(parts).keep_alive().into_future()).await;
+                let resumed = cancelled_after(polls, redlock.resume(parts).into_future()).await;
                 if polls == 0 {
                     drop(resumed);
                     continue;
@@ -192,7 +191,7 @@ async fn non_portable_parts_stay_non_portable_across_transfers() {
     assert!(!parts.is_portable(), "a set of the first holder may still be on its way");
     cluster.node(2).heal();
     for _ in 0..3 {
-        parts = there.resume(parts).keep_alive().await.unwrap().into_parts().await.unwrap();
+        parts = there.resume(parts).await.unwrap().into_parts().await.unwrap();
         assert!(!parts.is_portable());
     }
     drop(there.resume(parts).await.unwrap());

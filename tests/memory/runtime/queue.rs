@@ -130,7 +130,7 @@ async fn a_timed_out_waiter_leaves_the_queue() {
 async fn waiting_for_a_lock_held_by_the_same_client_is_reported() {
     let (_cluster, [redlock, other]) = start_delayed(3).await;
     let (logs, _listening) = LogCapture::start();
-    let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+    let guard = redlock.lock(KEY).await.unwrap();
 
     let once = redlock.try_acquire(KEY).await.unwrap_err();
     let waited = redlock.lock(KEY).wait(ms(700)).await.unwrap_err();
@@ -460,7 +460,7 @@ async fn waiters_let_the_holder_restore_its_key_and_keep_their_order() {
         let cluster = MemoryCluster::new(3);
         cluster.nodes().iter().for_each(|node| node.delay(round_trip));
         let clients: [Redlock; 5] = build_clients(|| cluster.builder()).await;
-        let mut guard = clients[0].lock(KEY).keep_alive().await.unwrap();
+        let mut guard = clients[0].lock(KEY).await.unwrap();
         tokio::time::sleep(round_trip).await;
         assert!(cluster.node(lacking).forget(KEY));
         let mut waiters = Vec::new();
@@ -509,7 +509,7 @@ async fn the_holder_restores_its_key_while_waiters_come_and_go() {
             let cluster = MemoryCluster::new(3);
             cluster.nodes().iter().for_each(|node| node.delay(ms(round_trip)));
             let [holder, other] = build_clients(|| cluster.builder()).await;
-            let guard = holder.lock(KEY).keep_alive().await.unwrap();
+            let guard = holder.lock(KEY).await.unwrap();
             tokio::time::sleep(ms(round_trip)).await;
             let owner = cluster.node(lacking).holder(KEY);
             assert!(cluster.node(lacking).forget(KEY));
@@ -538,7 +538,7 @@ async fn the_holder_restores_its_key_while_waiters_come_and_go() {
 async fn a_release_wakes_a_waiter_that_has_failed_over() {
     for failed in 0..3 {
         let (cluster, [holder, other]) = start_delayed(3).await;
-        let guard = holder.lock(KEY).keep_alive().await.unwrap();
+        let guard = holder.lock(KEY).await.unwrap();
         let next = waiter(&other, ms(60_000));
         tokio::time::sleep(ms(100)).await;
         cluster.node(failed).crash();

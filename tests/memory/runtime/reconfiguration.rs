@@ -31,12 +31,12 @@ async fn a_node_change_completes_when_the_last_lock_on_the_old_nodes_ends() {
     let cluster = MemoryCluster::new(5);
     let (all, fewer) = (cluster.nodes(), fewer(&cluster));
     let redlock = client(&cluster).await;
-    let renewed = redlock.lock(KEY).keep_alive().await.unwrap();
+    let renewed = redlock.lock(KEY).await.unwrap();
 
     let first = begun(&redlock, all, fewer).await;
     let again = redlock.try_acquire(KEY).await;
     assert!(again.as_ref().is_err_and(AcquireError::is_held_by_this_client), "{again:?}");
-    let joint = redlock.lock("other").keep_alive().await.unwrap();
+    let joint = redlock.lock("other").await.unwrap();
     assert_eq!(joint.report().nodes().len(), 5, "a node in both lists is asked once");
     assert!(!first.is_finished());
     first.abort();
@@ -115,7 +115,7 @@ async fn waiting_acquires_switch_to_the_new_lists() {
         } else {
             cluster.builder().ttl(TTL).without_wait_queue().build().await.unwrap()
         };
-        let held = rival.lock(KEY).keep_alive().await.unwrap();
+        let held = rival.lock(KEY).await.unwrap();
         let waiting = |limit| {
             tokio::spawn({
                 let lock = redlock.lock(KEY).wait(limit);
@@ -241,7 +241,7 @@ async fn a_thousand_reconfigurations_leak_no_task() {
 async fn queued_waiters_all_get_the_lock_after_a_reconfiguration() {
     const WAITERS: usize = 300;
     let (cluster, [redlock]) = start_with_ttl(5).await;
-    let held = redlock.lock(KEY).keep_alive().await.unwrap();
+    let held = redlock.lock(KEY).await.unwrap();
     let waiters: Vec<_> = (0..WAITERS)
         .map(|_| {
             let lock = redlock.lock(KEY).wait_forever();
@@ -294,7 +294,7 @@ async fn change_nodes_waits_until_every_new_node_can_vote() {
 #[tokio::test(start_paused = true)]
 async fn undoing_a_node_change_does_not_wait_for_locks_on_the_original_nodes() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
-    let held = redlock.lock(KEY).keep_alive().await.unwrap();
+    let held = redlock.lock(KEY).await.unwrap();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;
 
     redlock.change_nodes(cluster.nodes(), []).await.unwrap();

@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_millis(1);
 const SETTLED: Duration = Duration::from_secs(15);
 
 async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
-    redlock.lock(KEY).keep_alive().await.unwrap()
+    redlock.lock(KEY).await.unwrap()
 }
 
 /// The renewal task learns of new locks late, and several at once. The first lock here must not set
@@ -30,7 +30,7 @@ async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
 async fn a_very_short_lock_is_renewed_in_time_beside_a_long_one() {
     let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
     let _long = acquire_renewed(&redlock).await;
-    let short = redlock.lock("short").ttl(60 * TICK).keep_alive().await.unwrap();
+    let short = redlock.lock("short").ttl(60 * TICK).await.unwrap();
 
     sleep(1_000 * TICK).await;
 
@@ -253,7 +253,7 @@ async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     assert_eq!(lost.lost().await, Lost::Expired);
     heal(&cluster);
 
-    let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+    let guard = redlock.lock(KEY).await.unwrap();
     for _ in 0..50 {
         sleep(TTL / 10).await;
         assert!(guard.is_valid() && holders(&cluster) >= 2);
@@ -318,7 +318,7 @@ async fn max_hold_ends_a_renewed_lock() {
 #[tokio::test(start_paused = true)]
 async fn the_clients_max_hold_applies_regardless_of_the_order_of_request_options() {
     let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().ttl(TTL).keep_alive().max_hold(3 * TTL).build().await.unwrap();
+    let redlock = cluster.builder().ttl(TTL).max_hold(3 * TTL).build().await.unwrap();
 
     let guard = redlock.lock(KEY).without_keep_alive().await.unwrap();
     assert_eq!(guard.lost().await, Lost::Expired);
@@ -404,7 +404,7 @@ async fn a_thousand_lost_guards_leak_no_task_or_cleanup() {
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let baseline = tasks();
     let guards = futures::future::join_all(
-        (0..1_000).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future()),
+        (0..1_000).map(|key| redlock.lock(format!("k{key}")).into_future()),
     )
     .await;
     let guards: Vec<_> = guards.into_iter().map(Result::unwrap).collect();
@@ -430,7 +430,7 @@ async fn an_acquire_cancelled_at_any_await_is_not_renewed() {
             let (cluster, [redlock]) = start(5).await;
             weather.set(&cluster);
 
-            let guard = cancelled_after(polls, redlock.lock(KEY).keep_alive().into_future()).await;
+            let guard = cancelled_after(polls, redlock.lock(KEY).into_future()).await;
             drop(guard);
 
             let what = format!("{weather:?} after {polls} polls");
@@ -448,7 +448,7 @@ async fn a_renewed_locks_release_cancelled_at_any_await_still_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
         for polls in 0..20 {
             let (cluster, [redlock]) = start(5).await;
-            let guard = redlock.lock(KEY).keep_alive().await.unwrap();
+            let guard = redlock.lock(KEY).await.unwrap();
             sleep(4 * TTL).await;
             weather.set(&cluster);
             let lost = guard.lost();
@@ -552,7 +552,7 @@ async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
         let (cluster, [here, there]) = start_with_ttl(5).await;
         let guard = acquire_renewed(&here).await;
         let waiting = tokio::spawn(async move {
-            let guard = there.lock(KEY).keep_alive().await.unwrap();
+            let guard = there.lock(KEY).await.unwrap();
             (Instant::now(), guard)
         });
         sleep(5 * TTL).await;
@@ -641,7 +641,7 @@ async fn many_locks_are_renewed_in_constant_memory() {
     let ttl = Duration::from_secs(10);
     let mut guards = Vec::new();
     for key in 0..locks {
-        guards.push(redlock.lock(format!("k{key}")).keep_alive().await.unwrap());
+        guards.push(redlock.lock(format!("k{key}")).await.unwrap());
     }
     // Buffers grow to their size first.
     sleep(ttl).await;
@@ -672,7 +672,7 @@ async fn a_short_max_hold_works_with_a_long_ttl() {
     assert!(began.elapsed() <= max_hold, "{:?}", began.elapsed());
 
     limited.lock("a").run(async |_| Ok::<_, redquorum::Error>(())).await.unwrap();
-    limited.lock_all(["b", "c"]).keep_alive().await.unwrap().release().await.unwrap();
-    let refused = builder().min_validity(max_hold).max_hold(max_hold).keep_alive().build().await;
+    limited.lock_all(["b", "c"]).await.unwrap().release().await.unwrap();
+    let refused = builder().min_validity(max_hold).max_hold(max_hold).build().await;
     assert!(matches!(refused, Err(BuildError::Invalid(InvalidRequest::MaxHoldTooShort { .. }))));
 }

@@ -200,7 +200,7 @@ async fn a_restart_delay_is_added_to_the_default_wait_of_every_queued_caller() {
     cluster.nodes().iter().for_each(|node| node.set_age(2 * GUARD));
     let redlock = client(&cluster).await;
     let holder = client(&cluster).await;
-    let held = holder.lock("k").keep_alive().await.unwrap();
+    let held = holder.lock("k").await.unwrap();
     let mut callers = tokio::task::JoinSet::new();
     let served = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     for caller in 0..5 {

@@ -98,7 +98,7 @@ async fn child_process_steps_its_wall_clock() {
     for step in [HOUR, -HOUR] {
         let started = Instant::now();
         let plain = redlock.lock("plain").without_keep_alive().await.expect("free");
-        let renewed = redlock.lock("kept").keep_alive().fenced().await.expect("free");
+        let renewed = redlock.lock("kept").fenced().await.expect("free");
         let (before, left) = (seen(), plain.remaining());
 
         set_clock(&folder.join("clock0"), step as f64);

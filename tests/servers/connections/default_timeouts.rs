@@ -65,8 +65,7 @@ async fn an_acquire_waits_for_a_distant_node_if_a_near_one_refuses() {
 async fn renewal_survives_a_slowdown() {
     let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
-    let redlock =
-        all_up(defaults(proxies.iter().map(Proxy::url)).ttl(ms(3_000)).keep_alive()).await;
+    let redlock = all_up(defaults(proxies.iter().map(Proxy::url)).ttl(ms(3_000))).await;
     let guard = held_on_all(&redlock, "k").await;
 
     proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(ms(250))));
@@ -136,7 +135,7 @@ fn deletes_are_flushed_at_runtime_shutdown() {
     for (round, runtime) in (0..8).flat_map(|_| runtimes()).enumerate() {
         runtime.block_on(async {
             let builder = defaults(cluster.urls()).ttl(Duration::from_secs(300));
-            let redlock = all_up(if round % 4 < 2 { builder } else { builder.keep_alive() }).await;
+            let redlock = all_up(builder).await;
             let _guard = redlock.acquire(format!("k{round}")).await.expect("granted");
         });
     }

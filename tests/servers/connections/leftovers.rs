@@ -30,12 +30,12 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
     let request = redlock.lock(&key).ttl(TTL);
     match kind {
         "released" => {
-            let guard = request.keep_alive().await.expect("free");
+            let guard = request.await.expect("free");
             tokio::time::sleep(HELD).await;
             let _ = guard.release().await;
         }
         "dropped" => {
-            let guard = request.keep_alive().await.expect("free");
+            let guard = request.await.expect("free");
             tokio::time::sleep(HELD).await;
             drop(guard);
         }

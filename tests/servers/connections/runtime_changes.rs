@@ -21,7 +21,7 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
     let redlock = connected(builder(cluster.urls_as("app", "s3cret")).ttl(ms(5_000))).await;
 
     cluster[1].command(&["ACL", "SETUSER", "app", "-@all"]);
-    let renewed = redlock.lock(KEY).keep_alive().await.expect("two nodes are enough");
+    let renewed = redlock.lock(KEY).await.expect("two nodes are enough");
     tokio::time::sleep(ms(5_500)).await;
     assert!(renewed.is_valid(), "it is renewed on two nodes");
 

@@ -19,7 +19,7 @@ async fn holder(url: String) -> (Redlock, LockGuard) {
         .build()
         .await
         .expect("connected");
-    let guard = redlock.lock("k").keep_alive().await.expect("free");
+    let guard = redlock.lock("k").await.expect("free");
     (redlock, guard)
 }
 
@@ -48,7 +48,7 @@ async fn planned_failovers(count: usize) -> Option<[usize; 2]> {
             cluster.fail_over(next);
             if !is_renewed(guard).await {
                 lost[confirm] += 1;
-                *guard = redlock.lock("k").keep_alive().await.expect("free again");
+                *guard = redlock.lock("k").await.expect("free again");
             }
             until_primary_is(redlock, &cluster[next]).await;
         }

@@ -32,8 +32,7 @@ impl Contenders {
         let (contender, holds, redlock) = (self.tasks.len(), self.holds.clone(), redlock.clone());
         self.tasks.spawn(async move {
             loop {
-                let guard =
-                    redlock.lock("k").keep_alive().wait_forever().await.expect("granted at last");
+                let guard = redlock.lock("k").wait_forever().await.expect("granted at last");
                 let from = Instant::now();
                 let index = {
                     let mut holds = holds.lock().expect("no panic");

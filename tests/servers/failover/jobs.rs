@@ -184,7 +184,7 @@ async fn one_deadline_covers_all_attempts_of_a_job() {
     let redlock = voting_client(confirmed(group[0].url())).await;
     let wait = ms(12_000);
     let job = redlock.lock("job").once_per("today", TIMEOUT).attempts(1).wait(wait);
-    let holder = redlock.lock("job").keep_alive().await.expect("free");
+    let holder = redlock.lock("job").await.expect("free");
     // The primary grants the lock while it is still confirmed, but no replica gets it.
     let outage = async {
         tokio::time::sleep(wait * 3 / 4).await;

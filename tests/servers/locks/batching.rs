@@ -236,7 +236,7 @@ async fn releases_of_separate_tasks_share_a_script() {
 #[tokio::test]
 async fn renewals_of_many_locks_share_scripts() {
     let server = Server::start();
-    let redlock = connected(Redlock::builder().node(server.url()).keep_alive()).await;
+    let redlock = connected(Redlock::builder().node(server.url())).await;
     let _guards =
         try_join_all((0..500).map(|key| redlock.acquire(format!("k{key}")))).await.expect("free");
     let before = scripts(&server);

@@ -73,7 +73,7 @@ fn a_client_needs_no_tokio_runtime() {
     let redlock = builder([link.url()]).build_lazy().unwrap();
 
     assert!(pollster::block_on(redlock.inspect("k")).unwrap().nodes()[0].state.is_ok());
-    let guard = pollster::block_on(redlock.lock("k").keep_alive().into_future()).unwrap();
+    let guard = pollster::block_on(redlock.lock("k").into_future()).unwrap();
     drop(redlock);
     drop(guard);
 

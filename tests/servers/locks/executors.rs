@@ -76,7 +76,7 @@ async fn every_call(redlock: Redlock, server: &str) {
     drop(short);
     assert_eq!(redlock.with_lock(KEY, async |_| 7).await.unwrap(), 7);
     assert_eq!(redlock.lock(KEY).with_boxed(|_| Box::pin(async { 8 })).await.unwrap(), 8);
-    let mut renewed = redlock.lock(KEY).keep_alive().await.unwrap();
+    let mut renewed = redlock.lock(KEY).await.unwrap();
     renewed.extend(Duration::from_secs(10)).await.unwrap();
     renewed.release().await.unwrap();
 }
@@ -112,8 +112,7 @@ fn a_client_outlives_its_runtime_on_every_executor() {
             let (redlock, mut guard, other, parts) = home.block_on(async {
                 let redlock = client(&server).await;
                 let guard = redlock.acquire(format!("{name} {in_background} 1")).await.unwrap();
-                let other =
-                    redlock.lock(format!("{name} {in_background} 2")).keep_alive().await.unwrap();
+                let other = redlock.lock(format!("{name} {in_background} 2")).await.unwrap();
                 let parts = redlock.acquire(format!("{name} {in_background} 3")).await.unwrap();
                 (redlock, guard, other, parts.into_parts().await.unwrap())
             });
@@ -273,8 +272,8 @@ fn a_stalled_runtime_does_not_block_guard_calls() {
     let home = Builder::new_current_thread().enable_all().build().unwrap();
     let (redlock, [mut renewed, transferred, own]) = home.block_on(async {
         let redlock = client(&server).await;
-        let renewed = redlock.lock(KEY).keep_alive().await.unwrap();
-        let transferred = redlock.lock("transferred").ttl(NEVER).keep_alive().await.unwrap();
+        let renewed = redlock.lock(KEY).await.unwrap();
+        let transferred = redlock.lock("transferred").ttl(NEVER).await.unwrap();
         let own = redlock.acquire("own").await.unwrap();
         (redlock, [renewed, transferred, own])
     });
@@ -320,10 +319,8 @@ fn a_runtime_without_timers_or_io_is_refused() {
 async fn extend_and_release_fail_at_once_after_close() {
     let server = harness::Server::start();
     let redlock = client(&server).await;
-    let (mut guard, mut renewed) = (
-        redlock.lock("a").without_keep_alive().await.unwrap(),
-        redlock.lock("b").keep_alive().await.unwrap(),
-    );
+    let (mut guard, mut renewed) =
+        (redlock.lock("a").without_keep_alive().await.unwrap(), redlock.lock("b").await.unwrap());
 
     assert!(!redlock.close(Duration::from_millis(10)).await);
 
@@ -364,7 +361,7 @@ async fn extending_in_a_tight_loop_is_rate_limited() {
     let server = harness::Server::start();
     let redlock = client(&server).await;
     let (mut guard, mut renewed) =
-        (redlock.acquire("a").await.unwrap(), redlock.lock("b").keep_alive().await.unwrap());
+        (redlock.acquire("a").await.unwrap(), redlock.lock("b").await.unwrap());
     server.kill9();
     harness::eventually(clients::SOON, "the server is missed", || !redlock.has_quorum()).await;
 

@@ -58,8 +58,8 @@ fn guards_in_tasks_are_released_before_the_program_ends() {
                     let are_up =
                         || redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up);
                     harness::eventually_blocking(clients::SOON, "every node is connected", are_up);
-                    let requests = (0..300)
-                        .map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
+                    let requests =
+                        (0..300).map(|key| redlock.lock(format!("k{key}")).into_future());
                     futures::future::try_join_all(requests)
                         .await
                         .unwrap()
@@ -94,7 +94,7 @@ fn the_end_of_the_main_thread_releases_dropped_guards() {
     let building = builder([link.url()]);
     let _redlock = on_thread("main", || {
         let redlock = building.build_blocking().unwrap();
-        drop(redlock.lock("b").keep_alive().acquire().unwrap());
+        drop(redlock.lock("b").acquire().unwrap());
         redlock
     });
 

@@ -367,7 +367,7 @@ async fn extensions_renew_and_restore_the_counter() {
     guard.release().await.expect("a quorum confirms");
 
     // More than one lock, so that their extensions share a request.
-    let renewed = [redlock.lock("k").fenced().keep_alive(), redlock.lock("plain").keep_alive()];
+    let renewed = [redlock.lock("k").fenced(), redlock.lock("plain")];
     let [renewed, plain] = renewed.map(|request| async { request.await.expect("a quorum grants") });
     let (renewed, plain) = (renewed.await, plain.await);
     let second = renewed.fencing_token().expect("a fenced lock has a token");

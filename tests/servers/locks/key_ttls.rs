@@ -195,7 +195,7 @@ async fn renewal_never_shortens_a_keys_ttl() {
             cluster.iter().map(|server| user_without(server, "app", denied)).collect();
         let redlock = connected(builder(urls).ttl(ms(3_000)).max_ttl(LONG)).await;
         let before = clients::scripts(&cluster[0]);
-        let mut guard = redlock.lock(KEY).keep_alive().without_waiting().await.expect("free");
+        let mut guard = redlock.lock(KEY).without_waiting().await.expect("free");
 
         guard.extend(LONG).await.expect("extended");
 

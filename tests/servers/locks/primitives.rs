@@ -37,7 +37,7 @@ async fn the_documented_acl_allows_every_primitive_except_listing() {
     both.release().await.unwrap();
 
     let lock = redlock.rw_lock("rw");
-    let mut readers = [lock.read().await.unwrap(), lock.read().keep_alive().await.unwrap()];
+    let mut readers = [lock.read().await.unwrap(), lock.read().await.unwrap()];
     assert_eq!(quorum_value(&cluster, "app:rw").as_deref(), Some("redquorum:readers"));
     eventually(SOON, "all have a reader", || cluster.iter().all(|server| server.exists("app:rw")))
         .await;

@@ -16,7 +16,7 @@ async fn client(urls: Vec<String>) -> Redlock {
 }
 
 async fn acquire_renewed(redlock: &Redlock, key: &str) -> LockGuard {
-    redlock.lock(key).keep_alive().await.expect("acquired")
+    redlock.lock(key).await.expect("acquired")
 }
 
 /// A quorum has an auto-renewed lock's key at every check, over several TTLs. After the release the
@@ -98,7 +98,7 @@ async fn dropped_acquires_are_not_renewed() {
         proxy.replies(harness::Mode::Delay(ms(40)));
     }
     let attempts = (0..200).map(|i| {
-        let attempt = redlock.lock(format!("k{i}")).keep_alive().into_future();
+        let attempt = redlock.lock(format!("k{i}")).into_future();
         let moment = ms(rand::random_range(0..100));
         tokio::spawn(async move { drop(tokio::time::timeout(moment, attempt).await) })
     });

@@ -28,7 +28,7 @@ async fn a_client_with_an_outdated_password_on_a_majority_keeps_nobody_from_the_
     let healthy = connected(Redlock::builder().nodes(servers.urls())).await;
     let urls = servers.iter().map(|server| server.url_with(Some("app"), Some("old"), 0));
     let outdated = connected(Redlock::builder().nodes(urls)).await;
-    let held = healthy.lock("k").keep_alive().await.unwrap();
+    let held = healthy.lock("k").await.unwrap();
     let mut waiters = JoinSet::new();
     for _ in 0..WAITERS {
         let request = outdated.lock("k").wait(NEVER);

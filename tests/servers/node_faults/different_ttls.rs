@@ -19,7 +19,7 @@ async fn client(urls: Vec<String>, ttl: u64) -> Redlock {
 
 /// A lock that is renewed, and one that is not.
 async fn hold(redlock: &Redlock) -> [LockGuard; 2] {
-    let renewed = redlock.lock("renewed").keep_alive().await.expect("free");
+    let renewed = redlock.lock("renewed").await.expect("free");
     [renewed, redlock.lock("unrenewed").without_keep_alive().await.expect("free")]
 }
 

@@ -60,7 +60,7 @@ async fn a_lost_lock_excludes_rivals_for_the_time_that_it_promised() {
 async fn a_renewed_lock_on_a_bare_quorum_survives_one_of_its_servers() {
     let servers = ServerSet::start(5);
     let redlock = client(servers.urls()).await;
-    let guard = on_a_bare_quorum(&servers, redlock.lock("k").keep_alive()).await;
+    let guard = on_a_bare_quorum(&servers, redlock.lock("k")).await;
 
     servers[0].kill9();
     sleep(TTL + TTL / 4).await;
@@ -74,7 +74,7 @@ async fn renewed_locks_survive_reboots_of_durable_servers() {
     let redlock = client(servers.urls()).await;
     let mut guards = Vec::new();
     for key in 0..20 {
-        guards.push(redlock.lock(format!("k{key}")).keep_alive().await.unwrap());
+        guards.push(redlock.lock(format!("k{key}")).await.unwrap());
         sleep(TTL / 60).await;
     }
 
@@ -99,7 +99,7 @@ async fn renewed_locks_survive_a_rolling_restart_beside_distant_rivals() {
     let (mut guards, mut rivals) = (Vec::new(), JoinSet::new());
     for key in ["a", "b", "c", "a", "b", "c"] {
         if guards.len() < 3 {
-            guards.push(redlock.lock(key).keep_alive().await.unwrap());
+            guards.push(redlock.lock(key).await.unwrap());
         }
         let rival = rival.clone();
         rivals.spawn(async move { while rival.try_acquire(key).await.is_err() {} });

@@ -142,7 +142,7 @@ async fn a_duplicate_server_confirms_an_extension_only_once() {
     let misled = builder(proxies.iter().map(Proxy::url)).ttl(TTL).build().await.expect("nodes");
     let rival = clients::client(cluster.urls()).await;
     clients::all_vote(&misled).await;
-    let guard = misled.lock("k").keep_alive().await.expect("free");
+    let guard = misled.lock("k").await.expect("free");
     cluster.key_on_all("k", SOON).await;
     let parts = held_on_all(&rival, "other").await.into_parts().await.expect("held");
 

@@ -11,8 +11,7 @@ use tokio::time::sleep;
 async fn a_lock_that_a_wrong_route_ends_is_not_blamed_on_the_process() {
     let servers = ServerSet::start(3);
     let proxies = servers.proxies();
-    let redlock =
-        connected(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).keep_alive()).await;
+    let redlock = connected(Redlock::builder().nodes(proxies.iter().map(Proxy::url))).await;
     let guard = held_on_all(&redlock, "leader").await;
 
     for proxy in &proxies[1..] {

@@ -540,7 +540,7 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     // needs fewer commands.
     let holder = builder.build().await.expect("nodes");
     clients::all_connected(&holder).await;
-    let held = holder.lock("line").keep_alive().await.expect("a free lock");
+    let held = holder.lock("line").await.expect("a free lock");
     // If a waiter came first on a node, the holder would leave a lasting entry in the queue there.
     let key = format!("{prefix}line");
     eventually(SOON, "the key is on all nodes", || cluster.iter().all(|node| node.exists(&key)))

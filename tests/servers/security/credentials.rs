@@ -37,14 +37,13 @@ fn rotate_passwords(callers_runtime: &Runtime) {
     set_password(0);
     let read = current.clone();
     let caller = std::thread::current().id();
-    let builder =
-        Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
-            // A provider may block. On the client's thread, this would panic.
-            let block = || format!("token-{}", read.load(Ordering::SeqCst));
-            let token =
-                if std::thread::current().id() == caller { block() } else { block_in_place(block) };
-            async { Ok::<_, String>(Credentials::new("app", token)) }
-        });
+    let builder = Redlock::builder().nodes(cluster.urls()).credentials_provider(move |_| {
+        // A provider may block. On the client's thread, this would panic.
+        let block = || format!("token-{}", read.load(Ordering::SeqCst));
+        let token =
+            if std::thread::current().id() == caller { block() } else { block_in_place(block) };
+        async { Ok::<_, String>(Credentials::new("app", token)) }
+    });
     let redlock = callers_runtime.block_on(connected(builder));
     let requests = try_join_all((0..100).map(|key| redlock.acquire(format!("k{key}"))));
     let guards = callers_runtime.block_on(requests).expect("granted");
@@ -79,21 +78,18 @@ fn a_task_that_a_provider_spawns_beside_a_blocked_runtime_stops_no_renewal() {
     cluster.command(&["ACL", "SETUSER", "app", "on", ">token", "~*", "&*", "+@all"]);
     let (hand_out, blocked_tasks) = mpsc::channel();
     let caller = std::thread::current().id();
-    let builder =
-        Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
-            let hand_out = hand_out.clone();
-            async move {
-                if std::thread::current().id() != caller {
-                    let (unblock, unblocked) = mpsc::channel::<()>();
-                    let _ =
-                        tokio::spawn(
-                            async move { hand_out.send(unblock).map(|()| unblocked.recv()) },
-                        )
+    let builder = Redlock::builder().nodes(cluster.urls()).credentials_provider(move |_| {
+        let hand_out = hand_out.clone();
+        async move {
+            if std::thread::current().id() != caller {
+                let (unblock, unblocked) = mpsc::channel::<()>();
+                let _ =
+                    tokio::spawn(async move { hand_out.send(unblock).map(|()| unblocked.recv()) })
                         .await;
-                }
-                Ok::<_, String>(Credentials::new("app", "token"))
             }
-        });
+            Ok::<_, String>(Credentials::new("app", "token"))
+        }
+    });
     let callers_runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let redlock = callers_runtime.block_on(connected(builder));
     let guard = callers_runtime.block_on(clients::held_on_all(&redlock, "k"));

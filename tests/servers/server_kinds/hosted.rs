@@ -24,7 +24,7 @@ const ALL: Supports = Supports { uptime: true, fencing: true };
 async fn suite(urls: &[String], supports: Supports) {
     let connect = async || clients::settled(Redlock::builder().nodes(urls).ttl(TTL)).await;
     let first = connect().await;
-    let mut held = first.lock("k").keep_alive().await.expect("granted after the restart delay");
+    let mut held = first.lock("k").await.expect("granted after the restart delay");
     held.extend(TTL).await.expect("extended");
 
     // Uptimes are rounded to seconds, so a new client may need two more.

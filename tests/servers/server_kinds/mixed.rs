@@ -103,7 +103,7 @@ async fn a_lock_works_across_mixed_server_versions() {
         }
     }
 
-    let renewed = one.lock("kept").ttl(ms(4_000)).keep_alive().await.expect("free");
+    let renewed = one.lock("kept").ttl(ms(4_000)).await.expect("free");
     tokio::time::sleep(ms(5_000)).await;
     assert!(renewed.is_valid() && everywhere("kept"), "{:?}", cluster.values("kept"));
     renewed.release().await.expect("released");
@@ -174,7 +174,7 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     let of = |i: usize| if i < 2 { unable } else { able[i % able.len()] };
     let cluster = ServerSet::start_with(5, |i| Server::builder().binary(&of(i).program));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
-    let guard = one.lock("k").keep_alive().await.expect("free");
+    let guard = one.lock("k").await.expect("free");
     cluster.key_on_all("k", SOON).await;
     let value = quorum_value(&cluster, "k");
 

@@ -97,11 +97,10 @@ async fn locks_work_without_scripts() {
             assert_eq!(node.scripts, Some(Scripts::Replaced), "{way:?} {node}");
         }
 
-        let keep = (0..renewed)
-            .map(|number| redlock.lock(format!("kept-{number}")).ttl(ms(5_000)).keep_alive());
+        let keep = (0..renewed).map(|number| redlock.lock(format!("kept-{number}")).ttl(ms(5_000)));
         let keep = join_all(keep.map(IntoFuture::into_future)).await;
         let keep: Vec<_> = keep.into_iter().map(|guard| guard.expect("free")).collect();
-        let held = redlock.lock("contended").keep_alive().await.expect("free");
+        let held = redlock.lock("contended").await.expect("free");
         // The order is not known, so each task releases by itself.
         let waits = || {
             let redlock = redlock.clone();

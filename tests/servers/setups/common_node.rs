@@ -10,7 +10,7 @@ async fn a_list_that_shares_one_node_with_a_running_client_is_refused() {
     let servers = ServerSet::start(5);
     let urls = servers.urls();
     let running = Redlock::builder().nodes(&urls[..3]).build().await.expect("connected");
-    let _held = running.lock("k").keep_alive().await.expect("free");
+    let _held = running.lock("k").await.expect("free");
     let is_recorded = || servers[2].exists("redquorum:lists");
     eventually(2 * SOON, "the client records its list", is_recorded).await;
 

@@ -159,7 +159,7 @@ async fn a_held_lock_is_renewed_while_other_keys_are_evicted() {
         .args(["--maxmemory", "8mb", "--maxmemory-policy", "volatile-ttl"])
         .start();
     let redlock = client([server.url()]).await;
-    let guard = redlock.lock("k").keep_alive().await.expect("free");
+    let guard = redlock.lock("k").await.expect("free");
 
     // The policy evicts the key that expires first.
     server.command(&["PEXPIRE", "k", "600000"]);

@@ -105,7 +105,7 @@ async fn a_replica_that_joins_later_and_replaces_the_server_gives_no_second_hold
     let holder = client([primary.url()]).await;
     let replica = add_replica(&primary, 1);
     eventually(SOON, "a probe finds the replica", || holder.nodes()[0].group.is_some()).await;
-    let guard = holder.lock("k").keep_alive().await.expect("the client goes on");
+    let guard = holder.lock("k").await.expect("the client goes on");
 
     replica.command(&["REPLICAOF", "NO", "ONE"]);
     assert_no_second_holder(&guard, &client([replica.url()]).await).await;

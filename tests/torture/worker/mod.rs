@@ -155,8 +155,7 @@ impl Client {
             }
             // A lock that is kept alive beyond its TTL.
             3 => {
-                if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await
-                {
+                if let Some(guard) = self.take("kept", |lock| lock.wait(3 * TTL)).await {
                     self.hold(guard, between(10, 5_000)).await;
                 }
             }

@@ -196,7 +196,7 @@ impl OpenCall<'_> {
     }
 
     async fn lock_and_hold<G: Guard>(&self, lock: LockRequest<G>) -> Option<G> {
-        let lock = with_patience(lock, self.request).keep_alive();
+        let lock = with_patience(lock, self.request);
         self.acquire_and_hold(async { lock.await.map_err(outcome_of) }).await
     }
 
