@@ -28,10 +28,8 @@ pub(crate) use backlog::Backlog;
 pub(crate) use cleanups::{CleanupChannel, Notice};
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Answers, Mailbox};
-pub use node_table::Scripts;
-pub(crate) use node_table::{
-    GroupInfo, KnownSetup, NodeTable, Remembered, Replica, ServerInfo, can_evict,
-};
+pub(crate) use node_table::{GroupInfo, KnownSetup, NodeTable, Remembered, Replica, ServerInfo};
+pub use node_table::{Scripts, can_evict};
 pub(crate) use waiter_hints::WaiterHints;
 pub(crate) use wakeups::{Listening, Wakeups};
 

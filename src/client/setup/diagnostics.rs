@@ -9,12 +9,13 @@ use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult};
 use super::builder::RedlockBuilder;
 use crate::client::error::BuildError;
 use crate::client::nodes::address::NodeAddress;
-pub use crate::node::redis::OLDEST_REDIS;
 use crate::node::redis::{
     Asker, Sampler, ask_all, diagnose_address, diagnostic_connection, permission_probes,
     resolve_primaries,
 };
+pub use crate::node::redis::{Info, OLDEST_REDIS};
 pub use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
+pub use crate::registry::can_evict;
 
 /// What one Sentinel or cluster seed says.
 #[doc(hidden)]

@@ -62,7 +62,7 @@ pub(crate) use self::group::seed::Asker;
 use self::handshake::Connector;
 use self::idle_log::IdleLog;
 pub(crate) use self::permissions::permission_probes;
-pub use self::probe::info::OLDEST_REDIS;
+pub use self::probe::info::{Info, OLDEST_REDIS};
 pub(crate) use self::sanitize::is_harmful;
 pub(crate) use self::session::LINGER;
 use self::session::{Ended, History, Session};

@@ -31,13 +31,13 @@ pub(crate) struct GroupInfo {
 
 /// A replica, as its primary reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Replica {
+pub struct Replica {
     /// For display: without the node's password.
     pub(crate) address: Arc<str>,
     /// For connecting: as the primary wrote it.
     pub(crate) announced: Arc<str>,
     /// Whether it has acknowledged nothing on its current connection.
-    pub(crate) is_syncing: bool,
+    pub is_syncing: bool,
     /// Whether it has acknowledged nothing for some seconds. A primary lists a vanished replica for
     /// up to a minute.
     pub(crate) is_silent: bool,
@@ -46,8 +46,15 @@ pub(crate) struct Replica {
 impl Replica {
     /// Whether it is a backup or migration tool, which listens on no port and can never be
     /// promoted. Redis Software lists its real replica without a port too, but also without a host.
-    pub(crate) fn is_tool(&self) -> bool {
+    pub fn is_tool(&self) -> bool {
         self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0"
+    }
+
+    /// The host and port that it has announced. `None` if it listens on no port.
+    pub fn host_and_port(&self) -> Option<(&str, u16)> {
+        let (host, port) = self.announced.rsplit_once(':')?;
+        let port = port.parse().ok().filter(|port| *port != 0)?;
+        Some((host.trim_matches(['[', ']']), port))
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {

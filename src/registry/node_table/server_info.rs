@@ -71,7 +71,8 @@ impl ServerInfo {
 }
 
 /// Whether a server with this `maxmemory-policy` and `maxmemory` can evict keys.
-pub(crate) fn can_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
+#[doc(hidden)]
+pub fn can_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
     policy.is_some_and(|policy| policy != "noeviction") && max_memory != Some(0)
 }
 

@@ -25,7 +25,7 @@ impl Members {
         let builder = config.settings();
         let timeout = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
         let replicas = primary.replicas().into_iter().map(async |(host, port)| {
-            let mut replica = endpoint.at(host, port);
+            let mut replica = endpoint.at(&host, port);
             let mut server = probe::probe_with_timeout(&replica, config, Duration::ZERO).await;
             if server.error.is_some() {
                 // The name comes from the primary's reply, which could contain the password.

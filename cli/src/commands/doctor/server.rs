@@ -3,10 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redquorum::{Denial, NodeFault, ServerMessage};
-
-/// The most replicas of one server that are examined.
-const MAX_REPLICAS: usize = 32;
+use redquorum::{Denial, Info, NodeFault, ServerMessage};
 
 /// The result of probing one server. Fields that it did not provide keep their defaults.
 #[derive(Clone, Debug, Default)]
@@ -76,34 +73,25 @@ impl ServerInfo {
         self.setting(name)?.parse().ok()
     }
 
-    pub fn is_replica(&self) -> bool {
-        self.field("role") == Some("slave")
+    /// The server as a client reads it, with the client's rules.
+    pub fn as_read_by_clients(&self) -> Info {
+        let mut fields: Vec<_> =
+            self.info.iter().map(|(name, value)| (&**name, &**value)).collect();
+        // This restores the order of the replicas: `slave2` comes before `slave10`.
+        fields.sort_by_key(|(name, _)| (name.len(), *name));
+
+        let mut info = Info::default();
+        info.read_fields(fields.into_iter());
+        self.settings.iter().for_each(|(name, value)| info.read_setting(name, value));
+        info
     }
 
-    /// The host and port of each replica. A backup in progress is listed too, but has no port.
-    pub fn replicas(&self) -> Vec<(&str, u16)> {
-        let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
-        let replicas = lines.filter_map(|line| {
-            let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name));
-            Some((field("ip=")?, field("port=")?.parse().ok().filter(|port| *port != 0)?))
-        });
-        replicas.collect()
-    }
-
-    /// How many of `connected_slaves` are backups in progress, such as `redis-cli --rdb`.
-    pub fn backups(&self) -> u64 {
-        self.tool_lines().filter(|line| !has_attribute(line, "state=online")).count() as u64
-    }
-
-    /// How many of `connected_slaves` are backup or migration tools, which are never promoted.
-    pub fn tools(&self) -> u64 {
-        self.tool_lines().count() as u64
-    }
-
-    /// A tool listens on no port. Redis Software's real replica has neither a port nor a host.
-    fn tool_lines(&self) -> impl Iterator<Item = &String> {
-        let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
-        lines.filter(|line| has_attribute(line, "port=0") && !has_attribute(line, "ip=0.0.0.0"))
+    /// The host and port of each replica that has announced them.
+    pub fn replicas(&self) -> Vec<(String, u16)> {
+        let info = self.as_read_by_clients();
+        let servers = info.replicas().iter().filter(|replica| !replica.is_tool());
+        let addresses = servers.filter_map(|replica| replica.host_and_port());
+        addresses.map(|(host, port)| (host.to_owned(), port)).collect()
     }
 
     /// Whether the server is writing its first append-only file. `aof_enabled` is already 1 then,
@@ -118,9 +106,7 @@ impl ServerInfo {
     /// Whether the `confirm` option could work on this primary, provided that the ACL permits its
     /// commands.
     pub fn supports_confirm(&self) -> bool {
-        ["master_replid", "sync_full", "sync_partial_ok"]
-            .iter()
-            .all(|field| self.info.contains_key(*field))
+        self.as_read_by_clients().has_confirm_fields()
             && self.wait_error.as_ref().is_none_or(is_denial)
     }
 
@@ -133,22 +119,6 @@ impl ServerInfo {
     pub fn hides_age(&self) -> bool {
         self.hides_uptime() || self.refuses_time
     }
-
-    /// The product's name and version. Compatible servers also report a Redis version that is not
-    /// their own.
-    pub fn product(&self) -> Option<(&'static str, &str)> {
-        let fields = [
-            ("Valkey", "valkey_version"),
-            ("Kvrocks", "kvrocks_version"),
-            ("Redis", "redis_version"),
-        ];
-        fields.into_iter().find_map(|(name, field)| Some((name, self.info.get(field)?.as_str())))
-    }
-}
-
-/// Whether a replica's line of `INFO` has this `name=value`.
-fn has_attribute(line: &str, wanted: &str) -> bool {
-    line.split(',').any(|attribute| attribute == wanted)
 }
 
 /// The user as whom a suggested command that changes the server should run.

@@ -1,4 +1,5 @@
-//! Parses `INFO` and `CONFIG GET`.
+//! Parses `INFO` and `CONFIG GET`, and says what they mean. `redquorum doctor` reads far more of a
+//! server, but asks [`Info`] too, so that it judges as a client does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,10 @@ pub const OLDEST_REDIS: (u16, u16) = (6, 2);
 /// Major, minor and patch.
 type Version = (u16, u16, u16);
 
-/// The fields of `INFO` and `CONFIG GET` that the client uses.
+/// The fields of `INFO` and `CONFIG GET` that the client uses. Not a public interface.
+#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Info {
+pub struct Info {
     redis: Option<Version>,
     valkey: Option<Version>,
     kvrocks: Option<Version>,
@@ -90,9 +92,13 @@ impl Info {
             Value::SimpleString(text) | Value::VerbatimString { text, .. } => text.clone(),
             _ => return,
         };
+        self.read_fields(text.lines().filter_map(|line| line.split_once(':')));
+    }
 
+    /// Reads fields of `INFO`, each with its value.
+    pub fn read_fields<'a>(&mut self, fields: impl Iterator<Item = (&'a str, &'a str)>) {
         let (mut seconds, mut time) = (None, None);
-        for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
+        for (field, value) in fields {
             let value = value.trim();
             match field {
                 "redis_version" => self.redis = version(value),
@@ -142,6 +148,20 @@ impl Info {
         }
     }
 
+    pub fn is_replica(&self) -> bool {
+        self.role == Some(Role::Replica)
+    }
+
+    /// The server's replicas, and the tools that it lists among them.
+    pub fn replicas(&self) -> &[Replica] {
+        &self.replicas
+    }
+
+    /// Whether `INFO` has the fields that the address option `confirm` needs. It also needs `WAIT`.
+    pub fn has_confirm_fields(&self) -> bool {
+        self.replication.is_some() && self.syncs().is_some()
+    }
+
     /// Whether the server may be a primary with replicas, although it lists none. Azure Cache
     /// reports only its role.
     pub(crate) fn may_hide_replicas(&self) -> bool {
@@ -174,13 +194,18 @@ impl Info {
         };
 
         for pair in pairs {
-            match (pair.0.as_deref(), pair.1.as_deref()) {
-                (Some("appendfsync"), Some(value)) => self.fsync = Some(word(value)),
-                (Some("no-appendfsync-on-rewrite"), Some(value)) => {
-                    self.syncs_in_rewrite = value == "no"
-                }
-                _ => {}
+            if let (Some(name), Some(value)) = pair {
+                self.read_setting(&name, &value);
             }
+        }
+    }
+
+    /// Reads a setting of `CONFIG GET`.
+    pub fn read_setting(&mut self, name: &str, value: &str) {
+        match name {
+            "appendfsync" => self.fsync = Some(word(value)),
+            "no-appendfsync-on-rewrite" => self.syncs_in_rewrite = value == "no",
+            _ => {}
         }
     }
 
@@ -202,8 +227,19 @@ impl Info {
     /// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that
     /// user may not write.
     pub(crate) fn is_durable(&self) -> bool {
-        let syncs = self.append_only == Some(true) && self.fsync.as_deref() == Some("always");
-        syncs && self.syncs_in_rewrite && self.replay_errors == Some(0)
+        self.syncs_every_write() && self.replay_errors == Some(0)
+    }
+
+    /// `None` if the server does not tell.
+    pub fn has_append_only_file(&self) -> Option<bool> {
+        self.append_only
+    }
+
+    /// Whether the settings for persistence promise to keep every write across a crash.
+    pub fn syncs_every_write(&self) -> bool {
+        self.append_only == Some(true)
+            && self.fsync.as_deref() == Some("always")
+            && self.syncs_in_rewrite
     }
 
     pub(crate) fn capabilities(&self) -> Capabilities {
@@ -239,16 +275,20 @@ impl Info {
 
     /// Whether this is a Redis before 6.2. Kvrocks always reports Redis 4.0, whatever it supports.
     pub(crate) fn is_too_old(&self) -> bool {
-        let is_redis = self.valkey.is_none() && self.kvrocks.is_none();
-        is_redis && self.redis.is_some_and(|version| (version.0, version.1) < OLDEST_REDIS)
+        matches!(self.product(), Some(("Redis", (major, minor, _))) if (major, minor) < OLDEST_REDIS)
+    }
+
+    /// The product's name and version. Compatible servers also report a Redis version that is not
+    /// their own.
+    pub fn product(&self) -> Option<(&'static str, Version)> {
+        let products = [("Valkey", self.valkey), ("Kvrocks", self.kvrocks), ("Redis", self.redis)];
+        products.into_iter().find_map(|(name, version)| Some((name, version?)))
     }
 
     /// The product name and version, such as `Valkey 9.1.0`.
-    pub(crate) fn version(&self) -> Option<Arc<str>> {
-        let products = [("Valkey", self.valkey), ("Kvrocks", self.kvrocks), ("Redis", self.redis)];
-        products.into_iter().find_map(|(name, version)| {
-            version.map(|(major, minor, patch)| format!("{name} {major}.{minor}.{patch}").into())
-        })
+    pub fn version(&self) -> Option<Arc<str>> {
+        let (name, (major, minor, patch)) = self.product()?;
+        Some(format!("{name} {major}.{minor}.{patch}").into())
     }
 }
 

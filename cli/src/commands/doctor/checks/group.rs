@@ -1,8 +1,10 @@
 //! Checks for replicated groups, and for nodes that should be configured as one.
 
+use redquorum::protocol::nodes::replicas::safe_confirm;
+
 use super::each::{each_group, each_replica};
 use super::fault_advice::{advice_on_connection, advice_on_refusal};
-use super::replication::safe_confirm;
+use super::replication::advised_confirm;
 use crate::commands::doctor::fix::Fix;
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::{ProbeError, rejects_connections};
@@ -134,7 +136,7 @@ pub fn layout(survey: &Survey) -> Vec<Finding> {
             Some(0) | None => format!(
                 "without confirm={} or more in every client's address, a failover can give a lock \
                  two holders",
-                safe_confirm(replicas.len())
+                advised_confirm(replicas.len())
             ),
         };
         Some(Finding::new(what, Fix::advise(advice)))
@@ -227,12 +229,14 @@ fn required_acks(survey: &Survey, index: usize) -> Option<usize> {
 pub fn too_many_replicas(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |index, _| {
         let confirm = required_acks(survey, index)?;
-        // A migration tool counts, since it raises the number of acknowledgements that clients
-        // need.
+        // A backup in progress does not count. A migration tool does, since it raises the number of
+        // acknowledgements that clients need.
         let server = survey.servers.get(index)?;
-        let replicas = server.field_number("connected_slaves")?.saturating_sub(server.backups());
-        let replicas = usize::try_from(replicas).ok()?;
-        if replicas <= 2 * confirm {
+        let info = server.as_read_by_clients();
+        let backups = info.replicas().iter().filter(|it| it.is_tool() && it.is_syncing).count();
+        let listed = usize::try_from(server.field_number("connected_slaves")?).ok()?;
+        let replicas = listed.saturating_sub(backups);
+        if safe_confirm(replicas) <= confirm {
             return None;
         }
 
@@ -256,7 +260,7 @@ pub fn chained_replica(survey: &Survey) -> Vec<Finding> {
         let chained: Vec<_> = server
             .replicas()
             .into_iter()
-            .map(|(host, port)| endpoint.at(host, port).name)
+            .map(|(host, port)| endpoint.at(&host, port).name)
             .collect();
         if chained.is_empty() {
             return None;

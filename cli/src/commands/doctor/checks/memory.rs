@@ -3,6 +3,8 @@
 //! A server that evicts is usually some application's cache. The policy that locks need would break
 //! that application, so these checks first advise another server.
 
+use redquorum::can_evict;
+
 use super::each::each_server;
 use crate::commands::doctor::change::Setting;
 use crate::commands::doctor::fix::{Fix, Note};
@@ -14,14 +16,15 @@ use crate::output::format::count;
 
 const MEGABYTE: u64 = 1024 * 1024;
 
-/// The eviction policy, unless it is `noeviction`.
-fn eviction_policy(server: &ServerInfo) -> Option<&str> {
-    server.setting("maxmemory-policy").filter(|policy| *policy != "noeviction")
+/// The server's policy, if it would evict under this `maxmemory`. `None` stands for any limit, or a
+/// hidden one.
+fn evicting_policy(server: &ServerInfo, limit: Option<u64>) -> Option<&str> {
+    server.setting("maxmemory-policy").filter(|policy| can_evict(Some(policy), limit))
 }
 
-/// A hosted service can hide its limit.
-fn may_have_limit(server: &ServerInfo) -> bool {
-    server.setting_number("maxmemory") != Some(0)
+/// The policy by which the server can evict keys at present.
+fn active_eviction(server: &ServerInfo) -> Option<&str> {
+    evicting_policy(server, server.setting_number("maxmemory"))
 }
 
 /// What eviction does to locks if the address has `eviction=allow`.
@@ -57,7 +60,7 @@ fn full_cache_fix() -> Fix {
 
 pub fn eviction(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, endpoint, server| {
-        let policy = eviction_policy(server).filter(|_| may_have_limit(server))?;
+        let policy = active_eviction(server)?;
         if let Some(usage) = high_usage(server) {
             let what = format!("has maxmemory-policy {policy}, and {usage}");
             return Some(explained(Finding::new(what, full_cache_fix()), endpoint));
@@ -75,7 +78,7 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
 
 pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, endpoint, server| {
-        let policy = eviction_policy(server).filter(|_| !may_have_limit(server))?;
+        let policy = evicting_policy(server, None).filter(|_| active_eviction(server).is_none())?;
         let fix = Fix::advise(
             "if this server is to become a cache, move the locks to a server of their own. \
              Otherwise turn eviction off",
@@ -89,7 +92,7 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
 pub fn memory_full(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, endpoint, server| {
         let usage = high_usage(server)?;
-        if let Some(policy) = eviction_policy(server) {
+        if let Some(policy) = active_eviction(server) {
             let what = format!("has maxmemory-policy {policy}, and {usage}");
             let finding = Finding::new(what, with_counters(full_cache_fix(), server)).because(
                 "at 100 %, it evicts keys, which can be held locks. Clients then take no locks here \

@@ -227,7 +227,7 @@ pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
 pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, endpoint, server| {
         let why = server.tracking_error.as_ref().filter(|_| server.speaks_resp3)?;
-        if let Some(("Kvrocks", _)) = server.product() {
+        if let Some(("Kvrocks", _)) = server.as_read_by_clients().product() {
             let advice = "Kvrocks has no such command, so pass --ignore no-tracking";
             return Some(Finding::new("is Kvrocks, without CLIENT TRACKING", Fix::advise(advice)));
         }

@@ -13,25 +13,11 @@ use crate::commands::doctor::survey::Survey;
 
 const STEPS: &str = "follow \"Change persistence\" in docs/operations.md";
 
-fn has_append_only_file(server: &ServerInfo) -> bool {
-    server.field("aof_enabled") == Some("1")
-}
-
-/// Whether the server's settings promise to keep every write across a crash. Running clients then
-/// skip the restart delay.
-fn syncs_every_write(server: &ServerInfo) -> bool {
-    has_append_only_file(server)
-        && server.setting("appendfsync") == Some("always")
-        && server.setting("no-appendfsync-on-rewrite") != Some("yes")
-}
-
 /// The number of I/O threads, if they make the server reply before a write is in the AOF. Redis 8
 /// (8.2.3 to 8.8.0) does that. Older versions and Valkey do not.
 fn unsafe_io_threads(server: &ServerInfo) -> Option<u64> {
     let threads = server.setting_number("io-threads").filter(|threads| *threads > 1)?;
-    let (_, version) = server.product().filter(|(name, _)| *name == "Redis")?;
-    let major = version.split('.').next()?.parse::<u32>().ok()?;
-    (major >= 8).then_some(threads)
+    matches!(server.as_read_by_clients().product(), Some(("Redis", (8.., _, _)))).then_some(threads)
 }
 
 /// Offers to accept a setting under which locks stay safe, or else names the `wanted` one.
@@ -92,7 +78,7 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
                               all its data";
 
     let check = |server: &ServerInfo| {
-        if server.field("aof_enabled") != Some("0") {
+        if server.as_read_by_clients().has_append_only_file() != Some(false) {
             return None;
         }
         let fix = accept_or("no-append-only-file", "appendonly yes", server)
@@ -117,7 +103,7 @@ pub fn fsync(survey: &Survey) -> Vec<Finding> {
 
     let check = |server: &ServerInfo| {
         let policy = server.setting("appendfsync")?;
-        if !has_append_only_file(server) || policy == "always" {
+        if server.as_read_by_clients().has_append_only_file() != Some(true) || policy == "always" {
             return None;
         }
         let fix = accept_or("fsync", "appendfsync always", server);
@@ -129,7 +115,7 @@ pub fn fsync(survey: &Survey) -> Vec<Finding> {
 pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
         let setting = server.setting("no-appendfsync-on-rewrite")?;
-        if !has_append_only_file(server) || setting != "yes" {
+        if server.as_read_by_clients().has_append_only_file() != Some(true) || setting != "yes" {
             return None;
         }
         let fix = accept_or("fsync-on-rewrite", "no-appendfsync-on-rewrite no", server);
@@ -139,7 +125,9 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
 
 pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
-        if !syncs_every_write(server) || server.setting("aof-load-truncated") != Some("yes") {
+        if !server.as_read_by_clients().syncs_every_write()
+            || server.setting("aof-load-truncated") != Some("yes")
+        {
             return None;
         }
         let fix = Fix::advise(format!("{STEPS}, to get aof-load-truncated no"));
@@ -152,7 +140,7 @@ pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
 pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
         let errors = server.field_number("unexpected_error_replies")?;
-        if errors == 0 || !has_append_only_file(server) {
+        if errors == 0 || server.as_read_by_clients().has_append_only_file() != Some(true) {
             return None;
         }
         let what = format!("has failed to replay some writes (unexpected_error_replies:{errors})");
@@ -166,7 +154,7 @@ pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
 pub fn io_threads(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
         let threads = unsafe_io_threads(server)?;
-        if !syncs_every_write(server) {
+        if !server.as_read_by_clients().syncs_every_write() {
             return None;
         }
 

@@ -28,7 +28,7 @@ pub fn same_server(survey: &Survey) -> Vec<Finding> {
 pub fn copied_data(survey: &Survey) -> Vec<Finding> {
     let marked: Vec<_> = survey
         .distinct()
-        .filter(|(.., server)| !server.is_replica() && server.marker.is_some())
+        .filter(|(.., server)| !server.as_read_by_clients().is_replica() && server.marker.is_some())
         .collect();
 
     let copies = marked.iter().filter_map(|(index, endpoint, server)| {
@@ -114,7 +114,8 @@ fn no_majority_of(survey: &Survey, role: ListRole, list: &[(usize, &NodeView)]) 
     // `list` is empty if the library rejected it because of a duplicate. Count the distinct
     // reachable servers in that case.
     let (nodes, voting) = if list.is_empty() {
-        let primaries = survey.distinct().filter(|(.., server)| !server.is_replica());
+        let primaries =
+            survey.distinct().filter(|(.., server)| !server.as_read_by_clients().is_replica());
         (survey.endpoints.len(), primaries.count())
     } else {
         (list.len(), list.iter().filter(|(_, node)| node.votes).count())

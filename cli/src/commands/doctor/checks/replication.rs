@@ -1,6 +1,8 @@
 //! Checks of servers that replicate, or belong to a cluster, although their address does not say
 //! so.
 
+use redquorum::protocol::nodes::replicas::safe_confirm;
+
 use super::each::{each_node, each_plain};
 use crate::commands::doctor::change::{Change, Setting};
 use crate::commands::doctor::fix::{Fix, Note};
@@ -14,9 +16,9 @@ use crate::output::format::count;
 const MORE_REPLICAS: &str =
     "if the primary has more than two replicas, set confirm to half their number, rounded up";
 
-/// The lowest `confirm` that is safe for a primary with so many replicas.
-pub fn safe_confirm(replicas: usize) -> usize {
-    replicas.div_ceil(2).max(1)
+/// The `confirm` for a primary that has so many replicas, and is meant to have at least one.
+pub fn advised_confirm(replicas: usize) -> usize {
+    safe_confirm(replicas.max(1))
 }
 
 /// The `host:port` of a replica's primary.
@@ -27,7 +29,7 @@ fn primary_of(replica: &ServerInfo) -> Option<String> {
 /// Whether `replica` replicates `server`. One that has not synchronised yet has a different
 /// replication ID, so the address is compared too.
 fn follows(replica: &ServerInfo, endpoint: &Endpoint, server: &ServerInfo) -> bool {
-    replica.is_replica()
+    replica.as_read_by_clients().is_replica()
         && (replica.field("master_replid") == server.field("master_replid")
             || primary_of(replica).as_ref() == Some(&endpoint.name))
 }
@@ -40,15 +42,15 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
     }
 
     each_node(survey, |index, endpoint, server| {
-        if !server.is_replica() {
+        if !server.as_read_by_clients().is_replica() {
             return None;
         }
         let primary = primary_of(server);
         let what = format!("is a replica of {}", primary.as_deref().unwrap_or("another server"));
 
-        let listed_primary = survey
-            .distinct()
-            .find(|(_, endpoint, other)| !other.is_replica() && follows(server, endpoint, other));
+        let listed_primary = survey.distinct().find(|(_, endpoint, other)| {
+            !other.as_read_by_clients().is_replica() && follows(server, endpoint, other)
+        });
         if let Some((listed, ..)) = listed_primary {
             // A replica is read-only, so its marker can be deleted only after promotion.
             let changes = [Change::Detach, Change::DeleteMarker(survey.marker_key())];
@@ -93,7 +95,7 @@ pub fn promoted(survey: &Survey) -> Vec<Finding> {
         let advice = format!(
             "if that was a failover, and can happen again, {} in every client. Otherwise there is \
              nothing to do",
-            endpoint.set_confirm(safe_confirm(server.replicas().len()))
+            endpoint.set_confirm(advised_confirm(server.replicas().len()))
         );
         Some(Finding::new("is a primary that was once a replica", Fix::advise(advice)))
     })
@@ -108,7 +110,7 @@ pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
             what += &format!(", and {}", count(connected, "replica"));
         }
 
-        let confirm = safe_confirm(connected.max(usize::try_from(wanted).ok()?));
+        let confirm = advised_confirm(connected.max(usize::try_from(wanted).ok()?));
         let fix = Fix::advise(format!(
             "if this server is meant to have replicas, keep them running, and {} in every client. \
              Only if it is meant to have none, remove the setting",
@@ -144,18 +146,19 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             return Some(Finding::new(what, fix.note(Note::ChangeNodes)));
         };
 
-        let all = usize::try_from(all.saturating_sub(server.tools())).unwrap_or(usize::MAX);
+        let tools = server.as_read_by_clients().replicas().iter().filter(|it| it.is_tool()).count();
+        let all = usize::try_from(all).unwrap_or(usize::MAX).saturating_sub(tools);
         let listed = survey.distinct().filter(|(.., other)| follows(other, endpoint, server));
         if all <= listed.count() {
             return None;
         }
 
-        let confirm = safe_confirm(all);
+        let confirm = advised_confirm(all);
         let fix = if server.supports_confirm() {
             Fix::advise(format!(
                 "{} in every client. Locks are then granted only while at least {} can be \
- reached. Only if nothing ever promotes a replica, or if you accept two \
-                 holders after a failover, write confirm=0 instead",
+                 reached. Only if nothing ever promotes a replica, or if you accept two holders \
+                 after a failover, write confirm=0 instead",
                 endpoint.set_confirm(confirm),
                 count(confirm, "replica")
             ))

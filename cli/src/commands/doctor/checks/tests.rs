@@ -32,6 +32,10 @@ fn with_info(fields: &[(&str, &str)]) -> ServerInfo {
     ServerInfo { info, speaks_resp3: true, ..ServerInfo::default() }
 }
 
+fn with_settings(server: ServerInfo, settings: &[(&str, &str)]) -> ServerInfo {
+    ServerInfo { settings: with_info(settings).info, ..server }
+}
+
 fn names(survey: &Survey) -> Vec<&'static str> {
     CHECKS.iter().filter(|fault| !(fault.find)(survey).is_empty()).map(|fault| fault.name).collect()
 }
@@ -163,10 +167,10 @@ fn an_acl_rule_opens_only_the_keys_and_channels_under_the_prefix() {
 #[test]
 fn io_threads_are_reported_only_for_durable_redis_8() {
     let found = |version: (&str, &str), fsync: &str, threads: &str| {
-        let settings = [("appendfsync", fsync), ("io-threads", threads)];
-        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let settings =
+            [("appendfsync", fsync), ("no-appendfsync-on-rewrite", "no"), ("io-threads", threads)];
         let server = with_info(&[("redis_version", "8.0.0"), version, ("aof_enabled", "1")]);
-        !persistence::io_threads(&survey(vec![ServerInfo { settings, ..server }])).is_empty()
+        !persistence::io_threads(&survey(vec![with_settings(server, &settings)])).is_empty()
     };
     let redis = ("redis_version", "8.2.3");
     assert!(found(redis, "always", "2"));
@@ -227,16 +231,19 @@ fn persistence_and_acls_are_left_to_the_manual() {
         let fault = redquorum::NodeFault::Denied(redquorum::Denial::Command);
         redquorum::ServerMessage::new(fault, "NOPERM")
     };
-    let with_file =
-        |name, value| with_info(&[("aof_enabled", "1"), ("appendfsync", "always"), (name, value)]);
+    let with_file = |name, value| {
+        let settings =
+            [("appendfsync", "always"), ("no-appendfsync-on-rewrite", "no"), (name, value)];
+        with_settings(with_info(&[("aof_enabled", "1")]), &settings)
+    };
     let refusing = |command| ServerInfo { refused: vec![(command, denied())], ..with_info(&[]) };
 
     for (name, server) in [
         ("no-append-only-file", with_info(&[("aof_enabled", "0")])),
         ("fsync", with_file("appendfsync", "everysec")),
-        ("fsync-on-rewrite", with_file("no_appendfsync_on_rewrite", "yes")),
-        ("aof-load-truncated", with_file("aof_load_truncated", "yes")),
-        ("failed-replay", with_file("unexpected_error_replies", "1")),
+        ("fsync-on-rewrite", with_file("no-appendfsync-on-rewrite", "yes")),
+        ("aof-load-truncated", with_file("aof-load-truncated", "yes")),
+        ("failed-replay", with_info(&[("aof_enabled", "1"), ("unexpected_error_replies", "1")])),
         ("lock-command-refused", refusing("SET")),
         ("line-command-refused", refusing("ZRANK")),
         ("no-tracking", ServerInfo { tracking_error: Some(denied()), ..with_info(&[]) }),
@@ -318,8 +325,8 @@ fn no_advice_makes_clients_trust_a_server_with_io_threads() {
                 ("aof_enabled", has_file),
                 ("appendfsync", "everysec"),
                 ("no_appendfsync_on_rewrite", "yes"),
-                ("io_threads", threads),
             ]);
+            let server = with_settings(server, &[("io-threads", threads)]);
             let check = CHECKS.iter().find(|check| check.name == name).expect("a check");
             (check.find)(&survey(vec![server])).remove(0).fix
         };

@@ -12,24 +12,23 @@ const OLDEST_KVROCKS: (u16, u16) = (2, 14);
 
 pub fn old_version(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
-        let (name, version) = server.product()?;
+        let info = server.as_read_by_clients();
+        let (name, found) = info.product()?;
         // Valkey continues the version numbers of Redis, from 7.2.
         let (major, minor) = if name == "Kvrocks" { OLDEST_KVROCKS } else { OLDEST_REDIS };
-        let mut parts = version.split('.').map(|part| part.parse::<u16>().unwrap_or(0));
-        let found = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
-        if found >= (major, minor) {
+        if found >= (major, minor, 0) {
             return None;
         }
 
         let fix = Fix::advise(format!("upgrade it to {name} {major}.{minor} or newer"));
-        Some(Finding::new(format!("runs {name} {version}"), fix.note(Note::Restart)))
+        Some(Finding::new(format!("runs {}", info.version()?), fix.note(Note::Restart)))
     })
 }
 
 pub fn versions_differ(survey: &Survey) -> Vec<Finding> {
     let version = |server: &ServerInfo| {
-        let (name, version) = server.product()?;
-        Some(format!("{name} {}", version.split('.').take(2).collect::<Vec<_>>().join(".")))
+        let (name, (major, minor, _)) = server.as_read_by_clients().product()?;
+        Some(format!("{name} {major}.{minor}"))
     };
     let mut versions: Vec<_> =
         survey.distinct().filter_map(|(.., server)| version(server)).collect();
