@@ -8,6 +8,7 @@ mod common_node;
 mod evictions;
 mod group_delay;
 mod healthy;
+mod io_threads;
 mod job_records;
 mod long_locks;
 mod markers;

@@ -46,6 +46,7 @@ pub struct Info {
     pub(crate) fsync: Option<Arc<str>>,
     /// Whether the append-only file is also synced during a rewrite.
     syncs_in_rewrite: bool,
+    has_io_threads: bool,
     /// How many commands failed while the server loaded its append-only file or replicated. Each
     /// may be a lost write.
     replay_errors: Option<u64>,
@@ -109,6 +110,7 @@ impl Info {
                     self.is_sentinel = value == "sentinel";
                 }
                 "run_id" if is_id(value) => self.run_id = Some(word(value)),
+                "io_threads_active" => self.has_io_threads = value == "1",
                 "uptime_in_seconds" => seconds = value.parse::<u64>().ok(),
                 "server_time_usec" => time = value.parse::<u64>().ok(),
                 "role" => {
@@ -204,6 +206,7 @@ impl Info {
     pub fn read_setting(&mut self, name: &str, value: &str) {
         match name {
             "appendfsync" => self.fsync = Some(word(value)),
+            "io-threads" => self.has_io_threads = value != "1",
             "no-appendfsync-on-rewrite" => self.syncs_in_rewrite = value == "no",
             _ => {}
         }
@@ -227,7 +230,13 @@ impl Info {
     /// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that
     /// user may not write.
     pub(crate) fn is_durable(&self) -> bool {
-        self.syncs_every_write() && self.replay_errors == Some(0)
+        self.syncs_every_write() && !self.can_reply_before_sync() && self.replay_errors == Some(0)
+    }
+
+    /// Whether I/O threads can send a reply before the write is in the append-only file. Those of
+    /// Redis 8 (8.2.3 to 8.8.0) do that. Older versions and Valkey do not.
+    pub fn can_reply_before_sync(&self) -> bool {
+        self.has_io_threads && matches!(self.product(), Some(("Redis", (8.., _, _))))
     }
 
     /// `None` if the server does not tell.

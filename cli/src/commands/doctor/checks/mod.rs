@@ -335,8 +335,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Setting("appendfsync"),
         persistence::io_threads,
-        "Redis 8 can then reply before a write is on disk. If it crashes, it can afterwards grant \
-         a lock that is still held"
+        "this is safe for locks, but after a restart this node grants none for one TTL, since \
+         Redis 8 can then reply before a write is on disk"
     ),
     check!(
         "eviction-armed",

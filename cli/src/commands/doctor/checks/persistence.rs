@@ -13,11 +13,11 @@ use crate::commands::doctor::survey::Survey;
 
 const STEPS: &str = "follow \"Change persistence\" in docs/operations.md";
 
-/// The number of I/O threads, if they make the server reply before a write is in the AOF. Redis 8
-/// (8.2.3 to 8.8.0) does that. Older versions and Valkey do not.
+/// The number of I/O threads, if they make the server reply before a write is on disk.
 fn unsafe_io_threads(server: &ServerInfo) -> Option<u64> {
-    let threads = server.setting_number("io-threads").filter(|threads| *threads > 1)?;
-    matches!(server.as_read_by_clients().product(), Some(("Redis", (8.., _, _)))).then_some(threads)
+    server
+        .setting_number("io-threads")
+        .filter(|_| server.as_read_by_clients().can_reply_before_sync())
 }
 
 /// Offers to accept a setting under which locks stay safe, or else names the `wanted` one.
@@ -25,7 +25,7 @@ fn accept_or(check: &str, wanted: &str, server: &ServerInfo) -> Fix {
     let fix = Fix::advise(format!(
         "if you can accept that, pass --ignore {check}. Otherwise {STEPS}, to get {wanted}"
     ));
-    // With the wanted setting, clients would trust this server to keep every write.
+    // Otherwise the wanted setting would not make the server durable.
     match unsafe_io_threads(server) {
         Some(threads) => fix.and(&format!(
             "it first needs io-threads 1: with io-threads {threads}, Redis 8 can reply before a \

@@ -313,9 +313,9 @@ fn advice_to_use_other_servers_says_how_to_change_the_nodes() {
     }
 }
 
-/// Clients trust a server that syncs every write, which Redis 8 with I/O threads does too late.
+/// Redis 8 with I/O threads syncs too late, whatever its other settings.
 #[test]
-fn no_advice_makes_clients_trust_a_server_with_io_threads() {
+fn advice_on_durability_names_io_threads() {
     for (name, has_file) in
         [("no-append-only-file", "0"), ("fsync", "1"), ("fsync-on-rewrite", "1")]
     {
