@@ -26,6 +26,8 @@ pub enum Quirk {
     Omits(&'static str),
     /// `INFO` reports this value for this field.
     Reports(&'static str, &'static str),
+    /// `INFO` has this further field and value, beside the version.
+    Adds(&'static str, &'static str),
     /// `TIME` reports these seconds since 1970.
     Time(u64),
     /// `PING` takes its argument for the address of a server, as the Codis proxy does.
@@ -137,6 +139,9 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
             (Quirk::Omits(field), "INFO") => edits += &format!(r":gsub('\n{field}[^\n]*', '')"),
             (Quirk::Reports(field, value), "INFO") => {
                 edits += &format!(r":gsub('\n{field}:[^\r]*', '\n{field}:{value}')");
+            }
+            (Quirk::Adds(field, value), "INFO") => {
+                edits += &format!(r":gsub('\nredis_version:', '\n{field}:{value}\r%0')");
             }
             (Quirk::Time(seconds), "TIME") => {
                 *command = eval(format!("return {{'{seconds}', '0'}}"))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use harness::Quirk::Omits;
+use harness::Quirk::{Adds, Omits};
 use harness::{Proxy, Server, ServerBuilder, ServerSet, StandIn, eventually};
 use redquorum::{AcquireError, OnceRequest, OnceStart, Redlock, Settings};
 use serde_json::json;
@@ -134,6 +134,15 @@ async fn a_node_that_hides_its_persistence_is_not_refused() {
     let node = StandIn::start(&[Omits("aof_enabled")]);
 
     assert_starts(job(&connect([node.url()]).await, "monday")).await;
+}
+
+#[tokio::test]
+async fn a_job_is_refused_on_dragonfly_which_has_no_append_only_file() {
+    let node = StandIn::start(&[Omits("aof_"), Adds("dragonfly_version", "df-v1.30.0")]);
+    let redlock = connect([node.url()]).await;
+
+    refusal(job(&redlock, "monday")).await;
+    assert_starts(job(&redlock, "monday").allow_volatile_records()).await;
 }
 
 #[test]

@@ -123,6 +123,8 @@ impl Info {
                 "connected_slaves" => self.replica_count = value.parse().ok(),
                 "master_replid" => self.replication = Some(word(value)),
                 "master_replid2" if is_id(value) => self.former = Some(word(value)),
+                // Dragonfly has only snapshots, and so no field for an append-only file.
+                "dragonfly_version" => self.append_only = self.append_only.or(Some(false)),
                 "aof_enabled" => self.append_only = Some(value == "1"),
                 "evicted_keys" => self.evicted_keys = value.parse().ok(),
                 "maxmemory" => self.max_memory = value.parse().ok(),
