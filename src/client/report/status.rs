@@ -106,6 +106,7 @@ impl GroupStatus {
         let GroupInfo { is_group, primary, replicas, confirm, unconfirmed, .. } = info;
         let replicas: Vec<_> = replicas
             .into_iter()
+            .filter(|replica| !replica.is_second_link)
             .map(|replica| ReplicaStatus {
                 in_sync: replica.is_in_sync(),
                 address: replica.address,

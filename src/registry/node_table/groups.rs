@@ -41,13 +41,16 @@ pub struct Replica {
     /// Whether it has acknowledged nothing for some seconds. A primary lists a vanished replica for
     /// up to a minute.
     pub(crate) is_silent: bool,
+    /// Whether this is only the connection over which another listed replica gets its snapshot.
+    pub(crate) is_second_link: bool,
 }
 
 impl Replica {
-    /// Whether it is a backup or migration tool, which listens on no port and can never be
-    /// promoted. Redis Software lists its real replica without a port too, but also without a host.
+    /// Whether it can never be promoted: a backup or migration tool, which listens on no port, or a
+    /// replica's second link. Redis Software lists its real replica without a port too, but also
+    /// without a host.
     pub fn is_tool(&self) -> bool {
-        self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0"
+        self.is_second_link || (self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0")
     }
 
     /// The host and port that it has announced. `None` if it listens on no port.

@@ -171,3 +171,29 @@ async fn a_backup_is_no_replica() {
     assert_serves_at_once(&redlock).await;
     until_status(&redlock, SOON, "it votes", all_count).await;
 }
+
+/// Valkey lists a replica twice while it gets the snapshot over a second connection.
+#[tokio::test]
+async fn a_replica_that_synchronises_over_two_channels_counts_once() {
+    let Some(valkey) = harness::server_where(|version| version.at_least((u32::MAX, 0), (8, 0)))
+    else {
+        return harness::skip("needs Valkey 8");
+    };
+    let start = || {
+        let dual = ["--dual-channel-replication-enabled", "yes", "--repl-diskless-sync-delay", "0"];
+        Server::builder().binary(&valkey).args(dual).start()
+    };
+    let (primary, replica) = (start(), start());
+    // The snapshot takes a minute for each key.
+    primary.command(&["MSET", "a", "1", "b", "2", "c", "3"]);
+    primary.command(&["CONFIG", "SET", "rdb-key-save-delay", "60000000"]);
+    replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+    let is_listed_twice = || primary.info("replication", "slave1").is_some();
+    harness::eventually(clients::SOON, "both channels are open", is_listed_twice).await;
+
+    let reason = refusal(builder([primary.url()])).await;
+
+    assert!(reason.contains("it has 1 replica,"), "{reason}");
+    let status = client([primary.url() + "?confirm=0"]).await.nodes().remove(0);
+    assert_eq!(status.group.expect("a replica").replicas.len(), 1);
+}

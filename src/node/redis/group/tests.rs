@@ -96,7 +96,13 @@ impl Scripted {
 
     fn as_replica(&self) -> Replica {
         let address: Arc<str> = format!("127.0.0.1:{}", self.port).into();
-        Replica { announced: address.clone(), address, is_syncing: false, is_silent: false }
+        Replica {
+            announced: address.clone(),
+            address,
+            is_syncing: false,
+            is_silent: false,
+            is_second_link: false,
+        }
     }
 }
 

@@ -142,6 +142,8 @@ impl Info {
             }
         }
 
+        self.count_lone_snapshot_links();
+
         if let Some(seconds) = seconds {
             // The server counts from the whole second in which it started to the current whole
             // second. Adding the current fraction lets all clients find the same start. Kvrocks
@@ -149,6 +151,16 @@ impl Info {
             let fraction = time.filter(|_| self.kvrocks.is_none()).unwrap_or(0) % 1_000_000;
             self.uptime =
                 Some(Duration::from_secs(seconds).saturating_add(Duration::from_micros(fraction)));
+        }
+    }
+
+    /// With Valkey's dual channel, a replica opens the link for the snapshot first. Until it has
+    /// the other one too, that link stands for it.
+    fn count_lone_snapshot_links(&mut self) {
+        let main_links = self.replicas.iter().filter(|replica| !replica.is_second_link);
+        let main_links: Vec<_> = main_links.map(|replica| replica.announced.clone()).collect();
+        for replica in &mut self.replicas {
+            replica.is_second_link &= main_links.contains(&replica.announced);
         }
     }
 
@@ -323,6 +335,7 @@ fn replica(line: &str) -> Replica {
         // A replica is listed as online while it still loads the snapshot, but with an offset of 0.
         is_syncing: state != "online" || offset == "0",
         is_silent: lag.parse().is_ok_and(|lag: u64| lag > MAX_REPLICA_LAG),
+        is_second_link: attribute(line, "type") == Some("rdb-channel"),
     }
 }
 
@@ -484,6 +497,19 @@ mod tests {
             [("10.0.0.2:1", false, false), ("[::1]:2", true, false), ("c:3", false, true)]
         );
         assert_eq!((found.groups.join(","), found.syncs()), ("locks".to_owned(), Some(5)));
+    }
+
+    #[test]
+    fn a_replica_counts_once_with_either_or_both_of_its_channels() {
+        let snapshot = "ip=a,port=1,state=wait_bgsave,offset=0,lag=0,type=rdb-channel";
+        let main = "ip=a,port=1,state=bg_transfer,offset=0,lag=0,type=main-channel";
+        for text in [
+            format!("slave0:{snapshot}"),
+            format!("slave0:{snapshot}\nslave1:{main}"),
+            format!("slave0:{main}"),
+        ] {
+            assert_eq!(info(&text).replicas.iter().filter(|it| !it.is_tool()).count(), 1, "{text}");
+        }
     }
 
     #[test]
