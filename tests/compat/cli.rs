@@ -84,7 +84,7 @@ fn error_for_key(version: &str, key: &str) -> String {
 /// The keys that the previous release lists when it refuses an unknown one.
 fn config_keys() -> BTreeSet<String> {
     let error = error_for_key(PREVIOUS, "nonsense");
-    let list = Regex::new(r"(?:one of|keys are) ([a-z`, -]+)").expect("a pattern").captures(&error);
+    let list = Regex::new(r"keys are ([a-z`, -]+)").expect("a pattern").captures(&error);
     let list = list.unwrap_or_else(|| panic!("no keys are listed: {error}"));
     list[1].split(", ").map(|key| key.trim_matches(['`', ' ']).to_owned()).collect()
 }
@@ -189,7 +189,7 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 const CALLS: &[(&str, i32)] = &[
     ("config", 0),
     ("nodes", 0),
-    ("--config cache doctor --only eviction", 2),
+    ("--config cache doctor --only eviction", 1),
     ("doctor --only replica", 0),
     ("doctor --list", 0),
     ("status free", 0),
@@ -238,13 +238,18 @@ const CALLS: &[(&str, i32)] = &[
     ("run -v --schedule @yearly --zone UTC o -- false", 0),
     ("status --succeeded-within 400d o", 0),
     ("--config cache run -v --once today --allow-volatile-records p -- true", 0),
-    ("--config cache run --once today q -- true", 0),
-    ("run --wait 0 data -- true", 75),
+    ("--config cache run --once today q -- true", 78),
+    ("run --wait 0 data -- true", 78),
     ("revoke data", 64),
     ("revoke --holder another data", 0),
     ("nodes --check", 0),
     ("--config three doctor --only step-open,step-skipped,other-lists", 0),
     ("--config three bench --rate 20 --duration 500ms", 0),
+    ("--prefix 'quoted' run r -- true", 78),
+    ("--prefix 'quoted' --allow-unusual-prefix run -v r -- true", 0),
+    ("run -v --max-hold 1s --grace 1m s -- sleep 60", 124),
+    ("run --once daily t -- true", 64),
+    ("--config three acquire u --parts parts", 64),
 ];
 
 fn all_output(version: &str) -> BTreeSet<String> {

@@ -2,7 +2,7 @@
 //!
 //! Auxiliary keys begin with the client's prefix, so that an ACL pattern for the prefix covers
 //! them. They share their lock key's cluster slot, unless that key has a `}` but no hash tag. The
-//! names must not change, because stored data and clients of 0.1.14 use them.
+//! names must not change, because stored data and earlier releases use them.
 
 use std::io::Write;
 

@@ -126,8 +126,7 @@ pub struct HolderRecord {
     /// The text that the holder attached to the lock.
     pub metadata: String,
     /// Whether the holder is a multi-key request that has this key but still waits for another. The
-    /// stored record then starts with `waiting` instead of the version number, as clients of 0.1.14
-    /// write and read it.
+    /// stored record then starts with `waiting` instead of the version number.
     pub is_waiting: bool,
 }
 

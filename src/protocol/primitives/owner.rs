@@ -1,5 +1,5 @@
 //! Tags in the leading bits of an owner value, which tell the Lua scripts what kind of waiter a
-//! queue entry is. Clients of 0.1.14 write and read the same tags.
+//! queue entry is. Earlier releases write and read the same tags.
 //!
 //! Tags affect only the order of waiters. A random owner may match one by chance, which is
 //! harmless.
