@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::message::{Holder, Reply, Unknown};
-use redquorum::protocol::lock::round::{Round, Verdict};
+use redquorum::protocol::lock::round::{Round, Tally};
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 /// The outcomes that a round must tell apart: yes, no with a holder, another no, and unknown.
@@ -33,7 +33,7 @@ enum VoteState {
 
 /// The definition: a round is reached when every way the open votes could turn out has a majority
 /// of yes in each list, out of reach when none has, and pending in between.
-fn verdict_by_definition(known: &[VoteState], lists: &[&[usize]]) -> Verdict {
+fn verdict_by_definition(known: &[VoteState], lists: &[&[usize]]) -> Tally {
     let has_majority = |case: usize| {
         let yes = |node: &&usize| match known[**node] {
             VoteState::Yes => true,
@@ -44,17 +44,17 @@ fn verdict_by_definition(known: &[VoteState], lists: &[&[usize]]) -> Verdict {
     };
     let cases = 0..1_usize << known.len();
     if cases.clone().all(has_majority) {
-        Verdict::Reached
+        Tally::Reached
     } else if !cases.clone().any(has_majority) {
-        Verdict::OutOfReach
+        Tally::OutOfReach
     } else {
-        Verdict::Pending
+        Tally::Pending
     }
 }
 
 /// The verdict by definition for every combination of votes, indexed by the nodes' states as base-3
 /// digits.
-fn verdicts(nodes: usize, lists: &[&[usize]]) -> Vec<Verdict> {
+fn verdicts(nodes: usize, lists: &[&[usize]]) -> Vec<Tally> {
     let states = [VoteState::Yes, VoteState::NotYes, VoteState::Open];
     (0..3_usize.pow(nodes as u32))
         .map(|code| {
@@ -65,7 +65,7 @@ fn verdicts(nodes: usize, lists: &[&[usize]]) -> Vec<Verdict> {
         .collect()
 }
 
-fn look_up(verdicts: &[Verdict], known: &[VoteState]) -> Verdict {
+fn look_up(verdicts: &[Tally], known: &[VoteState]) -> Tally {
     verdicts[known.iter().rev().fold(0, |code, known| code * 3 + *known as usize)]
 }
 
@@ -100,11 +100,11 @@ fn learn(known: &mut [VoteState], votes: &[usize], arrival: usize) {
 }
 
 /// Plays one round: the replies, and the timeout, in this order.
-fn play(quorum: Quorum, verdicts: &[Verdict], votes: &[usize], order: &[usize]) {
+fn play(quorum: Quorum, verdicts: &[Tally], votes: &[usize], order: &[usize]) {
     let nodes = votes.len();
     let mut round = Round::new(quorum, Instant::default());
     let mut known = [VoteState::Open; 5];
-    let mut expected = Verdict::Pending;
+    let mut expected = Tally::Pending;
     let mut deferrable = 0;
 
     for arrival in order.iter().copied() {
@@ -123,15 +123,15 @@ fn play(quorum: Quorum, verdicts: &[Verdict], votes: &[usize], order: &[usize]) 
         deferrable = deferrable.saturating_sub(1);
         learn(&mut known[..nodes], votes, arrival);
         let before = expected;
-        if before == Verdict::Pending {
+        if before == Tally::Pending {
             expected = look_up(verdicts, &known[..nodes]);
         }
-        assert_eq!(round.verdict(), expected, "votes {votes:?}, order {order:?}, at {arrival}");
+        assert_eq!(round.tally(), expected, "votes {votes:?}, order {order:?}, at {arrival}");
         assert_eq!(brought, expected != before, "votes {votes:?}, order {order:?}, at {arrival}");
     }
     assert_ne!(
-        round.verdict(),
-        Verdict::Pending,
+        round.tally(),
+        Tally::Pending,
         "undecided in the end: votes {votes:?}, order {order:?}"
     );
 }

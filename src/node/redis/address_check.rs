@@ -27,7 +27,7 @@ use super::query::{Response, command, query_some, query_some_unproven};
 use super::settings::Settings;
 use crate::config::ConnectionOptions;
 use crate::protocol::nodes::address_check::{
-    CONNECTIONS, CONNECTIONS_AT_ONCE, Sample, Servers, Verdict,
+    CONNECTIONS, CONNECTIONS_AT_ONCE, CheckResult, Sample, Servers,
 };
 use crate::protocol::nodes::restart::Id;
 
@@ -42,7 +42,7 @@ pub(super) async fn run(
     login: &Address,
     established: &MultiplexedConnection,
     limit: Duration,
-) -> Verdict {
+) -> CheckResult {
     let Settings { node, node_table, prefix, .. } = settings;
     let round_trip = node_table.round_trip(*node).smoothed().unwrap_or_default();
     let sampler = Sampler {
@@ -55,13 +55,13 @@ pub(super) async fn run(
         timeout(settings.stall_timeout(), sampler.on_established(established)).await.ok()?
     };
 
-    let Some(own) = on_established().await else { return Verdict::Unclear };
+    let Some(own) = on_established().await else { return CheckResult::Unclear };
     let mut others = Vec::new();
     let _ = timeout(limit, sampler.on_new_connections(&mut others)).await;
     let now = if own.compare(&others) == Servers::One { None } else { on_established().await };
     let verdict = own.judge(&others, now);
 
-    if verdict == (Verdict::Passed { is_thorough: true }) {
+    if verdict == (CheckResult::Passed { is_thorough: true }) {
         let run = node_table.server_info(*node).run_id.unwrap_or_default();
         let time = node_table.time(*node, settings.clock.now());
         let pass = time.map(|time| stamp::set(prefix, &stamp::alone(login), &run, time));

@@ -3,7 +3,7 @@
 use crate::protocol::lock::message::{
     NodeFault, NotSent, Reply, ServerMessage, Uncounted, Unknown,
 };
-use crate::protocol::lock::round::{Round, Verdict};
+use crate::protocol::lock::round::{Round, Tally};
 use crate::protocol::lock::{NodeId, NodeSet};
 
 /// Why one node did not vote.
@@ -52,7 +52,7 @@ impl Obstacle {
         let obstacle = |(node, reply): (NodeId, Option<&Reply>)| {
             let kind = match reply {
                 Some(reply) => Kind::of_reply(reply)?,
-                None if round.verdict() == Verdict::Pending => Kind::Unreachable,
+                None if round.tally() == Tally::Pending => Kind::Unreachable,
                 None => return None,
             };
             Some(Self { node, kind, outage })
@@ -77,7 +77,7 @@ fn outage(round: &Round) -> NodeSet {
             matches!(Kind::of_reply(reply), Some(Kind::Unconnected(_) | Kind::Unreachable))
         }
         // A round that has been decided did not wait for this node.
-        None => round.verdict() == Verdict::Pending,
+        None => round.tally() == Tally::Pending,
     };
     let unreachable: NodeSet = round.quorum().all().filter(is_unreachable).collect();
     let is_outage = unreachable.len() > 1 && !round.quorum().is_reached_without(unreachable);

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::lease::{Event, Lease, MIN_RESERVATION, NotExtended};
-use crate::protocol::lock::round::Verdict;
+use crate::protocol::lock::round::Tally;
 use crate::protocol::lock::{Drift, Instant, Ttl};
 
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
@@ -112,7 +112,7 @@ impl Renewal {
         let started = lease.round().started();
         let mut first = Schedule::new(lease.longest_ttl().min(ttl), started, random);
         // The last extension of a multi-key request has failed, so its retry is due.
-        if lease.round().verdict() != Verdict::Reached {
+        if lease.round().tally() != Tally::Reached {
             first.due = started;
         }
 
@@ -151,7 +151,7 @@ impl Renewal {
         if lease.round().started() < from {
             return Some(from);
         }
-        (lease.round().verdict() != Verdict::Reached).then(|| self.renewal_due(lease))
+        (lease.round().tally() != Tally::Reached).then(|| self.renewal_due(lease))
     }
 
     fn renewal_due(&self, lease: &Lease) -> Instant {
@@ -179,7 +179,7 @@ impl Renewal {
         let Some(displaced_at) = lease.displaced_at() else { return self.schedule.due };
         // A new round would discard the pending replies, which may allow a heal or show a loss.
         let has_failed =
-            lease.round().verdict() != Verdict::Reached && lease.round().pending().is_empty();
+            lease.round().tally() != Tally::Reached && lease.round().pending().is_empty();
         let is_urgent = has_failed && !lease.can_queue_as_holder();
         let longest = if is_urgent { URGENT_INTERVAL } else { MAX_DISPLACED_INTERVAL };
         let pause = (interval(self.schedule.ttl) / DISPLACED_SPEEDUP).clamp(MIN_PAUSE, longest);

@@ -12,7 +12,7 @@ use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, majority};
 
 /// The outcome of a round so far.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Verdict {
+pub enum Tally {
     Pending,
     /// A quorum granted.
     Reached,
@@ -54,7 +54,7 @@ enum VoteKind {
 pub struct Round {
     quorum: Quorum,
     started: Instant,
-    verdict: Verdict,
+    tally: Tally,
     votes: PerNode<PackedVote>,
     others: Vec<(NodeId, Reply)>,
 }
@@ -65,7 +65,7 @@ impl Round {
         Self {
             quorum,
             started,
-            verdict: Verdict::Pending,
+            tally: Tally::Pending,
             votes: PerNode::new(quorum.node_count()),
             others: Vec::new(),
         }
@@ -74,7 +74,7 @@ impl Round {
     /// Reuses this value for a new round.
     pub fn restart(&mut self, started: Instant) {
         self.started = started;
-        self.verdict = Verdict::Pending;
+        self.tally = Tally::Pending;
         self.votes.fill(PackedVote::default());
         self.others = Vec::new();
     }
@@ -87,8 +87,8 @@ impl Round {
         self.quorum
     }
 
-    pub fn verdict(&self) -> Verdict {
-        self.verdict
+    pub fn tally(&self) -> Tally {
+        self.tally
     }
 
     /// The votes, in the order of the nodes.
@@ -180,18 +180,18 @@ impl Round {
     }
 
     fn decide(&mut self) -> bool {
-        if self.verdict != Verdict::Pending {
+        if self.tally != Tally::Pending {
             return false;
         }
         let granted = self.nodes_with(VoteKind::Granted);
-        self.verdict = if self.quorum.is_reached_by(granted) {
-            Verdict::Reached
+        self.tally = if self.quorum.is_reached_by(granted) {
+            Tally::Reached
         } else if !self.quorum.is_reached_by(granted | self.nodes_with(VoteKind::Pending)) {
-            Verdict::OutOfReach
+            Tally::OutOfReach
         } else {
-            Verdict::Pending
+            Tally::Pending
         };
-        self.verdict != Verdict::Pending
+        self.tally != Tally::Pending
     }
 
     fn nodes_with(&self, kind: VoteKind) -> NodeSet {
@@ -532,7 +532,7 @@ mod tests {
         assert!(!record(&mut round, 0, Reply::Granted));
         assert!(!record(&mut round, 1, Reply::Granted));
         assert!(record(&mut round, 2, Reply::Granted));
-        assert_eq!(round.verdict(), Verdict::Reached);
+        assert_eq!(round.tally(), Tally::Reached);
     }
 
     /// Rule 6: a round fails as soon as Q grants are impossible.
@@ -542,7 +542,7 @@ mod tests {
         for node in 0..3 {
             record(&mut round, node, held_by(1));
         }
-        assert_eq!(round.verdict(), Verdict::OutOfReach);
+        assert_eq!(round.tally(), Tally::OutOfReach);
         assert_eq!(round.pending().len(), 2);
     }
 
@@ -552,10 +552,10 @@ mod tests {
         let mut round = round(3);
         record(&mut round, 0, Reply::Granted);
         assert!(round.expire(Instant::default()));
-        assert_eq!(round.verdict(), Verdict::OutOfReach);
+        assert_eq!(round.tally(), Tally::OutOfReach);
 
         assert!(!record(&mut round, 1, Reply::Granted));
-        assert_eq!(round.verdict(), Verdict::OutOfReach);
+        assert_eq!(round.tally(), Tally::OutOfReach);
         assert_eq!(round.granted().len(), 2);
     }
 
@@ -683,7 +683,7 @@ mod tests {
         let ours = NodeId::new(4);
 
         record(&mut round, 0, held_by(1));
-        assert_eq!(round.verdict(), Verdict::OutOfReach);
+        assert_eq!(round.tally(), Tally::OutOfReach);
         assert!(!round.shows_a_holder(ours));
 
         record(&mut round, 1, held_by(1));

@@ -22,7 +22,7 @@ pub const PASS_VALIDITY: Duration = Duration::from_secs(3_600);
 
 /// What a client's check means for its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CheckResult {
     /// Nothing shows another primary. If the check `is_thorough`, later clients may rely on it.
     Passed { is_thorough: bool },
     /// The address also leads to another primary.
@@ -74,13 +74,13 @@ impl Sample {
     ///
     /// A server that accepts no further connections passes, since it may be a healthy one at its
     /// limit.
-    pub fn judge(self, others: &[Self], now: Option<Self>) -> Verdict {
+    pub fn judge(self, others: &[Self], now: Option<Self>) -> CheckResult {
         match self.compare(others) {
             Servers::One | Servers::Several => {
-                Verdict::Passed { is_thorough: others.len() >= CONNECTIONS / 2 }
+                CheckResult::Passed { is_thorough: others.len() >= CONNECTIONS / 2 }
             }
-            Servers::Independent if now == Some(self) => Verdict::Refused,
-            Servers::Independent => Verdict::Unclear,
+            Servers::Independent if now == Some(self) => CheckResult::Refused,
+            Servers::Independent => CheckResult::Unclear,
         }
     }
 
@@ -141,13 +141,13 @@ mod tests {
     #[test]
     fn a_client_refuses_only_another_primary_and_repeats_an_unclear_check() {
         let (own, other) = (primary("a"), primary("b"));
-        let passed = |is_thorough| Verdict::Passed { is_thorough };
+        let passed = |is_thorough| CheckResult::Passed { is_thorough };
 
         assert_eq!(own.judge(&[own; CONNECTIONS], Some(own)), passed(true));
         assert_eq!(own.judge(&[own, replica("a")], Some(own)), passed(false));
         assert_eq!(own.judge(&[], Some(own)), passed(false));
-        assert_eq!(own.judge(&[own, other], Some(own)), Verdict::Refused);
-        assert_eq!(own.judge(&[own, other], Some(other)), Verdict::Unclear);
+        assert_eq!(own.judge(&[own, other], Some(own)), CheckResult::Refused);
+        assert_eq!(own.judge(&[own, other], Some(other)), CheckResult::Unclear);
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub struct Replicas {
 
 /// Whether a primary's replicas allow it to vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Verdict {
+pub enum ReplicaState {
     #[default]
     Safe,
     /// Refused: it has this many replicas, which its address does not provide for.
@@ -65,17 +65,17 @@ pub struct ReplicaCheck {
 
 impl ReplicaCheck {
     /// Applies a reading of a server that is no replica itself.
-    pub fn handle_primary(&mut self, confirm: Confirm, replicas: Replicas) -> Verdict {
+    pub fn handle_primary(&mut self, confirm: Confirm, replicas: Replicas) -> ReplicaState {
         let verdict = match confirm {
             Confirm::Absent if self.is_accepted => self.judge_in_use(replicas),
             Confirm::Absent => self.judge_new(replicas),
             Confirm::Implied(acks) if !self.is_accepted => judge_sentinel(acks, replicas),
             Confirm::Implied(_) | Confirm::Written => {
                 self.followed = None;
-                Verdict::Safe
+                ReplicaState::Safe
             }
         };
-        self.is_accepted |= verdict == Verdict::Safe;
+        self.is_accepted |= verdict == ReplicaState::Safe;
         self.needs_watching = confirm == Confirm::Absent
             && self.is_accepted
             && (replicas.listed > 0 || self.was_followed(replicas));
@@ -93,27 +93,27 @@ impl ReplicaCheck {
     }
 
     /// A silent replica counts, because a primary that is cut off lists its successor so.
-    fn judge_new(&mut self, replicas: Replicas) -> Verdict {
+    fn judge_new(&mut self, replicas: Replicas) -> ReplicaState {
         if replicas.listed > 0 {
             self.followed = Some(replicas);
-            Verdict::Unconfirmed(replicas.listed)
+            ReplicaState::Unconfirmed(replicas.listed)
         } else if replicas.are_hidden {
-            Verdict::Hidden
+            ReplicaState::Hidden
         } else if self.was_followed(replicas) {
-            Verdict::LeftBeforeUse
+            ReplicaState::LeftBeforeUse
         } else {
-            Verdict::Safe
+            ReplicaState::Safe
         }
     }
 
-    fn judge_in_use(&mut self, replicas: Replicas) -> Verdict {
+    fn judge_in_use(&mut self, replicas: Replicas) -> ReplicaState {
         if replicas.in_sync > 0 {
             self.followed = Some(replicas);
-            Verdict::Safe
+            ReplicaState::Safe
         } else if self.was_followed(replicas) {
-            Verdict::Deserted
+            ReplicaState::Deserted
         } else {
-            Verdict::Safe
+            ReplicaState::Safe
         }
     }
 
@@ -123,12 +123,12 @@ impl ReplicaCheck {
 }
 
 /// A silent replica does not count, because its replacement may be listed beside it.
-fn judge_sentinel(acks: u8, replicas: Replicas) -> Verdict {
+fn judge_sentinel(acks: u8, replicas: Replicas) -> ReplicaState {
     let alive = replicas.listed.saturating_sub(replicas.silent);
     if safe_confirm(alive) > usize::from(acks) {
-        Verdict::Unconfirmed(alive)
+        ReplicaState::Unconfirmed(alive)
     } else {
-        Verdict::Safe
+        ReplicaState::Safe
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
         Replicas { run, are_hidden: false, listed: in_sync + silent, silent, in_sync }
     }
 
-    fn verdicts<const N: usize>(confirm: Confirm, readings: [Replicas; N]) -> [Verdict; N] {
+    fn verdicts<const N: usize>(confirm: Confirm, readings: [Replicas; N]) -> [ReplicaState; N] {
         let mut check = ReplicaCheck::default();
         readings.map(|reading| check.handle_primary(confirm, reading))
     }
@@ -150,14 +150,14 @@ mod tests {
     fn a_new_node_is_refused_if_its_address_does_not_provide_for_its_replicas() {
         let hidden = Replicas { are_hidden: true, ..replicas(0, 0) };
         for (confirm, found, expected) in [
-            (Confirm::Absent, replicas(0, 0), Verdict::Safe),
-            (Confirm::Absent, replicas(2, 0), Verdict::Unconfirmed(2)),
-            (Confirm::Absent, replicas(0, 1), Verdict::Unconfirmed(1)),
-            (Confirm::Absent, hidden, Verdict::Hidden),
-            (Confirm::Implied(1), replicas(2, 1), Verdict::Safe),
-            (Confirm::Implied(1), replicas(3, 0), Verdict::Unconfirmed(3)),
-            (Confirm::Written, replicas(5, 0), Verdict::Safe),
-            (Confirm::Written, hidden, Verdict::Safe),
+            (Confirm::Absent, replicas(0, 0), ReplicaState::Safe),
+            (Confirm::Absent, replicas(2, 0), ReplicaState::Unconfirmed(2)),
+            (Confirm::Absent, replicas(0, 1), ReplicaState::Unconfirmed(1)),
+            (Confirm::Absent, hidden, ReplicaState::Hidden),
+            (Confirm::Implied(1), replicas(2, 1), ReplicaState::Safe),
+            (Confirm::Implied(1), replicas(3, 0), ReplicaState::Unconfirmed(3)),
+            (Confirm::Written, replicas(5, 0), ReplicaState::Safe),
+            (Confirm::Written, hidden, ReplicaState::Safe),
         ] {
             assert_eq!(verdicts(confirm, [found]), [expected], "{confirm:?}, {found:?}");
         }
@@ -167,13 +167,13 @@ mod tests {
     fn a_refused_primary_stays_refused_when_its_replica_leaves() {
         assert_eq!(
             verdicts(Confirm::Absent, [replicas(1, 0), replicas(0, 0)]),
-            [Verdict::Unconfirmed(1), Verdict::LeftBeforeUse]
+            [ReplicaState::Unconfirmed(1), ReplicaState::LeftBeforeUse]
         );
     }
 
     #[test]
     fn a_primary_that_has_gained_a_replica_counts_only_while_one_follows_it() {
-        use Verdict::{Deserted, Safe};
+        use ReplicaState::{Deserted, Safe};
         let syncing = Replicas { listed: 1, ..replicas(0, 0) };
         let restarted = Replicas { run: Some(Id::of(b"next")), ..replicas(0, 0) };
         let [none, one, silent] = [replicas(0, 0), replicas(1, 0), replicas(0, 1)];
@@ -188,7 +188,7 @@ mod tests {
     fn a_sentinel_group_in_use_may_grow() {
         assert_eq!(
             verdicts(Confirm::Implied(1), [replicas(3, 0), replicas(2, 0), replicas(3, 0)]),
-            [Verdict::Unconfirmed(3), Verdict::Safe, Verdict::Safe]
+            [ReplicaState::Unconfirmed(3), ReplicaState::Safe, ReplicaState::Safe]
         );
     }
 }

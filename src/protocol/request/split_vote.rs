@@ -26,7 +26,7 @@ const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// What follows an attempt that rivals have refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub(super) enum NextStep {
     /// Somebody else holds the lock, or is the one to try again.
     GiveUp,
     TryAgain,
@@ -45,9 +45,9 @@ pub(super) fn judge(
     voters: NodeSet,
     awaits_votes: bool,
     is_chosen: bool,
-) -> Verdict {
+) -> NextStep {
     if is_plainly_held(round, voters) {
-        return Verdict::GiveUp;
+        return NextStep::GiveUp;
     }
 
     let awaits_votes = awaits_votes && !round.pending().is_empty();
@@ -58,20 +58,20 @@ pub(super) fn judge(
                 rivals.insert(node);
                 // Dead or alive, they leave this client no majority.
                 if !round.quorum().is_reached_by(voters - round.failed() - rivals) {
-                    return Verdict::GiveUp;
+                    return NextStep::GiveUp;
                 }
             }
             None | Some(Reply::Granted | Reply::Uncounted(_)) if awaits_votes => {
-                return Verdict::AwaitVotes;
+                return NextStep::AwaitVotes;
             }
             Some(Reply::Granted | Reply::Uncounted(_)) if rivals.is_empty() => {
-                return Verdict::TryAgain;
+                return NextStep::TryAgain;
             }
-            Some(Reply::Granted | Reply::Uncounted(_)) => return Verdict::CheckRivals(rivals),
+            Some(Reply::Granted | Reply::Uncounted(_)) => return NextStep::CheckRivals(rivals),
             _ => {}
         }
     }
-    if is_chosen { Verdict::TryAgain } else { Verdict::GiveUp }
+    if is_chosen { NextStep::TryAgain } else { NextStep::GiveUp }
 }
 
 /// Whether the `replies` to an inspection show that a rival has removed or replaced a key that
@@ -125,15 +125,15 @@ mod tests {
 
     /// One vote for each node, the best first: `+` grants, a digit is that rival, `x` a foreign
     /// value, and `?` is pending.
-    fn verdict(votes: &str, awaits_votes: bool) -> Verdict {
+    fn verdict(votes: &str, awaits_votes: bool) -> NextStep {
         judged(votes, awaits_votes, false)
     }
 
-    fn check(node: usize) -> Verdict {
-        Verdict::CheckRivals([NodeId::new(node)].into_iter().collect())
+    fn check(node: usize) -> NextStep {
+        NextStep::CheckRivals([NodeId::new(node)].into_iter().collect())
     }
 
-    fn judged(votes: &str, awaits_votes: bool, is_chosen: bool) -> Verdict {
+    fn judged(votes: &str, awaits_votes: bool, is_chosen: bool) -> NextStep {
         let quorum = Quorum::of(votes.len()).unwrap();
         let mut round = Round::new(quorum, at(0));
         let held = |value| Reply::Held(Holder { value, remaining: None });
@@ -152,15 +152,15 @@ mod tests {
     #[test]
     fn only_the_winner_of_the_best_node_tries_again_and_only_if_nobody_has_a_majority() {
         for (votes, expected) in [
-            ("+12", Verdict::TryAgain),
+            ("+12", NextStep::TryAgain),
             ("1+2", check(0)),
-            ("12+", Verdict::GiveUp),
-            ("+11", Verdict::GiveUp),
-            ("x+1", Verdict::TryAgain),
-            ("+112?", Verdict::AwaitVotes),
-            ("+111?", Verdict::GiveUp),
-            ("1122?", Verdict::GiveUp),
-            ("?112+", Verdict::AwaitVotes),
+            ("12+", NextStep::GiveUp),
+            ("+11", NextStep::GiveUp),
+            ("x+1", NextStep::TryAgain),
+            ("+112?", NextStep::AwaitVotes),
+            ("+111?", NextStep::GiveUp),
+            ("1122?", NextStep::GiveUp),
+            ("?112+", NextStep::AwaitVotes),
         ] {
             assert_eq!(verdict(votes, true), expected, "{votes}");
         }
@@ -171,13 +171,13 @@ mod tests {
         let verdicts = ["1+2", "123", "12?", "1+1"].map(|votes| judged(votes, true, true));
         assert_eq!(
             verdicts,
-            [Verdict::TryAgain, Verdict::TryAgain, Verdict::AwaitVotes, Verdict::GiveUp]
+            [NextStep::TryAgain, NextStep::TryAgain, NextStep::AwaitVotes, NextStep::GiveUp]
         );
     }
 
     #[test]
     fn a_node_that_stays_silent_does_not_rank() {
-        assert_eq!(verdict("?+112", false), Verdict::TryAgain);
+        assert_eq!(verdict("?+112", false), NextStep::TryAgain);
         assert_eq!(verdict("?1+12", false), check(1));
     }
 

@@ -3,7 +3,7 @@
 
 use redquorum::protocol::lock::lease::{End, Event, Failure, Lease, NotExtended};
 use redquorum::protocol::lock::message::{CallId, Operation, Owner};
-use redquorum::protocol::lock::round::Verdict;
+use redquorum::protocol::lock::round::Tally;
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet};
 use redquorum::protocol::request::Request;
 use redquorum::protocol::waiting::SILENT_AFTER;
@@ -115,7 +115,7 @@ impl Client {
         effects: &mut Effects,
     ) {
         let undecided =
-            |lease: &&Lease| lease.call() == number && lease.round().verdict() == Verdict::Pending;
+            |lease: &&Lease| lease.call() == number && lease.round().tally() == Tally::Pending;
         let Some(_) = self.drivers[index].lease.as_ref().filter(undecided) else { return };
         // A raise counts only where the claim was granted.
         let raises = matches!(operation, Operation::Raise { .. });

@@ -40,7 +40,7 @@ const WITHOUT_CONFIRM: &str = "If this server cannot provide that, use independe
 
 /// Why a confirmation failed.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct NotConfirmed {
     pub(crate) kind: Kind,
     /// Sanitized for display.
     pub(crate) reason: ServerMessage,
@@ -59,7 +59,7 @@ pub(crate) enum Kind {
 }
 
 /// The result of a confirmation on a working connection.
-pub(crate) type Verdict = Result<Confirmation, Refusal>;
+pub(crate) type ConfirmResult = Result<Confirmation, NotConfirmed>;
 
 /// Runs the confirmations of one connection.
 #[derive(Clone, Debug)]
@@ -93,7 +93,7 @@ impl Confirming {
         &mut self,
         settings: &Settings,
         address: &Address,
-    ) -> RedisResult<Verdict> {
+    ) -> RedisResult<ConfirmResult> {
         loop {
             if let Some(verdict) = self.step(settings, address).await? {
                 return Ok(verdict);
@@ -107,11 +107,11 @@ impl Confirming {
         &mut self,
         settings: &Settings,
         address: &Address,
-    ) -> RedisResult<Option<Verdict>> {
+    ) -> RedisResult<Option<ConfirmResult>> {
         let sent = settings.clock.now();
         let reading = match query_some(&self.connection, self.commands(settings)).await {
             Ok(responses) => read(responses, sent, settings, address),
-            Err(error) if error.code().is_some() => Err(Refusal::of("PING", &error, address)),
+            Err(error) if error.code().is_some() => Err(NotConfirmed::of("PING", &error, address)),
             Err(error) => return Err(error),
         };
 
@@ -120,7 +120,9 @@ impl Confirming {
                 self.history = history;
                 match self.confirmer.handle_reading(&reading) {
                     Outcome::Confirmed(confirmation) => Ok(confirmation),
-                    Outcome::Failed(why) => Err(Refusal::new(Kind::Temporary, why.to_string())),
+                    Outcome::Failed(why) => {
+                        Err(NotConfirmed::new(Kind::Temporary, why.to_string()))
+                    }
                     Outcome::Again => return Ok(None),
                     Outcome::AskReplicas => {
                         let uptimes =
@@ -136,10 +138,12 @@ impl Confirming {
             }
             // A full server can only be confirmed by script. Report it as full, not as
             // misconfigured.
-            Err(refusal) if refusal.kind == Kind::Unsupported && self.is_full => Err(Refusal::new(
-                Kind::Full,
-                "the server is full (maxmemory), and this user may run no script",
-            )),
+            Err(refusal) if refusal.kind == Kind::Unsupported && self.is_full => {
+                Err(NotConfirmed::new(
+                    Kind::Full,
+                    "the server is full (maxmemory), and this user may run no script",
+                ))
+            }
             Err(refusal) => Err(refusal),
         };
 
@@ -186,10 +190,10 @@ fn read(
     sent: Instant,
     settings: &Settings,
     address: &Address,
-) -> Result<(Reading, Arc<str>), Refusal> {
+) -> Result<(Reading, Arc<str>), NotConfirmed> {
     let received = settings.clock.now();
     let value = |name: &str, response: Option<Response>| {
-        response.unwrap_or(Ok(Value::Nil)).map_err(|error| Refusal::of(name, &error, address))
+        response.unwrap_or(Ok(Value::Nil)).map_err(|error| NotConfirmed::of(name, &error, address))
     };
 
     value("SET", stored)?;
@@ -197,7 +201,7 @@ fn read(
     let acks = value("WAIT", acks)?;
     let info = Info::of([&value("INFO", replication)?, &value("INFO", stats)?], address);
     if info.role == Some(Role::Replica) {
-        return Err(Refusal::new(Kind::NotPrimary, "the server is a replica"));
+        return Err(NotConfirmed::new(Kind::NotPrimary, "the server is a replica"));
     }
 
     let record = match record {
@@ -213,7 +217,7 @@ fn read(
         Some(time),
     ) = (acks, info.role, info.replication.clone(), info.syncs().zip(info.full_syncs), time)
     else {
-        return Err(Refusal::new(
+        return Err(NotConfirmed::new(
             Kind::Unsupported,
             format!(
                 "confirm needs WAIT, TIME, and role, master_replid, sync_full and sync_partial_ok \
@@ -267,7 +271,7 @@ fn parse_term(record: &Value) -> Option<Term> {
     Some(Term { history, links, since, verified })
 }
 
-impl Refusal {
+impl NotConfirmed {
     fn new(kind: Kind, reason: impl Into<ServerMessage>) -> Self {
         Self { kind, reason: reason.into() }
     }

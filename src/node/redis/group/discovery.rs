@@ -20,7 +20,7 @@ use crate::node::redis::query::{command, is_withheld, query};
 use crate::node::redis::settings::Settings;
 use crate::node::topology::{Discovery, Endpoint};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
-use crate::protocol::nodes::group::discovery::{Choice, Verdict, Vote, decide, straggler_wait};
+use crate::protocol::nodes::group::discovery::{Choice, SearchState, Vote, decide, straggler_wait};
 use crate::protocol::nodes::group::discovery_pause;
 use crate::protocol::nodes::reconnect::Failure;
 use crate::protocol::nodes::restart::Id;
@@ -142,14 +142,14 @@ impl Locator {
             state.last.as_ref().is_some_and(|last| verdict.overrules(last, state.is_established));
 
         match verdict {
-            Verdict::Chosen(choice) if choice.primary == *current => {
+            SearchState::Chosen(choice) if choice.primary == *current => {
                 if choice.has_majority {
                     state.is_established = true;
                     state.last = Some(choice);
                 }
                 return false;
             }
-            Verdict::Chosen(choice) if is_overruled => state.hint = Some(named(choice, &seeds)),
+            SearchState::Chosen(choice) if is_overruled => state.hint = Some(named(choice, &seeds)),
             _ if is_overruled => *state = State::default(),
             _ => {}
         }
@@ -158,7 +158,7 @@ impl Locator {
 
     async fn search(&self, settings: &Settings, address: &Address) -> Result<Named, Failed> {
         match self.poll(settings, address, Purpose::Connect).await {
-            (Verdict::Chosen(choice), seeds) => Ok(named(choice, &seeds)),
+            (SearchState::Chosen(choice), seeds) => Ok(named(choice, &seeds)),
             (_, seeds) => Err(self.failure(&seeds, settings, address)),
         }
     }
@@ -170,7 +170,7 @@ impl Locator {
         settings: &Settings,
         address: &Address,
         purpose: Purpose,
-    ) -> (Verdict<Server>, Vec<Seed>) {
+    ) -> (SearchState<Server>, Vec<Seed>) {
         let mut names = self.names.lock().await;
         self.remember_replicas(&mut names, settings);
         let timeout = settings.stall_timeout();
@@ -183,7 +183,8 @@ impl Locator {
         let mut deadline = None;
         let mut is_over = false;
         let mut verdict = loop {
-            let has_votes = self.verdict(poll.seeds(), 0, purpose, settings) != Verdict::NoVotes;
+            let has_votes =
+                self.verdict(poll.seeds(), 0, purpose, settings) != SearchState::NoVotes;
             let skips_silent = has_votes && purpose == Purpose::Connect;
             let is_awaited = |seed: &&Seed| {
                 seed.result.is_none()
@@ -191,7 +192,7 @@ impl Locator {
             };
             let awaited = if is_over { 0 } else { poll.seeds().filter(is_awaited).count() };
             match self.verdict(poll.seeds(), awaited, purpose, settings) {
-                Verdict::Pending => {}
+                SearchState::Pending => {}
                 verdict => break verdict,
             }
 
@@ -208,7 +209,7 @@ impl Locator {
         names.iter_mut().for_each(|name| name.remember(&seeds));
         self.state.lock().update_silent(&seeds, is_over);
 
-        if verdict == Verdict::Tied {
+        if verdict == SearchState::Tied {
             let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
             verdict = self.verdict(seeds.iter(), 0, purpose, settings);
         }
@@ -221,7 +222,7 @@ impl Locator {
         awaited: usize,
         purpose: Purpose,
         settings: &Settings,
-    ) -> Verdict<Server> {
+    ) -> SearchState<Server> {
         let state = self.state.lock();
         let configured = seeds.clone().filter(|seed| seed.is_configured).count();
         let mut votes: Vec<_> = seeds.filter_map(|seed| state.vote(seed, settings)).collect();

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use redis::RedisResult;
 use tokio::time::Instant as TokioInstant;
 
-use super::confirm::{Confirming, Kind, Verdict};
+use super::confirm::{ConfirmResult, Confirming, Kind};
 use crate::hazard::{Details, Hazard, Lasting};
 use crate::node::redis::address::Address;
 use crate::node::redis::handshake::Link;
@@ -47,7 +47,7 @@ pub(crate) struct Monitor<'a> {
 }
 
 /// The result of one round trip, and the state that the next one needs.
-type StepResult = (RedisResult<Option<Verdict>>, Confirming, Address);
+type StepResult = (RedisResult<Option<ConfirmResult>>, Confirming, Address);
 
 impl<'a> Monitor<'a> {
     /// Publishes the handshake's confirmation. `None` if the node needs none.
@@ -194,7 +194,7 @@ impl<'a> Monitor<'a> {
         );
     }
 
-    fn handle_verdict(&mut self, verdict: Verdict) {
+    fn handle_verdict(&mut self, verdict: ConfirmResult) {
         let Settings { node, node_table, clock, .. } = self.settings;
         let now = clock.now();
         self.schedule.handle_result(verdict.is_ok(), now);

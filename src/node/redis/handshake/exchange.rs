@@ -18,7 +18,7 @@ use crate::config::LONGEST_CONNECT;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, holder_probe, release_probes, sources};
 use crate::node::redis::failure::{Aborted, Failed};
-use crate::node::redis::group::confirm::{Confirming, Kind, Refusal, Verdict};
+use crate::node::redis::group::confirm::{ConfirmResult, Confirming, Kind, NotConfirmed};
 use crate::node::redis::names;
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::probe::canary::Canary;
@@ -54,7 +54,7 @@ pub(crate) struct Negotiated {
     pub(crate) client_id: Option<u64>,
     /// For a replicated group with `confirm`: the state and the result of the first confirmation of
     /// its primary.
-    pub(crate) confirmation: Option<(Confirming, Verdict)>,
+    pub(crate) confirmation: Option<(Confirming, ConfirmResult)>,
 }
 
 /// The result of the first round trip.
@@ -132,7 +132,7 @@ pub(super) async fn run(
     if let Some(acks) = address.topology().required_acks() {
         let mut confirming = Confirming::new(connection, settings, acks);
         let verdict = confirming.run(settings, address).await?;
-        if let Err(Refusal { kind: Kind::Unsupported, reason }) = verdict {
+        if let Err(NotConfirmed { kind: Kind::Unsupported, reason }) = verdict {
             return Err(Aborted::Unusable(Failed::misconfigured(reason.to_string())));
         }
         confirmation = Some((confirming, verdict));

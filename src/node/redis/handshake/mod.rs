@@ -25,7 +25,7 @@ use super::group::discovery::Locator;
 use super::probe::findings::Findings;
 use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
-use crate::protocol::nodes::address_check::Verdict;
+use crate::protocol::nodes::address_check::CheckResult;
 use crate::protocol::nodes::attempt::{Attempt, Event, Past};
 use crate::protocol::nodes::reconnect::Failed;
 
@@ -125,9 +125,9 @@ async fn check_address(
     let Link { connected, address, .. } = link;
     let check = address_check::run(settings, address, &connected.connection, limit);
     match connected.io.run(check.boxed()).await {
-        Verdict::Passed { .. } => findings.handle_address_check(true),
-        Verdict::Refused => findings.handle_address_check(false),
-        Verdict::Unclear => {
+        CheckResult::Passed { .. } => findings.handle_address_check(true),
+        CheckResult::Refused => findings.handle_address_check(false),
+        CheckResult::Unclear => {
             return Err(Failed::away("the server changed during the check of its address".into()));
         }
     }

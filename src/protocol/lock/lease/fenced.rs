@@ -5,7 +5,7 @@ use super::{Lease, Purpose};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::fencing::{Carry, Doubted, FencingToken};
 use crate::protocol::lock::message::{CallId, NotSent, Reply, Uncounted};
-use crate::protocol::lock::round::Verdict;
+use crate::protocol::lock::round::Tally;
 use crate::protocol::lock::{Instant, NodeId};
 
 impl Lease {
@@ -66,7 +66,7 @@ impl Lease {
     /// node can still corroborate that counter.
     pub(super) fn give_up_doubted(&mut self, now: Instant) {
         let waits = self.fencing.as_ref().is_some_and(|fencing| fencing.has_doubted());
-        if waits && self.round.verdict() == Verdict::Pending && self.round.pending().len() == 1 {
+        if waits && self.round.tally() == Tally::Pending && self.round.pending().len() == 1 {
             self.refuse_doubted(now);
         }
     }
@@ -96,7 +96,7 @@ impl Lease {
 
     fn collects_counters(&self, call: CallId) -> bool {
         let acquiring = matches!(self.request, Purpose::Acquire(_));
-        acquiring && call == self.call && self.round.verdict() == Verdict::Pending
+        acquiring && call == self.call && self.round.tally() == Tally::Pending
     }
 
     /// Whether the acquire needs no second round to raise fencing counters: it is unfenced, or a

@@ -25,7 +25,7 @@
 use super::{HOLDER_SCORE, Lease, Purpose, QueueNodes};
 use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::message::{Holder, HolderValue, NotSent, Operation, Reply};
-use crate::protocol::lock::round::Verdict;
+use crate::protocol::lock::round::Tally;
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
 
 /// The healing that follows one round.
@@ -92,7 +92,7 @@ impl Lease {
     /// A quorum must have replied, and one node must still have the key. Otherwise the replies that
     /// are missing may yet show that an operator has deleted the lock.
     pub(super) fn heal(&mut self) {
-        if self.round.verdict() != Verdict::Pending && self.may_heal_with(self.round.with_key()) {
+        if self.round.tally() != Tally::Pending && self.may_heal_with(self.round.with_key()) {
             self.healing.due = self.round.denied() - self.healing.done;
         }
     }
@@ -153,7 +153,7 @@ impl Lease {
         let reply = self.round.vote(node)?.reply?;
         let has_rival = matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
         let queues = self.queue.nodes.filter(|_| has_rival && self.can_queue_as_holder())?;
-        if self.round.verdict() != Verdict::Reached {
+        if self.round.tally() != Tally::Reached {
             return Some(queues);
         }
         // A lease with a quorum enters only if that harms no waiter. Unless an extension takes the

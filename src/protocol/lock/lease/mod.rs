@@ -44,7 +44,7 @@ use crate::protocol::lock::lease::healing::Healing;
 use crate::protocol::lock::lease::retry_budget::RetryBudget;
 use crate::protocol::lock::message::{CallId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use crate::protocol::lock::per_node::PerNode;
-use crate::protocol::lock::round::{Round, Verdict};
+use crate::protocol::lock::round::{Round, Tally};
 use crate::protocol::lock::{
     Drift, Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts, Ttl, Validity,
 };
@@ -523,7 +523,7 @@ impl Lease {
         // Test for the timeout first, because recording a held-back refusal below can postpone the
         // round's deadline.
         let was_due = self.reply_deadline().is_some_and(|deadline| deadline <= now);
-        if self.round.verdict() == Verdict::Pending {
+        if self.round.tally() == Tally::Pending {
             while let Some(node) =
                 self.retry_budget.as_mut().and_then(|retry_budget| retry_budget.poll_again(now))
             {
@@ -551,7 +551,7 @@ impl Lease {
 
     /// Whether the current round's event is still to come.
     fn is_undecided(&self) -> bool {
-        self.round.verdict() == Verdict::Pending
+        self.round.tally() == Tally::Pending
             || self.release_awaits_replies()
             || self.resume_awaits_replies()
     }
@@ -584,7 +584,7 @@ impl Lease {
             && self.retry_budget.is_none()
             && self.fencing.as_ref().is_none_or(|fencing| !fencing.has_doubted());
         // Once the round is decided, any reply may complete an undo.
-        if !is_plain || self.round.verdict() != Verdict::Pending {
+        if !is_plain || self.round.tally() != Tally::Pending {
             return None;
         }
         Some(DeferrableGrants { call: self.call, count: self.round.deferrable_votes()? })
@@ -678,7 +678,7 @@ impl Lease {
         let reply = if taken { Reply::Granted } else { reply };
         let reply = self.weigh_raise(node, reply);
         let reply = match &mut self.retry_budget {
-            Some(retry_budget) if self.round.verdict() == Verdict::Pending => {
+            Some(retry_budget) if self.round.tally() == Tally::Pending => {
                 retry_budget.take(node, reply, now)
             }
             _ => Some(reply),
@@ -721,15 +721,15 @@ impl Lease {
     }
 
     fn decided(&mut self, now: Instant) {
-        match (self.request, self.round.verdict()) {
-            (_, Verdict::Pending) | (Purpose::Undo, _) => {}
-            (Purpose::Acquire(_), Verdict::Reached) if !self.is_agreed() => self.raise(now),
-            (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::Reached) => self.acquired(now),
-            (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::OutOfReach) => {
+        match (self.request, self.round.tally()) {
+            (_, Tally::Pending) | (Purpose::Undo, _) => {}
+            (Purpose::Acquire(_), Tally::Reached) if !self.is_agreed() => self.raise(now),
+            (Purpose::Acquire(_) | Purpose::Raise(_), Tally::Reached) => self.acquired(now),
+            (Purpose::Acquire(_) | Purpose::Raise(_), Tally::OutOfReach) => {
                 self.fail(Failure::of(&self.round))
             }
-            (Purpose::Resume { before }, Verdict::Reached) => self.resumed(before, now),
-            (Purpose::Resume { .. }, Verdict::OutOfReach) => {
+            (Purpose::Resume { before }, Tally::Reached) => self.resumed(before, now),
+            (Purpose::Resume { .. }, Tally::OutOfReach) => {
                 let lost = self.is_lost_without(self.round.denied());
                 self.event = Some(Event::Failed(if lost {
                     Failure::Contended
@@ -737,8 +737,8 @@ impl Lease {
                     Failure::Unavailable
                 }));
             }
-            (Purpose::Extend { asked, .. }, Verdict::Reached) => self.extended(asked, now),
-            (Purpose::Extend { .. }, Verdict::OutOfReach) => self.not_extended(now),
+            (Purpose::Extend { asked, .. }, Tally::Reached) => self.extended(asked, now),
+            (Purpose::Extend { .. }, Tally::OutOfReach) => self.not_extended(now),
             (Purpose::Release, verdict) => {
                 self.event = Some(Event::Released(self.released(verdict)))
             }

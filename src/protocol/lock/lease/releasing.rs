@@ -7,7 +7,7 @@
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
 use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::{NotSent, Operation, Reply};
-use crate::protocol::lock::round::Verdict;
+use crate::protocol::lock::round::Tally;
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
 
 impl Lease {
@@ -134,7 +134,7 @@ impl Lease {
         })
     }
 
-    pub(super) fn released(&self, verdict: Verdict) -> Released {
+    pub(super) fn released(&self, verdict: Tally) -> Released {
         let is_gone = self.is_denied();
         let has_replied =
             self.params.quorum.is_reached_by(self.round.granted() | self.round.denied());
@@ -144,8 +144,8 @@ impl Lease {
             // With a minority down, the first tombstone decides the round without a quorum.
             Some(End::TakenOver) => Released::TakenOver,
             // A reported loss is final, even if heals have put the key back on a quorum.
-            Some(End::Lost) if verdict == Verdict::Reached => Released::Gone,
-            _ if verdict == Verdict::Reached || (self.was_valid_at_release && has_replied) => {
+            Some(End::Lost) if verdict == Tally::Reached => Released::Gone,
+            _ if verdict == Tally::Reached || (self.was_valid_at_release && has_replied) => {
                 Released::Confirmed
             }
             _ => Released::Unconfirmed,
@@ -155,7 +155,7 @@ impl Lease {
     /// Whether the release of a valid lock can no longer be confirmed by Q deletions, but the
     /// missing replies may still show that a quorum lacks the key, or that the lock was lost.
     pub(super) fn release_awaits_replies(&self) -> bool {
-        if self.request != Purpose::Release || self.round.verdict() != Verdict::OutOfReach {
+        if self.request != Purpose::Release || self.round.tally() != Tally::OutOfReach {
             return false;
         }
         let pending = self.round.pending();

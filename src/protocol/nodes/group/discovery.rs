@@ -31,7 +31,7 @@ pub struct Choice<P> {
 
 /// The state of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict<P> {
+pub enum SearchState<P> {
     Chosen(Choice<P>),
     /// The seeds that have not replied yet could still change the result.
     Pending,
@@ -65,7 +65,7 @@ impl<P: PartialEq> Vote<P> {
     }
 }
 
-impl<P: PartialEq> Verdict<P> {
+impl<P: PartialEq> SearchState<P> {
     /// Whether to leave the `current` primary although it still works. `is_established` says
     /// whether a majority of the seeds has ever led this client to its group.
     ///
@@ -100,26 +100,26 @@ pub fn decide<P: PartialEq + Clone>(
     configured: usize,
     awaited: usize,
     last: Option<&Choice<P>>,
-) -> Verdict<P> {
+) -> SearchState<P> {
     let of_configured = rank(votes.iter().filter(|vote| vote.is_configured));
     if let Some(leader) = of_configured.first().filter(|leader| 2 * leader.votes > configured) {
-        return Verdict::Chosen(leader.choice(true));
+        return SearchState::Chosen(leader.choice(true));
     }
 
     let ranking = rank(votes.iter().filter(|vote| !vote.is_suspect(last)));
     let Some((leader, rivals)) = ranking.split_first() else {
-        return if awaited > 0 { Verdict::Pending } else { Verdict::NoVotes };
+        return if awaited > 0 { SearchState::Pending } else { SearchState::NoVotes };
     };
 
     let is_ahead = |rival: &Candidate<'_, P>| {
         leader.votes > rival.votes || is_older(rival.epoch, leader.epoch)
     };
     if awaited > 0 && leader.votes <= rivals.first().map_or(0, |rival| rival.votes) + awaited {
-        Verdict::Pending
+        SearchState::Pending
     } else if rivals.iter().all(is_ahead) {
-        Verdict::Chosen(leader.choice(false))
+        SearchState::Chosen(leader.choice(false))
     } else {
-        Verdict::Tied
+        SearchState::Tied
     }
 }
 
@@ -187,9 +187,9 @@ mod tests {
     fn a_majority_of_seeds_chooses_the_primary_at_once() {
         let ours = vote('a', 1);
         let stale = vote('x', 9);
-        let chosen = Verdict::Chosen(choice('a', 1, true));
-        assert_eq!(decide(std::slice::from_ref(&stale), 3, 2, None), Verdict::Pending);
-        assert_eq!(decide(&[stale.clone(), ours.clone()], 3, 1, None), Verdict::Pending);
+        let chosen = SearchState::Chosen(choice('a', 1, true));
+        assert_eq!(decide(std::slice::from_ref(&stale), 3, 2, None), SearchState::Pending);
+        assert_eq!(decide(&[stale.clone(), ours.clone()], 3, 1, None), SearchState::Pending);
         assert_eq!(decide(&[stale, ours.clone(), ours.clone()], 3, 0, None), chosen);
         assert_eq!(decide(&[ours.clone(), ours], 3, 1, None), chosen);
     }
@@ -199,9 +199,9 @@ mod tests {
         let tie = |first: Option<u64>, second: Option<u64>| {
             decide(&[vote('a', first), vote('b', second)], 3, 0, None)
         };
-        assert_eq!(tie(Some(1), Some(2)), Verdict::Chosen(choice('b', 2, false)));
+        assert_eq!(tie(Some(1), Some(2)), SearchState::Chosen(choice('b', 2, false)));
         for (first, second) in [(Some(1), Some(1)), (None, Some(1)), (None, None)] {
-            assert_eq!(tie(first, second), Verdict::Tied);
+            assert_eq!(tie(first, second), SearchState::Tied);
         }
     }
 
@@ -210,15 +210,15 @@ mod tests {
         let last = choice('a', 5, true);
         for suspect in [vote('x', 4), Vote { is_foreign: true, ..vote('x', None) }] {
             let votes = [suspect.clone(), suspect];
-            assert_eq!(decide(&votes[..1], 3, 0, Some(&last)), Verdict::NoVotes);
+            assert_eq!(decide(&votes[..1], 3, 0, Some(&last)), SearchState::NoVotes);
             assert!(matches!(
                 decide(&votes, 3, 0, Some(&last)),
-                Verdict::Chosen(Choice { primary: 'x', .. })
+                SearchState::Chosen(Choice { primary: 'x', .. })
             ));
         }
         assert_eq!(
             decide(&[vote('a', 0)], 3, 0, Some(&last)),
-            Verdict::Chosen(choice('a', 0, false))
+            SearchState::Chosen(choice('a', 0, false))
         );
     }
 
@@ -227,8 +227,8 @@ mod tests {
     fn remembered_replicas_cannot_outvote_configured_seeds() {
         let replica = Vote { is_configured: false, ..vote('b', None) };
         let votes = [replica.clone(), replica, vote('a', None)];
-        assert_eq!(decide(&votes[..2], 1, 1, None), Verdict::Chosen(choice('b', None, false)));
-        assert_eq!(decide(&votes, 1, 0, None), Verdict::Chosen(choice('a', None, true)));
+        assert_eq!(decide(&votes[..2], 1, 1, None), SearchState::Chosen(choice('b', None, false)));
+        assert_eq!(decide(&votes, 1, 0, None), SearchState::Chosen(choice('a', None, true)));
     }
 
     /// The last primary is `a`. A foreign seed at that address was the primary itself, and has
@@ -236,11 +236,15 @@ mod tests {
     #[test]
     fn a_seed_at_its_last_address_is_a_majority_only_for_the_last_primary() {
         let last = choice('a', None, true);
-        let confirmed = Verdict::Chosen(last.clone());
+        let confirmed = SearchState::Chosen(last.clone());
         for (seed, in_cluster, as_sentinel) in [
             (vote('a', None), confirmed.clone(), confirmed),
-            (vote('b', None), Verdict::NoVotes, Verdict::Chosen(choice('b', None, false))),
-            (Vote { is_foreign: true, ..vote('a', None) }, Verdict::NoVotes, Verdict::NoVotes),
+            (vote('b', None), SearchState::NoVotes, SearchState::Chosen(choice('b', None, false))),
+            (
+                Vote { is_foreign: true, ..vote('a', None) },
+                SearchState::NoVotes,
+                SearchState::NoVotes,
+            ),
         ] {
             let verdicts = [false, true].map(|is_sentinel| {
                 decide(
@@ -258,13 +262,13 @@ mod tests {
     fn the_current_primary_is_replaced_only_by_a_majority_or_a_higher_epoch() {
         let current = choice('a', 5, false);
         for (verdict, if_established, if_not) in [
-            (Verdict::Chosen(choice('b', 0, true)), true, true),
-            (Verdict::Chosen(choice('b', 6, false)), true, true),
-            (Verdict::Chosen(choice('b', 5, false)), false, true),
-            (Verdict::Chosen(choice('b', None, false)), false, true),
-            (Verdict::Tied, false, true),
-            (Verdict::Chosen(choice('a', 6, true)), false, false),
-            (Verdict::NoVotes, false, false),
+            (SearchState::Chosen(choice('b', 0, true)), true, true),
+            (SearchState::Chosen(choice('b', 6, false)), true, true),
+            (SearchState::Chosen(choice('b', 5, false)), false, true),
+            (SearchState::Chosen(choice('b', None, false)), false, true),
+            (SearchState::Tied, false, true),
+            (SearchState::Chosen(choice('a', 6, true)), false, false),
+            (SearchState::NoVotes, false, false),
         ] {
             let overrules =
                 [true, false].map(|is_established| verdict.overrules(&current, is_established));
@@ -274,16 +278,16 @@ mod tests {
 
     #[test]
     fn a_search_waits_only_while_the_awaited_seeds_could_change_its_result() {
-        assert_eq!(decide(&[vote('a', None)], 2, 1, None), Verdict::Pending);
+        assert_eq!(decide(&[vote('a', None)], 2, 1, None), SearchState::Pending);
         let votes = ['a', 'a', 'a', 'b'].map(|primary| vote(primary, None));
-        let chosen = Verdict::Chosen(choice('a', None, false));
+        let chosen = SearchState::Chosen(choice('a', None, false));
         assert_eq!(
             [1, 2].map(|awaited| decide(&votes, 6, awaited, None)),
-            [chosen, Verdict::Pending]
+            [chosen, SearchState::Pending]
         );
         assert_eq!(
             [0, 1].map(|awaited| decide::<char>(&[], 3, awaited, None)),
-            [Verdict::NoVotes, Verdict::Pending]
+            [SearchState::NoVotes, SearchState::Pending]
         );
     }
 

@@ -8,7 +8,7 @@ use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{Instant, NodeSet};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::request::spec::{Role, Spec, Target};
-use crate::protocol::request::split_vote::{self, Verdict};
+use crate::protocol::request::split_vote::{self, NextStep};
 use crate::protocol::request::{Host, Retry};
 use crate::protocol::waiting::strategy::Failed;
 
@@ -68,23 +68,23 @@ impl KeyRequest {
             now < until,
             self.has_split_the_vote(),
         ) {
-            Verdict::CheckRivals(rivals) if !self.strategy.would_queue(now) => {
+            NextStep::CheckRivals(rivals) if !self.strategy.would_queue(now) => {
                 let until = now.after(split_vote::time_for_undo(round_trip));
                 self.activity = Activity::AwaitingUndos { failed: Box::new(failed), rivals, until };
             }
             // The key's owner may have asked for all keys at once, as waiting requests do. It has
             // then lost the first key to this request, and its undo is under way. The first retry
             // has no pause, which would keep the first key from others.
-            Verdict::GiveUp
+            NextStep::GiveUp
                 if self.index > 0 && !self.has_split_the_vote() && spec.is_multi_key_try(host) =>
             {
                 self.pause_after_split(spec, host)
             }
-            Verdict::GiveUp | Verdict::CheckRivals(_) => self.repeat_or_wait(failed, spec, host),
-            Verdict::AwaitVotes => {
+            NextStep::GiveUp | NextStep::CheckRivals(_) => self.repeat_or_wait(failed, spec, host),
+            NextStep::AwaitVotes => {
                 self.activity = Activity::AwaitingVotes { failed: Box::new(failed), until }
             }
-            Verdict::TryAgain => self.pause_after_split(spec, host),
+            NextStep::TryAgain => self.pause_after_split(spec, host),
         }
     }
 

@@ -27,7 +27,7 @@ use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::lock::lease::{Event, Lease, NotExtended, Released};
 use crate::protocol::lock::message::Operation;
 use crate::protocol::lock::obstacle::Obstacle;
-use crate::protocol::lock::round::{Round, Verdict};
+use crate::protocol::lock::round::{Round, Tally};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::registry::{Answers, Listening, Mailbox};
 use crate::runtime::epoch::timer::Timer;
@@ -177,8 +177,7 @@ impl Driver {
             return Some(failover);
         }
         let waited = self.epoch.clock.now().since(round.started());
-        let is_overdue =
-            round.verdict() == Verdict::Pending && waited > self.epoch.timeouts().reply;
+        let is_overdue = round.tally() == Tally::Pending && waited > self.epoch.timeouts().reply;
         let obstacle = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue));
         let has_expired = self.watched.lost_by(self.epoch.clock.now()) == Some(Lost::Expired);
 
@@ -284,7 +283,7 @@ impl Driver {
             }
             // An extension that was still unanswered when the validity ended.
             Event::NotExtended(NotExtended::Expired)
-                if self.lease.round().verdict() != Verdict::Reached =>
+                if self.lease.round().tally() != Tally::Reached =>
             {
                 self.obstacle = self.obstacle.or(self.unanswered_obstacle());
             }

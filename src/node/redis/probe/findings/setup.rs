@@ -11,7 +11,7 @@ use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::reading::{MarkerValue, Probe};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::address_check::PASS_VALIDITY;
-use crate::protocol::nodes::replicas::{Confirm, Replicas, Verdict, safe_confirm};
+use crate::protocol::nodes::replicas::{Confirm, ReplicaState, Replicas, safe_confirm};
 use crate::protocol::nodes::restart::{Id, Role};
 use crate::registry::KnownSetup;
 
@@ -38,7 +38,7 @@ pub(super) struct Setup {
     lacks_confirm: bool,
     has_replication_id: bool,
     is_info_forbidden: bool,
-    replicas: Verdict,
+    replicas: ReplicaState,
     lacks_marker: bool,
     is_time_forbidden: bool,
     has_several_servers: bool,
@@ -57,7 +57,7 @@ impl Setup {
     fn handle_replicas(&mut self, info: &Info, run: Option<&Arc<str>>) {
         if info.role == Some(Role::Replica) {
             self.known.replicas.handle_replica();
-            self.replicas = Verdict::Safe;
+            self.replicas = ReplicaState::Safe;
             return;
         }
 
@@ -91,15 +91,15 @@ impl Setup {
             add(0)
         );
         Some(match self.replicas {
-            Verdict::Safe | Verdict::Deserted => return None,
-            Verdict::Unconfirmed(count) if self.confirm != Confirm::Absent => format!(
+            ReplicaState::Safe | ReplicaState::Deserted => return None,
+            ReplicaState::Unconfirmed(count) if self.confirm != Confirm::Absent => format!(
                 "its primary has {count} replicas, but a Sentinel address has confirm=1 by \
                  default, so a partition can give a lock two holders. Add {}. If the further \
                  replicas are temporary, or to accept that risk, add {}",
                 add(safe_confirm(count)),
                 add(1)
             ),
-            Verdict::Unconfirmed(count) => {
+            ReplicaState::Unconfirmed(count) => {
                 let replicas = if count == 1 { "replica" } else { "replicas" };
                 let acks = safe_confirm(count);
                 let cure = if self.lacks_confirm || !self.has_replication_id {
@@ -119,7 +119,7 @@ impl Setup {
                      give a lock two holders. {cure}. {accept}"
                 )
             }
-            Verdict::Hidden => {
+            ReplicaState::Hidden => {
                 let (seen, cure) = if self.is_info_forbidden {
                     ("it forbids INFO, and so hides", "Allow INFO (ACL +info)")
                 } else {
@@ -130,7 +130,7 @@ impl Setup {
                      holders. {cure}. {accept}"
                 )
             }
-            Verdict::LeftBeforeUse => format!(
+            ReplicaState::LeftBeforeUse => format!(
                 "its replica has left it, and may be the primary now, which would give a lock two \
                  holders. If the replica was removed on purpose, restart this client. {accept}"
             ),
@@ -182,7 +182,7 @@ impl Findings {
     /// Why the client must not use the server at present, if the replica that it had gained has
     /// left it.
     pub(crate) fn lost_replica(&self) -> Option<ServerMessage> {
-        if self.setup.replicas != Verdict::Deserted {
+        if self.setup.replicas != ReplicaState::Deserted {
             return None;
         }
         let text = format!(

@@ -27,7 +27,7 @@ use crate::node::redis::query::{query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
-use crate::protocol::nodes::address_check::Verdict;
+use crate::protocol::nodes::address_check::CheckResult;
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::DEMOTED_PRIMARY_TIMEOUT;
 use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
@@ -73,7 +73,7 @@ enum Done {
     Counted(Option<Count>),
     CopiedMarkerDeleted(bool),
     ScriptsAllowed(bool),
-    AddressChecked(Verdict),
+    AddressChecked(CheckResult),
     /// Whether the old connection with this ID is closed; `None` if the server cannot tell.
     OldConnection(u64, Option<bool>),
 }
@@ -358,7 +358,7 @@ impl<'a> Prober<'a> {
                 return Some(ProbeEvent::Reconnect(Anywhere("scripts may be used again")));
             }
             // A few samples do not outweigh the earlier finding.
-            Done::AddressChecked(Verdict::Passed { is_thorough: true }) => {
+            Done::AddressChecked(CheckResult::Passed { is_thorough: true }) => {
                 self.findings.handle_address_check(true);
             }
             Done::OldConnection(id, Some(true)) => {
