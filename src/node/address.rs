@@ -28,6 +28,11 @@ impl Address {
         }
     }
 
+    /// The character that appends an option to this address.
+    pub(crate) fn option_separator(&self) -> char {
+        self.as_redis().map_or('?', address::Address::option_separator)
+    }
+
     /// The node's replication settings; `None` for an in-memory server.
     pub(crate) fn topology(&self) -> Option<&Topology> {
         self.as_redis().map(address::Address::topology)

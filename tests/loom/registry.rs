@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::message::{Operation, ServerMessage};
+use crate::protocol::lock::message::Operation;
+use crate::protocol::lock::verdict::{Refusal, Verdict};
 use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::restart::Eligibility;
 
@@ -29,12 +30,12 @@ impl NodeTable {
         Eligibility::COUNTS
     }
 
-    pub(crate) fn why_unsafe(&self, _: NodeId) -> Option<ServerMessage> {
+    pub(crate) fn refusal(&self, _: NodeId) -> Option<Refusal> {
         None
     }
 
-    pub(crate) fn votes(&self, _: NodeId, _: Instant) -> bool {
-        true
+    pub(crate) fn last_verdict(&self, _: NodeId) -> Verdict {
+        Eligibility::COUNTS.into()
     }
 
     pub(crate) fn note_round_trip(&self, _: NodeId, _: Duration) {}

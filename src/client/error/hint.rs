@@ -33,11 +33,15 @@ pub(super) fn of(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<Stri
 
 /// Why no request can get a quorum, if too many addresses lead to no server of their own.
 pub(super) fn misrouted(epoch: &Epoch) -> Option<String> {
-    let objection =
-        |node| match epoch.node_table.last_eligibility(node).objection(Instant::default()) {
-            Some(why @ (Uncounted::SameServer(_) | Uncounted::SeveralServers)) => Some((node, why)),
-            _ => None,
-        };
+    let objection = |node| match epoch
+        .node_table
+        .last_verdict(node)
+        .eligibility
+        .objection(Instant::default())
+    {
+        Some(why @ (Uncounted::SameServer(_) | Uncounted::SeveralServers)) => Some((node, why)),
+        _ => None,
+    };
     let nodes = || epoch.quorum.all().filter_map(objection);
     if epoch.quorum.is_reached_without(nodes().map(|(node, _)| node).collect()) {
         return None;
@@ -57,7 +61,7 @@ pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<String> {
     let has_evicted =
         |node: &NodeId| table.server_info(*node).evictions.delay_grants(failed.round.started());
     let nodes: Vec<_> = epoch.quorum.all().filter(has_evicted).collect();
-    let separator = if table.group(*nodes.first()?).has_query { '&' } else { '?' };
+    let separator = epoch.option_separator(*nodes.first()?);
     let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     Some(format!(
         "{} {} evicted keys, which may have been held locks. Free memory there, or keep locks on a \
@@ -71,7 +75,7 @@ pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<String> {
 /// Why no request can get a quorum, if the client has refused too many nodes.
 pub(super) fn refused_nodes(epoch: &Epoch) -> Option<String> {
     let refused: NodeSet =
-        epoch.quorum.all().filter(|node| epoch.node_table.is_unsafe(*node)).collect();
+        epoch.quorum.all().filter(|node| epoch.node_table.refusal(*node).is_some()).collect();
     (!epoch.quorum.is_reached_without(refused)).then(|| cause::describe_refused(refused, epoch))
 }
 
@@ -96,7 +100,7 @@ fn refusal(failed: &Failed, epoch: &Epoch) -> Option<String> {
 
 fn new_term(failed: &Failed, epoch: &Epoch) -> Option<String> {
     let node = epoch.quorum.all().find(|node| {
-        let eligibility = epoch.node_table.last_eligibility(*node);
+        let eligibility = epoch.node_table.last_verdict(*node).eligibility;
         matches!(eligibility, Eligibility::Confirmed { from, .. } if from > failed.round.started())
     })?;
     Some(format!(
@@ -136,7 +140,7 @@ fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<String> {
     let young = epoch
         .quorum
         .all()
-        .filter(|node| table.last_eligibility(*node).objection(failed.round.started()).is_some());
+        .filter(|node| !table.last_verdict(*node).counts_grant(failed.round.started()));
 
     young.map(|node| table.server_info(node)).find_map(|server_info| {
         (server_info.delayed_by.is_some() && server_info.uptime.is_none()).then(|| {

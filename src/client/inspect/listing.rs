@@ -213,7 +213,7 @@ impl ListRequest {
         let marked_keys_as_used = scanned
             .into_iter()
             .any(|node| epoch.node_table.server_info(node).is_disturbed_by_scans());
-        let objection = |node| epoch.node_table.objection_to_absence(node, started);
+        let objection = |node| epoch.node_table.last_verdict(node).objection_to_absence(started);
         let may_miss_locks = !attests_absence(epoch.quorum, scanned, objection);
         let objections = scanned.filter_map(|node| {
             Some(format!("{node} {} ({})", epoch.nodes[node.index()].address(), objection(node)?))

@@ -16,7 +16,7 @@ use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::protocol::nodes::startup::{Limits, Snapshot, Startup, Step};
 use crate::runtime::epoch::Epoch;
-use crate::runtime::lease::cause::describe_refused;
+use crate::runtime::lease::cause::{describe_refused, why_refused};
 
 /// Poll interval for the nodes' records of which lists are in use.
 const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
@@ -82,18 +82,18 @@ fn snapshot(epoch: &Epoch, states: &mut [watch::Receiver<State>]) -> Snapshot {
     let is_login_fixed = epoch.config.connection.credentials.is_none();
     Snapshot {
         quorum: epoch.quorum,
-        up: whose(&|node, state| *state == State::Up && !table.is_unsafe(node)),
+        up: whose(&|node, state| *state == State::Up && table.refusal(node).is_none()),
         connecting: whose(&|_, state| *state == State::Connecting),
         refused: whose(&|_, state| {
             is_login_fixed && state.fault() == Some(NodeFault::LoginRefused)
         }),
         misconfigured: whose(&|node, state| {
-            let is_unsafe = *state == State::Up && table.is_unsafe(node);
+            let is_unsafe = *state == State::Up && table.refusal(node).is_some();
             is_unsafe || state.fault().is_some_and(NodeFault::is_misconfigured)
         }),
         replicas: topology::replicas_of_listed_servers(epoch),
         doubles: whose(&|node, _| table.double_of(node).is_some()),
-        eligible: whose(&|node, _| table.eligibility(node, now).objection(now).is_none()),
+        eligible: whose(&|node, _| table.verdict(node, now).counts_grant(now)),
     }
 }
 
@@ -150,7 +150,7 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
 /// The error for a list that leaves no quorum of usable nodes.
 fn unfit(epoch: &Epoch, nodes: &Snapshot) -> BuildError {
     let refused: NodeSet =
-        nodes.misconfigured.filter(|node| epoch.node_table.is_unsafe(*node)).collect();
+        nodes.misconfigured.filter(|node| epoch.node_table.refusal(*node).is_some()).collect();
     let misconfigured = nodes.misconfigured - refused;
     // The advice for a list of a group's members also cures the refusal of its primary.
     if !misconfigured.is_empty() || !nodes.replicas.is_empty() {
@@ -181,7 +181,7 @@ fn not_connected(epoch: &Epoch, nodes: &Snapshot, within: Duration) -> BuildErro
     for (index, node) in epoch.nodes.iter().enumerate() {
         let trouble =
             match (&*node.state().borrow(), epoch.node_table.double_of(NodeId::new(index))) {
-                (State::Up, None) => match epoch.node_table.why_unsafe(NodeId::new(index)) {
+                (State::Up, None) => match why_refused(NodeId::new(index), epoch) {
                     Some(why) => why.reworded(format!("refused: {why}")),
                     None => continue,
                 },

@@ -71,8 +71,8 @@ impl Inspection {
         let now = epoch.clock.now();
         let state =
             lock_state(quorum, &told, |node| match told.get(node.index()).and_then(value_in) {
-                Some(_) => epoch.node_table.last_eligibility(node).objection(now),
-                None => epoch.node_table.objection_to_absence(node, now),
+                Some(_) => epoch.node_table.last_verdict(node).for_held_keys().objection(now),
+                None => epoch.node_table.last_verdict(node).objection_to_absence(now),
             });
         let held = match Occupancy::of(quorum, &told) {
             Occupancy::Held(value) => Some(value),

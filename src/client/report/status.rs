@@ -7,10 +7,12 @@ use std::time::{Duration, SystemTime};
 use super::format::rounded;
 use crate::node::{Node, State};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Eligibility, Role};
 use crate::registry::{GroupInfo, Scripts, ServerInfo};
 use crate::runtime::epoch::Epoch;
+use crate::runtime::lease::cause::why_refused;
 
 /// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the
 /// node was never connected or the ACL hides the value. `Display` prints one line.
@@ -261,9 +263,8 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         evictions,
         ..
     } = epoch.node_table.server_info(id);
-    let why_unsafe = epoch.node_table.why_unsafe(id);
-    let is_unsafe = why_unsafe.is_some();
-    let refusal = why_unsafe.or_else(|| epoch.node_table.refusal(id));
+    let verdict = epoch.node_table.last_verdict(id);
+    let refusal = why_refused(id, epoch).or_else(|| epoch.node_table.write_error(id));
     let uptime = uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read)));
     let time = epoch.node_table.time(id, now);
     let marker_age =
@@ -279,23 +280,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
             State::Suspect => Health::Suspect,
             State::Down(trouble) => Health::Down(trouble.to_string()),
         },
-        vote: match epoch.node_table.last_eligibility(id) {
-            _ if is_unsafe => NodeVote::Unsafe,
-            Eligibility::CountsFrom(from) | Eligibility::Confirmed { from, .. } if from <= now => {
-                if refusal.is_some() {
-                    NodeVote::Refusing
-                } else {
-                    NodeVote::Counts
-                }
-            }
-            eligibility @ (Eligibility::CountsFrom(_) | Eligibility::Confirmed { .. }) => {
-                NodeVote::TooYoung { remaining: eligibility.remaining(now) }
-            }
-            Eligibility::Replica => NodeVote::Replica,
-            Eligibility::SameAs(earlier) => NodeVote::SameServer { earlier: earlier.index() + 1 },
-            Eligibility::Several => NodeVote::SeveralServers,
-            Eligibility::Unconfirmed => NodeVote::Unconfirmed,
-        },
+        vote: vote(verdict, now),
         refusal: refusal.as_deref().map(Into::into),
         is_erratic: epoch.node_table.is_erratic(id),
         list: match epoch.quorum.lists_of(id) {
@@ -323,9 +308,24 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
     }
 }
 
+fn vote(verdict: Verdict, now: Instant) -> NodeVote {
+    match verdict.eligibility {
+        _ if verdict.refusal.is_some() => NodeVote::Unsafe,
+        _ if verdict.votes(now) => NodeVote::Counts,
+        _ if verdict.counts_grant(now) => NodeVote::Refusing,
+        eligibility @ (Eligibility::CountsFrom(_) | Eligibility::Confirmed { .. }) => {
+            NodeVote::TooYoung { remaining: eligibility.remaining(now) }
+        }
+        Eligibility::Replica => NodeVote::Replica,
+        Eligibility::SameAs(earlier) => NodeVote::SameServer { earlier: earlier.index() + 1 },
+        Eligibility::Several => NodeVote::SeveralServers,
+        Eligibility::Unconfirmed => NodeVote::Unconfirmed,
+    }
+}
+
 /// The longest restart delay with which a confirmed group would vote now.
 fn term_age(epoch: &Epoch, id: NodeId, now: Instant) -> Option<Duration> {
-    let Eligibility::Confirmed { from, .. } = epoch.node_table.last_eligibility(id) else {
+    let Eligibility::Confirmed { from, .. } = epoch.node_table.last_verdict(id).eligibility else {
         return None;
     };
     // The client's clock cannot express an earlier time than its start.

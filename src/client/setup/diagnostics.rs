@@ -50,7 +50,7 @@ impl NodeAddress {
     /// The character with which a further option is appended to the address.
     #[doc(hidden)]
     pub fn option_separator(&self) -> char {
-        self.address().as_redis().map_or('?', |address| address.option_separator())
+        self.address().option_separator()
     }
 }
 

@@ -94,10 +94,8 @@ impl Node {
                 NotSent::Down(status.error())
             });
         }
-        if request.operation.creates()
-            && let Some(why) = self.shared.node_table.why_unsafe(self.shared.id)
-        {
-            return Err(NotSent::Unsafe(why));
+        if request.operation.creates() && self.shared.node_table.refusal(self.shared.id).is_some() {
+            return Err(NotSent::Unsafe);
         }
         if status.is_suspect() && request.cleanup.is_none() {
             return Err(NotSent::Suspect);
@@ -159,7 +157,8 @@ impl Inbox {
     /// restart delay ends without an event.
     pub(crate) fn report_vote(&self, now: Instant) {
         let NodeState { id, connection, node_table, .. } = &*self.shared;
-        connection.gauges.report_vote(!connection.is_suspect() && node_table.votes(*id, now));
+        let votes = node_table.last_verdict(*id).votes(now);
+        connection.gauges.report_vote(votes && !connection.is_suspect());
     }
 
     /// Updates the node's name after its marker has changed.

@@ -22,6 +22,7 @@ pub mod round;
 mod time;
 mod timeout;
 mod validity;
+pub mod verdict;
 pub mod wait;
 
 pub use self::quick_hash::{QuickHasher, QuickMap};

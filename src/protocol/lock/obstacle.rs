@@ -98,7 +98,7 @@ impl Kind {
                 Self::of_message(message).or(Some(Self::Failing))
             }
             Reply::Unknown(Unknown::Garbled(_)) => Some(Self::Failing),
-            Reply::NotSent(NotSent::Unsafe(_)) => Some(Self::Unsafe),
+            Reply::NotSent(NotSent::Unsafe) => Some(Self::Unsafe),
             Reply::NotSent(NotSent::Backlog) => Some(Self::Backlog),
             Reply::NotSent(NotSent::Down(message))
             | Reply::Unknown(Unknown::ConnectionLost(message)) => {

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{
     Holder, HolderValue, NotSent, Owner, Reply, Uncounted, Unknown,
 };
 use crate::protocol::lock::per_node::PerNode;
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, majority};
 
 /// The outcome of a round so far.
@@ -164,11 +164,8 @@ impl Round {
     /// Counts the reports of a holder as grants that do not count, if all come from groups whose
     /// primary may not vote. The round would have failed without the key too. Returns whether any
     /// vote changed.
-    pub fn discount_holders(
-        &mut self,
-        eligibility: impl Fn(NodeId) -> Option<Eligibility>,
-    ) -> bool {
-        let objection = |node| eligibility(node)?.objection_to_group(self.started);
+    pub fn discount_holders(&mut self, verdict: impl Fn(NodeId) -> Option<Verdict>) -> bool {
+        let objection = |node| verdict(node)?.for_held_keys().objection_to_group(self.started);
         let discounted: Option<Vec<_>> = self
             .held()
             .map(|node| Some((node, objection(node)?, self.vote(node)?.elapsed)))
@@ -389,7 +386,7 @@ impl Round {
     /// Whether so many nodes permanently forbid the command that a retry cannot reach a quorum.
     pub fn is_forbidden(&self) -> bool {
         let forbidding = self.nodes_where(|reply| {
-            matches!(reply, Reply::Forbidden(_) | Reply::NotSent(NotSent::Unsafe(_)))
+            matches!(reply, Reply::Forbidden(_) | Reply::NotSent(NotSent::Unsafe))
         });
         !self.quorum.is_reached_without(forbidding)
     }

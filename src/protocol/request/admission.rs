@@ -102,10 +102,9 @@ impl Request {
         let quorum = self.spec.params.quorum;
         let now = host.now();
         let usable = quorum.all().filter(|node| host.is_usable(*node));
-        let may_vote =
-            |node: &NodeId| host.eligibility(*node).is_some_and(|it| it.remaining(now).is_none());
-        let is_outage =
-            self.follows_outage() || !quorum.is_reached_by(usable.filter(may_vote).collect());
+        let voters = usable.filter(|node| host.verdict(*node).is_some_and(|it| it.votes(now)));
+        let is_outage = self.follows_outage() || !quorum.is_reached_by(voters.collect());
+
         // Congested nodes look like an outage, which such attempts would keep going.
         if is_outage && !host.admission(|admission| admission.has_seen_congestion(now)) {
             return true;
@@ -168,7 +167,9 @@ impl Request {
 /// A `WAIT` for a missing replica blocks its connection, and so causes a backlog at any load. If no
 /// quorum is left without such groups, they are the cause to report.
 fn unsent_round(quorum: Quorum, now: Instant, host: &impl Host) -> Round {
-    let is_unconfirmed = |node: NodeId| host.eligibility(node) == Some(Eligibility::Unconfirmed);
+    let is_unconfirmed = |node: NodeId| {
+        host.verdict(node).is_some_and(|it| it.for_grants() == Eligibility::Unconfirmed)
+    };
     let available: NodeSet =
         quorum.all().filter(|node| host.is_usable(*node) && !is_unconfirmed(*node)).collect();
     let lacks_confirmation = quorum.all().any(is_unconfirmed) && !quorum.is_reached_by(available);

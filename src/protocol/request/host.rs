@@ -5,11 +5,11 @@ use crate::protocol::load::admission::Admission;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::lease::{Lease, Options};
 use crate::protocol::lock::message::{
-    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply, ServerMessage,
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
 };
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::rank::Ranks;
-use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::waiting::cohort::Cohorts;
 use crate::protocol::waiting::possible_waiters::Clue;
@@ -54,19 +54,9 @@ pub trait Host: NodeStates {
     /// Whether the node's wake-ups reach the client.
     fn hears_wake_ups(&self, node: NodeId) -> bool;
 
-    /// The node's vote eligibility; `None` if it is not connected, except that a group is then
-    /// unconfirmed.
-    fn eligibility(&self, node: NodeId) -> Option<Eligibility>;
-
-    /// Why the client takes no locks on the node, if it does not.
-    fn why_unsafe(&self, _node: NodeId) -> Option<ServerMessage> {
-        None
-    }
-
-    /// Whether a quorum needs a node that keeps evicting keys.
-    fn is_blocked_by_evictions(&self) -> bool {
-        false
-    }
+    /// What the node's replies count for; `None` if it is not connected, except that a group is
+    /// then unconfirmed.
+    fn verdict(&self, node: NodeId) -> Option<Verdict>;
 
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;

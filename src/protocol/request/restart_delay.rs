@@ -20,7 +20,7 @@ impl Request {
         }
         let quorum = self.spec.params.quorum;
         let voters =
-            quorum.all().filter_map(|node| Some((host.eligibility(node)?.counts_from()?, node)));
+            quorum.all().filter_map(|node| Some((host.verdict(node)?.grants_from()?, node)));
         let Some(end) = quorum.reached_at(NodeSet::EMPTY, voters) else { return };
         if end == Instant::FAR_FUTURE || end <= self.started {
             return;

@@ -7,7 +7,8 @@ use std::task::Waker;
 use futures::task::AtomicWaker;
 
 use super::{NodeEntry, NodeTable};
-use crate::protocol::lock::message::{Operation, Uncounted};
+use crate::protocol::lock::message::Operation;
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Double, Eligibility, PROBE_VALIDITY};
 
@@ -20,6 +21,7 @@ pub(super) struct EligibilityCell {
     votes_from: AtomicU64,
     is_replica: AtomicBool,
     is_alternating: AtomicBool,
+    evicts_until: AtomicU64,
     /// When the last probe was sent; [`Instant::FAR_FUTURE`] if probes do not expire.
     last_probe_sent: AtomicU64,
     /// How many invalidations of the marker the node has pushed, and how many of them a later probe
@@ -39,6 +41,7 @@ impl Default for EligibilityCell {
             votes_from: AtomicU64::new(0),
             is_replica: AtomicBool::new(false),
             is_alternating: AtomicBool::new(false),
+            evicts_until: AtomicU64::new(0),
             last_probe_sent: AtomicU64::new(Instant::FAR_FUTURE.as_nanos()),
             invalidations: AtomicU64::new(0),
             checked_invalidations: AtomicU64::new(0),
@@ -63,34 +66,36 @@ impl NodeTable {
         Some(&self.entry(node)?.eligibility)
     }
 
-    /// The eligibility for replies that are read at `now`.
-    pub(crate) fn eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
+    /// The verdict for replies that are read at `now`.
+    pub(crate) fn verdict(&self, node: NodeId, now: Instant) -> Verdict {
+        let Some(entry) = self.entry(node) else { return Eligibility::COUNTS.into() };
         let server = self.server_eligibility(node, now);
-        self.confirmation(node).map_or(server, |confirmation| confirmation.apply(server, now))
-    }
-
-    /// Why the node's lack of a key does not show that the lock is free.
-    pub(crate) fn objection_to_absence(&self, node: NodeId, now: Instant) -> Option<Uncounted> {
-        if self.server_info(node).has_several_servers {
-            return Some(Uncounted::SeveralServers);
+        Verdict {
+            eligibility: self.confirmation(node).map_or(server, |it| it.apply(server, now)),
+            refusal: entry.refusal.get(),
+            refuses_writes: entry.write_error.is_set(),
+            evicts_until: Instant::from_nanos(
+                entry.eligibility.evicts_until.load(Ordering::Relaxed),
+            ),
         }
-        self.last_eligibility(node).objection(now)
     }
 
-    /// The eligibility for the reply to `operation`, which is read at `now`.
+    /// The verdict as of the last probe and confirmation, however old. For status and scheduling:
+    /// never count a grant with it.
+    pub(crate) fn last_verdict(&self, node: NodeId) -> Verdict {
+        self.verdict(node, Instant::default())
+    }
+
+    /// How to weigh the reply to `operation`, which is read at `now`.
     pub(crate) fn eligibility_for(
         &self,
         node: NodeId,
         operation: &Operation,
         now: Instant,
     ) -> Eligibility {
-        let eligibility = self.eligibility(node, now);
+        let eligibility = self.verdict(node, now).for_reply_to(operation);
         if !operation.creates() {
             return eligibility;
-        }
-        // The operation was under way when the node was found to be unsafe.
-        if self.is_unsafe(node) && eligibility.counts_from().is_some() {
-            return Eligibility::UNSEEN;
         }
         self.cover_long_lock(operation.key(), eligibility, now)
     }
@@ -125,12 +130,6 @@ impl NodeTable {
         }
     }
 
-    /// The eligibility as of the last probe and confirmation, however old. For status and
-    /// scheduling: never count a grant with it.
-    pub(crate) fn last_eligibility(&self, node: NodeId) -> Eligibility {
-        self.eligibility(node, Instant::default())
-    }
-
     /// Resolves when a node may have started a restart delay or a term. Only one task may wait for
     /// this.
     pub(crate) async fn eligibility_changed(&self) {
@@ -147,6 +146,12 @@ impl NodeTable {
         }
         cell.is_alternating.store(eligibility == Eligibility::Several, Ordering::Release);
         cell.is_replica.store(eligibility == Eligibility::Replica, Ordering::Release);
+    }
+
+    pub(crate) fn set_evicts_until(&self, node: NodeId, until: Instant) {
+        if let Some(cell) = self.cell(node) {
+            cell.evicts_until.store(until.as_nanos(), Ordering::Relaxed);
+        }
     }
 
     /// Suspends the node's vote until a later probe, because its marker was invalidated. Must be

@@ -16,8 +16,6 @@ pub(crate) struct GroupInfo {
     /// confirmed.
     pub(crate) is_group: bool,
     pub(crate) confirm: Option<u8>,
-    /// Whether the address was written with options, so that advice must append one with `&`.
-    pub(crate) has_query: bool,
     /// The primary that discovery returned for the latest connection.
     pub(crate) primary: Option<Arc<str>>,
     pub(crate) replicas: Vec<Replica>,

@@ -35,11 +35,13 @@ use self::eligibility::EligibilityCell;
 use self::groups::ConfirmationCell;
 pub(crate) use self::groups::{GroupInfo, Replica};
 use self::long_locks::SharedLongLocks;
-use self::refusals::Refusal;
+use self::refusals::Rare;
 use self::server_info::NodeRecord;
 pub(crate) use self::server_info::{KnownSetup, Remembered, ServerInfo};
 pub use self::server_info::{Scripts, can_evict};
 use self::stalls::Stalls;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::restart::FirstUse;
 use crate::sync::Mutex;
@@ -64,8 +66,8 @@ pub(crate) struct NodeTable {
 struct NodeEntry {
     eligibility: EligibilityCell,
     confirmation: ConfirmationCell,
-    refusal: Refusal,
-    unsafe_setup: Refusal,
+    refusal: Rare<Refusal>,
+    write_error: Rare<ServerMessage>,
     is_erratic: AtomicBool,
     /// The bits of a [`RoundTrip`].
     round_trip: AtomicU64,

@@ -30,8 +30,6 @@ pub(crate) struct ServerInfo {
     pub(crate) evictions: Evictions,
     /// Whether the handshake has come as far as the check of the address.
     pub(crate) is_checking_address: bool,
-    /// Whether that check has found another server behind the address.
-    pub(crate) has_several_servers: bool,
     pub(crate) marker: Option<Arc<[u8]>>,
     /// The node time in microseconds since which, by its marker, it has lost nothing.
     pub(crate) marker_date: Option<u64>,

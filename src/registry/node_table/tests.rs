@@ -40,10 +40,13 @@ fn the_second_address_of_one_server_does_not_vote() {
         Some(node(0)),
         "found with the earlier one's connection"
     );
-    assert_eq!(node_table.eligibility(node(2), at(0)), Eligibility::SameAs(node(0)));
+    assert_eq!(node_table.verdict(node(2), at(0)).eligibility, Eligibility::SameAs(node(0)));
     assert_eq!([0, 1, 2].map(|index| node_table.shares_server(node(index))), [true, false, true]);
     assert_eq!(
-        (node_table.eligibility(node(0), at(0)), node_table.eligibility(node(1), at(0))),
+        (
+            node_table.verdict(node(0), at(0)).eligibility,
+            node_table.verdict(node(1), at(0)).eligibility
+        ),
         (Eligibility::COUNTS, Eligibility::COUNTS)
     );
 
@@ -51,7 +54,7 @@ fn the_second_address_of_one_server_does_not_vote() {
     assert_eq!(node_table.double_of(node(2)), Some(node(1)), "a copied marker");
     assert!(!node_table.has_copied_marker(node(2)), "nothing shows which of the two is the copy");
     node_table.note(node(2), server_info("c", "w"));
-    assert_eq!(node_table.eligibility(node(2), at(0)), Eligibility::COUNTS);
+    assert_eq!(node_table.verdict(node(2), at(0)).eligibility, Eligibility::COUNTS);
 }
 
 /// A replica never displaces its primary. Once promoted, it does not vote until it has its own
@@ -81,13 +84,13 @@ fn a_probe_already_in_flight_does_not_clear_a_marker_invalidation() {
     let node_table = node_table();
     let before = node_table.doubts(node(0));
     node_table.doubt(node(0));
-    assert_eq!(node_table.eligibility(node(0), at(0)), Eligibility::UNSEEN);
-    assert_eq!(node_table.eligibility(node(1), at(0)), Eligibility::COUNTS);
+    assert_eq!(node_table.verdict(node(0), at(0)).eligibility, Eligibility::UNSEEN);
+    assert_eq!(node_table.verdict(node(1), at(0)).eligibility, Eligibility::COUNTS);
 
     node_table.probed(node(0), before, at(0));
     assert!(node_table.is_doubted(node(0)), "that probe began before");
     node_table.probed(node(0), node_table.doubts(node(0)), at(1));
-    assert_eq!(node_table.eligibility(node(0), at(1)), Eligibility::COUNTS);
+    assert_eq!(node_table.verdict(node(0), at(1)).eligibility, Eligibility::COUNTS);
     assert!(!node_table.is_doubted(node(0)));
 }
 
@@ -169,11 +172,11 @@ fn the_most_advanced_node_clock_is_remembered_across_reconfigurations() {
 fn a_probe_result_expires() {
     let node_table = node_table();
     node_table.probed(node(0), 0, at(0));
-    assert_eq!(node_table.eligibility(node(0), at(10_000)), Eligibility::COUNTS);
+    assert_eq!(node_table.verdict(node(0), at(10_000)).eligibility, Eligibility::COUNTS);
     let later = at(10_000).after(Duration::from_nanos(1));
-    assert_eq!(node_table.eligibility(node(0), later), Eligibility::UNSEEN);
+    assert_eq!(node_table.verdict(node(0), later).eligibility, Eligibility::UNSEEN);
     node_table.probed(node(0), 0, at(10_000));
-    assert_eq!(node_table.eligibility(node(0), later), Eligibility::COUNTS);
+    assert_eq!(node_table.verdict(node(0), later).eligibility, Eligibility::COUNTS);
 }
 
 /// Nodes are adopted only if all were probed and none was used before: each once, within the

@@ -113,7 +113,8 @@ impl Epoch {
     pub(crate) fn quorum_delay(&self) -> Option<Delay> {
         let now = self.clock.now();
         let usable: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
-        let mut nodes: NodeSet = usable.filter(|node| self.node_table.votes(*node, now)).collect();
+        let mut nodes: NodeSet =
+            usable.filter(|node| self.node_table.last_verdict(*node).votes(now)).collect();
         if !self.quorum.is_reached_by(nodes) {
             nodes = usable | self.quorum.all().filter(|node| self.is_suspect(*node)).collect();
         }
@@ -277,14 +278,9 @@ impl Epoch {
         quorum_delay
     }
 
-    /// Whether a quorum needs a node that keeps evicting keys.
-    pub(crate) fn is_blocked_by_evictions(&self) -> bool {
-        let now = self.clock.now();
-        let keeps_evicting =
-            |node: &NodeId| self.node_table.server_info(*node).evictions.persist(now);
-        let evicting: NodeSet = self.quorum.all().filter(keeps_evicting).collect();
-        let usable: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
-        !evicting.is_empty() && !self.quorum.is_reached_by(usable - evicting)
+    /// The character that appends an option to the node's address.
+    pub(crate) fn option_separator(&self, node: NodeId) -> char {
+        self.addresses.get(node.index()).map_or('?', Address::option_separator)
     }
 
     /// Logs that acquires wait for the restart delay, once per outage.

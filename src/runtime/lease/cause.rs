@@ -1,5 +1,6 @@
 //! Words an [`Obstacle`], with what the client knows of the node. The text has no addresses.
 
+use crate::node::refusal;
 use crate::protocol::lock::message::{NodeFault, ServerMessage, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::round::Round;
@@ -34,7 +35,7 @@ pub(crate) fn describe_with_outage(obstacle: Obstacle, round: &Round, epoch: &Ep
 fn shared_data_loss(obstacle: Obstacle, round: &Round, epoch: &Epoch) -> Option<String> {
     let table = &epoch.node_table;
     let evidence = |node| {
-        let objection = table.last_eligibility(node).objection(epoch.clock.now())?;
+        let objection = table.last_verdict(node).eligibility.objection(epoch.clock.now())?;
         if !matches!(objection, Uncounted::TooYoung { .. }) || table.group(node).is_group {
             return None;
         }
@@ -69,14 +70,19 @@ fn shared_data_loss(obstacle: Obstacle, round: &Round, epoch: &Epoch) -> Option<
     Some(format!("{share} may have lost data: {}", causes.join("; ")))
 }
 
+/// Why the client takes no locks on the node, if it does not.
+pub(crate) fn why_refused(node: NodeId, epoch: &Epoch) -> Option<ServerMessage> {
+    Some(refusal::describe(epoch.node_table.refusal(node)?, epoch.option_separator(node)))
+}
+
 /// Says why the client has refused these nodes. Nodes with the same reason share a sentence.
 pub(crate) fn describe_refused(nodes: NodeSet, epoch: &Epoch) -> String {
     let mut reasons: Vec<(ServerMessage, Vec<String>)> = Vec::new();
     for node in nodes {
-        let Some(mut why) = epoch.node_table.why_unsafe(node) else { continue };
+        let Some(mut why) = why_refused(node, epoch) else { continue };
         // A user who has lost all permissions cannot use the marker either.
-        if let Some(refusal) = epoch.node_table.refusal(node) {
-            why = why.reworded(format!("{why}. It also refuses locks by itself: {refusal}"));
+        if let Some(error) = epoch.node_table.write_error(node) {
+            why = why.reworded(format!("{why}. It also refuses locks by itself: {error}"));
         }
         match reasons.iter_mut().find(|(known, _)| *known == why) {
             Some((_, names)) => names.push(node.to_string()),
@@ -102,7 +108,8 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
     let quoted = unconfirmed.as_ref().and_then(Kind::of_message);
 
-    let is_delayed = epoch.node_table.last_eligibility(node).objection(epoch.clock.now()).is_some();
+    let is_delayed =
+        epoch.node_table.last_verdict(node).eligibility.objection(epoch.clock.now()).is_some();
     let server = epoch.node_table.server_info(node);
     let uptime =
         server.uptime.map(|(uptime, read)| uptime.saturating_add(epoch.clock.now().since(read)));
@@ -119,7 +126,7 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         (Kind::CannotWrite(fault) | Kind::Unusable(fault) | Kind::Unconnected(fault), ..) => {
             describe_fault(fault).unwrap_or("has failed")
         }
-        (Kind::Unsafe, ..) => match epoch.node_table.why_unsafe(node) {
+        (Kind::Unsafe, ..) => match why_refused(node, epoch) {
             Some(why) => return format!("{node} is refused: {why}"),
             None => "was refused, because its set-up was unsafe",
         },

@@ -35,7 +35,7 @@ pub(crate) async fn follow_up(
 async fn repeat(epoch: &Epoch, driver: &Driver, nodes: NodeSet, was_valid: bool) -> bool {
     let round = driver.round();
     let now = epoch.clock.now();
-    let eligibility = |node| epoch.node_table.eligibility(node, now);
+    let eligibility = |node| epoch.node_table.verdict(node, now).for_held_keys();
     let is_confirmed =
         |replies: &[Reply]| is_repetition_confirmed(&round, replies, was_valid, eligibility, now);
     is_confirmed(

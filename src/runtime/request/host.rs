@@ -17,8 +17,9 @@ use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::lease::{Event, Lease, Options};
 use crate::protocol::lock::message::{
-    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply, ServerMessage,
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
 };
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip};
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::nodes::restart::Eligibility;
@@ -327,18 +328,10 @@ impl Host for RequestHost {
         !self.node(node).is_some_and(Node::needs_polling)
     }
 
-    fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
+    fn verdict(&self, node: NodeId) -> Option<Verdict> {
         let is_connected = matches!(*self.node(node)?.state().borrow(), State::Up | State::Suspect);
-        let eligibility = self.epoch.node_table.last_eligibility(node);
-        (is_connected || eligibility == Eligibility::Unconfirmed).then_some(eligibility)
-    }
-
-    fn why_unsafe(&self, node: NodeId) -> Option<ServerMessage> {
-        self.epoch.node_table.why_unsafe(node)
-    }
-
-    fn is_blocked_by_evictions(&self) -> bool {
-        self.epoch.is_blocked_by_evictions()
+        let verdict = self.epoch.node_table.last_verdict(node);
+        (is_connected || verdict.eligibility == Eligibility::Unconfirmed).then_some(verdict)
     }
 
     fn slowest(&self) -> RoundTrip {

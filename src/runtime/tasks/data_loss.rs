@@ -33,8 +33,10 @@ pub(crate) async fn run(
             }
             if *state == State::Up {
                 must_check |= watch.handle_connected(nodes[index].has_missed_lock());
-                must_check |=
-                    watch.handle_eligibility(node_table.last_eligibility(NodeId::new(index)), now);
+                must_check |= watch.handle_eligibility(
+                    node_table.last_verdict(NodeId::new(index)).eligibility,
+                    now,
+                );
             }
         }
         if must_check {

@@ -14,6 +14,7 @@ use redquorum::protocol::lock::lease::{Lease, Options, Params};
 use redquorum::protocol::lock::message::{
     ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply,
 };
+use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::wait::Wait;
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
@@ -176,8 +177,8 @@ impl Host for Actor<'_> {
         true
     }
 
-    fn eligibility(&self, _: NodeId) -> Option<Eligibility> {
-        Some(Eligibility::COUNTS)
+    fn verdict(&self, _: NodeId) -> Option<Verdict> {
+        Some(Eligibility::COUNTS.into())
     }
 
     fn slowest(&self) -> RoundTrip {

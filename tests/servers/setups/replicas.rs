@@ -89,6 +89,28 @@ async fn one_node_of_three_with_a_replica_loses_only_its_own_vote() {
     assert!(redlock.nodes()[0].refusal.as_ref().is_some_and(|why| why.contains("confirm=1")));
 }
 
+/// The quorum needs n3, which has just been flushed.
+#[tokio::test]
+async fn a_waiter_sleeps_through_a_restart_delay_beside_a_refused_node_as_beside_a_dead_one() {
+    for is_dead in [true, false] {
+        let servers = ServerSet::start(3);
+        let _replica = add_replica(&servers[0], 1);
+        if is_dead {
+            servers[0].stop();
+        }
+        let redlock = builder(servers.urls()).ttl(3 * TTL).build().await.expect("two nodes");
+        let is_out = |vote: NodeVote| is_dead || vote == NodeVote::Unsafe;
+        until_status(&redlock, SOON, "n1 is out", |votes| is_out(votes[0])).await;
+        servers[2].command(&["FLUSHALL"]);
+        until_status(&redlock, SOON, "n3 is young", |votes| votes[2] != NodeVote::Counts).await;
+
+        let before = clients::sets(&servers[1]);
+        assert_serves(&redlock).await;
+        let attempts = clients::sets(&servers[1]) - before;
+        assert!(attempts <= 6, "{attempts} SETs, with n1 dead: {is_dead}");
+    }
+}
+
 #[tokio::test]
 async fn two_refused_nodes_of_three_end_a_request_although_the_third_is_down() {
     let servers = ServerSet::start(3);

@@ -69,7 +69,7 @@ impl<'a> Replicator<'a> {
     /// Queues a call for the next check. Call [`Replicator::poll`] afterwards.
     pub(crate) fn push(&mut self, call: Call) {
         let Settings { node, node_table, clock, .. } = self.settings;
-        match node_table.last_eligibility(*node) {
+        match node_table.last_verdict(*node).for_held_keys() {
             // The reply would not count, and a `WAIT` would delay the next confirmation.
             Eligibility::Unconfirmed => {
                 call.finish(Reply::Refused("not confirmed".into()), clock.now())

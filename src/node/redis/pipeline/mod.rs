@@ -248,7 +248,7 @@ impl<'a> Pipeline<'a> {
     /// Adds the server's own words to the client's reason for not sending, since a quota can look
     /// like a lack of scripts.
     fn with_write_refusal(&self, why: ServerMessage) -> ServerMessage {
-        let Some(refusal) = self.settings.node_table.refusal(self.settings.node) else {
+        let Some(refusal) = self.settings.node_table.write_error(self.settings.node) else {
             return why;
         };
         if self.capabilities.refuses_all_locks().as_ref() == Some(&refusal) {
@@ -451,8 +451,8 @@ impl<'a> Pipeline<'a> {
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
         let may_stop_all_locks =
             error.fault().stops_all_writes() || (form.only_creates() && error.lacks("SET"));
-        self.wants_probe |=
-            may_stop_all_locks && !self.settings.node_table.refuses_writes(self.settings.node);
+        self.wants_probe |= may_stop_all_locks
+            && !self.settings.node_table.last_verdict(self.settings.node).refuses_writes;
 
         Next::Finish(command::with_earlier_form(
             operation,
@@ -469,8 +469,9 @@ impl<'a> Pipeline<'a> {
             if operation.creates() && reply.is_granted() {
                 // A grant suggests that a replica has been promoted, or that a full node has room
                 // again.
-                self.wants_probe |= node_table.last_eligibility(*node) == Eligibility::Replica
-                    || node_table.refuses_writes(*node);
+                let verdict = node_table.last_verdict(*node);
+                self.wants_probe |=
+                    verdict.eligibility == Eligibility::Replica || verdict.refuses_writes;
             }
             tracing::trace!(%node, operation = operation.name(), %reply, "answered");
         }

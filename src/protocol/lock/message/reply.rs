@@ -78,10 +78,11 @@ impl Reply {
         match self {
             Self::Refused(message)
             | Self::Forbidden(message)
-            | Self::NotSent(NotSent::Down(message) | NotSent::Unsafe(message))
+            | Self::NotSent(NotSent::Down(message))
             | Self::Unknown(Unknown::ConnectionLost(message) | Unknown::Error(message)) => {
                 Some(message.fault())
             }
+            Self::NotSent(NotSent::Unsafe) => Some(NodeFault::Unsafe),
             _ => None,
         }
     }
@@ -351,8 +352,8 @@ impl fmt::Debug for HolderValue {
 pub enum NotSent {
     /// There is no connection, because of this error.
     Down(ServerMessage),
-    /// The client takes no locks on the node, for this reason.
-    Unsafe(ServerMessage),
+    /// The client takes no locks on the node. Its verdict has the reason.
+    Unsafe,
     /// The node has stopped replying, and gets no new calls until it replies again.
     Suspect,
     /// The client has too many attempts in flight, or too many calls to this node.
@@ -366,7 +367,7 @@ impl fmt::Display for NotSent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Down(why) => write!(f, "not connected ({why})"),
-            Self::Unsafe(_) => f.write_str("not asked, since its set-up is unsafe"),
+            Self::Unsafe => f.write_str("not asked, since its set-up is unsafe"),
             Self::Suspect => f.write_str("silent for some time, not asked"),
             Self::Backlog => f.write_str("too many requests waiting, not asked"),
             Self::Closed => f.write_str("client closed, not asked"),

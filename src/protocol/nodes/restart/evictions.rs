@@ -62,9 +62,10 @@ impl Evictions {
         started < self.delay_ends
     }
 
-    /// Whether the node keeps evicting, so that its restart delay may never end.
-    pub fn persist(&self, now: Instant) -> bool {
-        self.have_persisted && self.delay_grants(now)
+    /// Until when the node counts as one that keeps evicting, so that its restart delay may never
+    /// end.
+    pub fn persist_until(&self) -> Instant {
+        if self.have_persisted { self.delay_ends } else { Instant::default() }
     }
 
     /// A new server process counts from zero.

@@ -232,7 +232,6 @@ impl KeyRequest {
 /// The nodes whose grants would have counted in this round. A reply still counts after its
 /// connection has ended.
 fn voters(round: &Round, host: &impl Host) -> NodeSet {
-    let may_vote =
-        |node: &_| host.eligibility(*node).is_none_or(|it| it.objection(round.started()).is_none());
+    let may_vote = |node: &_| host.verdict(*node).is_none_or(|it| it.counts_grant(round.started()));
     round.quorum().all().filter(may_vote).collect()
 }

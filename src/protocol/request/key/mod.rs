@@ -13,7 +13,7 @@ use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Event, Failure};
 use crate::protocol::lock::message::{NotSent, Reply};
 use crate::protocol::lock::wait::Wait;
-use crate::protocol::lock::{Instant, NodeSet};
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::waiting::signal::Signals;
 use crate::protocol::waiting::strategy::{Availability, End, Failed, Rules, Step, WaitStrategy};
@@ -335,8 +335,10 @@ impl KeyRequest {
             if is_outage && now < self.deadline() {
                 self.strategy.skip_retry(host.random(), now);
             }
-            let is_doubtful =
-                |node| host.eligibility(node).is_none_or(|it| it.objection_to_group(now).is_some());
+            let is_doubtful = |node| {
+                host.verdict(node)
+                    .is_none_or(|it| it.for_held_keys().objection_to_group(now).is_some())
+            };
             if is_outage || self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
                 self.strategy.end_with_attempt(now);
             } else if let Some(reservation) = self.waiter().map(Waiter::hand_over) {
@@ -372,12 +374,12 @@ impl KeyRequest {
 
                 // The round may have ended before it asked all nodes whose refusal is certain.
                 for node in failed.round.pending() {
-                    if let Some(why) = host.why_unsafe(node) {
-                        failed.round.record(node, Reply::NotSent(NotSent::Unsafe(why)), failed.at);
+                    if host.verdict(node).is_some_and(|it| it.refusal.is_some()) {
+                        failed.round.record(node, Reply::NotSent(NotSent::Unsafe), failed.at);
                     }
                 }
                 if failure == Failure::Contended
-                    && failed.round.discount_holders(|node| host.eligibility(node))
+                    && failed.round.discount_holders(|node| host.verdict(node))
                 {
                     failed.failure = Failure::of(&failed.round);
                 }
@@ -461,7 +463,7 @@ impl KeyRequest {
                 }
                 Step::Sleep(_) => return host.drop_lease(self.index),
                 Step::CheckAvailability => {
-                    if host.is_blocked_by_evictions() {
+                    if is_blocked_by_evictions(spec, host) {
                         self.strategy.handle_endless_delay();
                     }
                     let availability = availability(spec, host);
@@ -541,6 +543,16 @@ impl KeyRequest {
 
 fn availability(spec: &Spec, host: &impl Host) -> Availability {
     let quorum = spec.params.quorum;
-    let connected = quorum.all().filter_map(|node| Some((node, host.eligibility(node)?)));
+    let connected = quorum.all().filter_map(|node| Some((node, host.verdict(node)?)));
     Availability::of(quorum, connected, host.now())
+}
+
+/// Whether a quorum needs a node that keeps evicting keys.
+fn is_blocked_by_evictions(spec: &Spec, host: &impl Host) -> bool {
+    let quorum = spec.params.quorum;
+    let keeps_evicting =
+        |node: &NodeId| host.verdict(*node).is_some_and(|it| it.keeps_evicting(host.now()));
+    let evicting: NodeSet = quorum.all().filter(keeps_evicting).collect();
+    let usable: NodeSet = quorum.all().filter(|node| host.is_usable(*node)).collect();
+    !evicting.is_empty() && !quorum.is_reached_by(usable - evicting)
 }

@@ -6,6 +6,7 @@ use super::*;
 use crate::protocol::load::admission::Admission;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::message::{Auxiliary, CallId, ClientId, ConnectionId};
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::waiting::cohort::Cohorts;
 use crate::protocol::waiting::possible_waiters::Clue;
@@ -139,12 +140,12 @@ impl Host for Client {
         self.hears_wake_ups
     }
 
-    fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
-        (!self.disconnected.contains(node)).then_some(self.eligibility)
-    }
-
-    fn is_blocked_by_evictions(&self) -> bool {
-        self.keeps_evicting
+    fn verdict(&self, node: NodeId) -> Option<Verdict> {
+        let verdict = Verdict {
+            evicts_until: if self.keeps_evicting { Instant::FAR_FUTURE } else { at(0) },
+            ..self.eligibility.into()
+        };
+        (!self.disconnected.contains(node)).then_some(verdict)
     }
 
     fn delay(&self, _: NodeId) -> Option<Delay> {

@@ -1,7 +1,7 @@
 //! When a quorum of nodes will be past its restart delay.
 
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
-use crate::protocol::nodes::restart::Eligibility;
 
 /// When a quorum of nodes can vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,20 +12,19 @@ pub enum Availability {
     /// A quorum can vote from this time on. All nodes are connected, so no other node can complete
     /// a quorum sooner.
     Surely(Instant),
-    /// A quorum cannot vote yet, and when it can depends on nodes that are disconnected or
-    /// unconfirmed.
+    /// A quorum cannot vote yet, and when it can depends on nodes that are disconnected,
+    /// refused or unconfirmed.
     Perhaps,
 }
 
 impl Availability {
-    /// Computes the availability from the vote eligibility of the connected nodes.
+    /// Computes the availability from the verdicts on the connected nodes.
     pub fn of(
         quorum: Quorum,
-        connected: impl Iterator<Item = (NodeId, Eligibility)>,
+        connected: impl Iterator<Item = (NodeId, Verdict)>,
         now: Instant,
     ) -> Self {
-        let from =
-            connected.filter_map(|(node, eligibility)| Some((eligibility.counts_from()?, node)));
+        let from = connected.filter_map(|(node, verdict)| Some((verdict.grants_from()?, node)));
         let from: Vec<_> = from.collect();
         let all = from.iter().map(|(_, node)| *node).collect::<NodeSet>() == quorum.all();
         match quorum.reached_at(NodeSet::EMPTY, from) {

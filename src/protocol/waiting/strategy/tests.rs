@@ -567,7 +567,8 @@ fn availability_is_the_time_at_which_a_quorum_can_vote() {
 
     for (eligibilities, availability) in cases {
         let connected = eligibilities.iter().copied().enumerate();
-        let connected = connected.map(|(index, eligibility)| (NodeId::new(index), eligibility));
+        let connected =
+            connected.map(|(index, eligibility)| (NodeId::new(index), eligibility.into()));
         assert_eq!(
             Availability::of(three(), connected, at(100)),
             availability,

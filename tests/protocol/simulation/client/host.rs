@@ -9,9 +9,9 @@ use redquorum::protocol::lock::lease::{Lease, Options, QueueNodes};
 use redquorum::protocol::lock::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Position,
 };
+use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
-use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::request::{Host, NodeStates, RequestEvent};
 use redquorum::protocol::waiting::cohort::Cohorts;
@@ -302,9 +302,9 @@ impl Host for Actor<'_> {
         !self.world.clients[self.client].deaf && !self.world.servers[node.index()].forbids_wake_ups
     }
 
-    fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
+    fn verdict(&self, node: NodeId) -> Option<Verdict> {
         let link = &self.world.links[self.world.link_of(self.client, node.index())];
-        link.connection.map(|_| self.world.eligibility(self.client, node.index()))
+        link.connection.map(|_| self.world.eligibility(self.client, node.index()).into())
     }
 
     fn slowest(&self) -> RoundTrip {

@@ -103,7 +103,6 @@ impl Findings {
         let is_group = topology.is_group();
         self.node_table.update_group(self.node, |group| {
             (group.is_group, group.confirm) = (is_group, topology.confirm);
-            group.has_query = address.option_separator() == '&';
         });
         if is_group {
             self.memory.expect_failovers();
@@ -271,9 +270,9 @@ impl Findings {
 
     fn publish(&mut self, cause: Option<Evidence>) {
         self.server_info.evictions = self.memory.evictions();
-        self.server_info.has_several_servers = self.has_several_servers();
         self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
+        self.node_table.set_evicts_until(self.node, self.memory.evictions().persist_until());
         self.node_table.note(self.node, self.server_info.clone());
         self.node_table.remember(
             self.node,

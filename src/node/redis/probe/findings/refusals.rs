@@ -121,6 +121,6 @@ impl Findings {
 
     fn publish_refusal(&self) {
         let refusal = self.refusals.writes.as_ref().or(self.refusals.scripts.as_ref());
-        self.node_table.set_refusal(self.node, refusal.cloned());
+        self.node_table.set_write_error(self.node, refusal.cloned());
     }
 }

@@ -9,24 +9,13 @@ use super::Findings;
 use crate::node::redis::address::Address;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::reading::{MarkerValue, Probe};
-use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::node::refusal;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::nodes::address_check::PASS_VALIDITY;
-use crate::protocol::nodes::replicas::{Confirm, ReplicaState, Replicas, safe_confirm};
+use crate::protocol::nodes::replicas::{Confirm, ReplicaState, Replicas};
 use crate::protocol::nodes::restart::{Id, Role};
 use crate::registry::KnownSetup;
-
-const SEVERAL_SERVERS: &str = "its address leads to several independent servers, and each would \
-                               grant the same lock. Give every server its own address, and list \
-                               them all. To accept two holders, use `without_address_check`";
-
-const NO_MARKER: &str = "this client may not use its key redquorum:node, by which it notices a \
-                         flush, so a flush could give a lock two holders. Check the client's \
-                         prefix, and let its ACL user run TIME, and GET and SET on keys with that \
-                         prefix";
-
-const NO_TIME: &str = "this client may not run TIME, and so cannot write the key redquorum:node, by \
-                       which it notices a flush. A flush could then give a lock two holders. Let \
-                       its ACL user run TIME (+time), and GET and SET on keys with its prefix";
 
 /// The evidence on one node's set-up.
 #[derive(Default)]
@@ -75,65 +64,28 @@ impl Setup {
         self.replicas = self.known.replicas.handle_primary(self.confirm, replicas);
     }
 
-    fn refusal(&self) -> Option<String> {
+    fn refusal(&self) -> Option<Refusal> {
         if self.has_several_servers {
-            return Some(SEVERAL_SERVERS.to_owned());
+            return Some(Refusal::SeveralServers);
         }
-        let no_marker = if self.is_time_forbidden { NO_TIME } else { NO_MARKER };
-        self.replica_refusal().or_else(|| self.lacks_marker.then(|| no_marker.to_owned()))
+        let no_marker = if self.is_time_forbidden { Refusal::NoTime } else { Refusal::NoMarker };
+        self.replica_refusal().or(self.lacks_marker.then_some(no_marker))
     }
 
-    fn replica_refusal(&self) -> Option<String> {
-        let add =
-            |confirm: usize| format!("{}confirm={confirm} to its address", self.option_separator);
-        let accept = format!(
-            "If nothing ever promotes a replica, or to accept two holders after a failover, add {}",
-            add(0)
-        );
+    fn replica_refusal(&self) -> Option<Refusal> {
         Some(match self.replicas {
             ReplicaState::Safe | ReplicaState::Deserted => return None,
-            ReplicaState::Unconfirmed(count) if self.confirm != Confirm::Absent => format!(
-                "its primary has {count} replicas, but a Sentinel address has confirm=1 by \
-                 default, so a partition can give a lock two holders. Add {}. If the further \
-                 replicas are temporary, or to accept that risk, add {}",
-                add(safe_confirm(count)),
-                add(1)
-            ),
-            ReplicaState::Unconfirmed(count) => {
-                let replicas = if count == 1 { "replica" } else { "replicas" };
-                let acks = safe_confirm(count);
-                let cure = if self.lacks_confirm || !self.has_replication_id {
-                    "This server does not support confirm, so use one without replicas, or fencing \
-                     tokens"
-                        .to_owned()
-                } else {
-                    let price = if count == 1 {
-                        "either server is down"
-                    } else {
-                        "too few replicas are in sync"
-                    };
-                    format!("Add {}; locks then stop while {price}", add(acks))
-                };
-                format!(
-                    "it has {count} {replicas}, and its address has no confirm, so a failover can \
-                     give a lock two holders. {cure}. {accept}"
-                )
+            ReplicaState::Unconfirmed(count) if self.confirm != Confirm::Absent => {
+                Refusal::TooManyReplicas { count: count as u8 }
             }
+            ReplicaState::Unconfirmed(count) => Refusal::Replicas {
+                count: count as u8,
+                supports_confirm: !self.lacks_confirm && self.has_replication_id,
+            },
             ReplicaState::Hidden => {
-                let (seen, cure) = if self.is_info_forbidden {
-                    ("it forbids INFO, and so hides", "Allow INFO (ACL +info)")
-                } else {
-                    ("its INFO hides", "Use a server that lists its replicas, or fencing tokens")
-                };
-                format!(
-                    "{seen} whether it has replicas, with which a failover can give a lock two \
-                     holders. {cure}. {accept}"
-                )
+                Refusal::HiddenReplicas { is_info_forbidden: self.is_info_forbidden }
             }
-            ReplicaState::LeftBeforeUse => format!(
-                "its replica has left it, and may be the primary now, which would give a lock two \
-                 holders. If the replica was removed on purpose, restart this client. {accept}"
-            ),
+            ReplicaState::LeftBeforeUse => Refusal::ReplicaLeft,
         })
     }
 }
@@ -185,14 +137,8 @@ impl Findings {
         if self.setup.replicas != ReplicaState::Deserted {
             return None;
         }
-        let text = format!(
-            "its replica {} no longer follows it, and may be the primary now. Bring that replica \
-             back, or point the address at the new primary; if it was removed on purpose, restart \
-             this client. To accept two holders after a failover, add {}confirm=0 to the address",
-            self.setup.known.follower.as_deref().unwrap_or_default(),
-            self.setup.option_separator
-        );
-        Some(ServerMessage::new(NodeFault::ReplicaLost, text))
+        let follower = self.setup.known.follower.as_deref().unwrap_or_default();
+        Some(refusal::describe_desertion(follower, self.setup.option_separator))
     }
 
     /// Whether the server is a primary that has not passed the address check. A holder that
@@ -224,10 +170,11 @@ impl Findings {
     }
 
     fn publish_setup(&self) {
-        let refusal = self.setup.refusal().map(|why| ServerMessage::new(NodeFault::Unsafe, why));
-        if refusal != self.node_table.why_unsafe(self.node) {
-            self.log.refused(refusal.as_ref());
-            self.node_table.set_unsafe(self.node, refusal);
+        let refusal = self.setup.refusal();
+        if refusal != self.node_table.refusal(self.node) {
+            let why = refusal.map(|it| refusal::describe(it, self.setup.option_separator));
+            self.log.refused(why.as_ref());
+            self.node_table.set_refusal(self.node, refusal);
         }
     }
 }

@@ -58,9 +58,9 @@ fn vote_eligibility_survives_a_reconfiguration() {
         Findings::new(one, "node".into(), next.clone(), delay, clock.clone()).handle_probe(last);
 
         assert!(
-            next.eligibility(one, at(6)).objection(at(6)).is_some(),
+            next.verdict(one, at(6)).eligibility.objection(at(6)).is_some(),
             "{:?}",
-            next.eligibility(one, at(6))
+            next.verdict(one, at(6)).eligibility
         );
     }
 }

@@ -53,7 +53,7 @@ async fn eligibility_after(replicas: usize, pauses: &[Duration]) -> Vec<Eligibil
             matches!(ended, Err(_) | Ok(Ended::Unconfirmed(_) | Ended::Unanswered(_))),
             "the connection was given up"
         );
-        seen.push(settings.node_table.last_eligibility(settings.node));
+        seen.push(settings.node_table.last_verdict(settings.node).eligibility);
     }
     seen
 }
@@ -104,9 +104,9 @@ async fn a_clock_correction_does_not_shorten_the_wait_for_a_new_primary() {
     for _ in 0..2 {
         assert!(monitor.poll(&mut Context::from_waker(std::task::Waker::noop())).is_ok());
         let expected = Eligibility::Confirmed { from: after(3), extends_from: after(2) };
-        assert_eq!(node_table.eligibility(*node, after(2)), expected);
+        assert_eq!(node_table.verdict(*node, after(2)).eligibility, expected);
     }
-    assert_eq!(node_table.eligibility(*node, after(3)), Eligibility::Unconfirmed);
+    assert_eq!(node_table.verdict(*node, after(3)).eligibility, Eligibility::Unconfirmed);
 }
 
 /// A primary with one replica. It answers the first command that starts like an entry of `errors`
@@ -248,7 +248,7 @@ async fn a_slow_confirmation_starts_a_search_and_a_demoted_primary_is_left_uncon
     assert!(matches!(step(&mut monitor).await, Err(Leave::Replaced)));
     drop(monitor);
 
-    let eligibility = settings.node_table.eligibility(settings.node, settings.clock.now());
+    let eligibility = settings.node_table.verdict(settings.node, settings.clock.now()).eligibility;
     assert_eq!(eligibility, Eligibility::Unconfirmed);
 }
 

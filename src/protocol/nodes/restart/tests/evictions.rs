@@ -50,11 +50,11 @@ fn steady_evictions_move_the_delay_in_steps_that_cover_each_of_them() {
         let now = at(10 * number);
         moves += u32::from(memory.handle_evictions(count(number), now).is_some());
         assert!(memory.eligibility().remaining(now) >= Some(MIN_AGE));
-        assert_eq!(memory.evictions().persist(now), number > 1_000, "{number}");
+        assert_eq!(now < memory.evictions().persist_until(), number > 1_000, "{number}");
     }
 
     assert_eq!(moves, 9);
-    assert!(!memory.evictions().persist(at(40_000)));
+    assert!(memory.evictions().persist_until() <= at(40_000));
 }
 
 #[test]
