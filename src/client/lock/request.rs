@@ -447,7 +447,7 @@ fn boxed_acquire(
     redlock: Redlock,
     target: Target,
 ) -> BoxFuture<'static, Result<Acquired, AcquireError>> {
-    Box::pin(async move { target.acquire(&redlock.epochs).await })
+    Box::pin(async move { target.acquire(&redlock.epochs, |_| {}).await })
 }
 
 impl<G> Clone for LockRequest<G> {

@@ -21,13 +21,14 @@ use crate::protocol::primitives::holder::MAX_METADATA;
 use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
 use crate::protocol::request::{self, AdmissionState, MAX_KEYS, Spec};
 use crate::protocol::waiting::backoff::Backoff;
+use crate::protocol::waiting::strategy::End;
 use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::backlog;
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::lease::gate::Gate;
 use crate::runtime::lease::handle::LeaseHandle;
 use crate::runtime::request::acquire::acquire;
-use crate::runtime::request::host::Leases;
+use crate::runtime::request::host::{Leases, NotAcquired};
 
 /// What a request locks, and how.
 #[derive(Clone, Debug)]
@@ -68,7 +69,12 @@ impl Acquired {
 }
 
 impl Target {
-    pub(crate) async fn acquire(&self, epochs: &Epochs) -> Result<Acquired, AcquireError> {
+    /// If the request gives up, `on_end` sees the reason before it becomes an error.
+    pub(crate) async fn acquire(
+        &self,
+        epochs: &Epochs,
+        mut on_end: impl FnMut(&End) + Send,
+    ) -> Result<Acquired, AcquireError> {
         let log = RequestLog::new(self.first_name(), epochs);
         if self.options.wait == Some(Wait::No) {
             epochs.first_connections().await;
@@ -89,7 +95,7 @@ impl Target {
             let ttl = spec.params.ttl;
             let first_guarded = spec.target.first_guarded();
             let admission = backlog::enter(&running.epoch, &spec, started).await;
-            let leases = self.start(admission, spec, started, &running).await;
+            let leases = self.start(admission, spec, started, &running, &mut on_end).await;
             if matches!(leases, Err(AcquireError::Closed)) && epochs.is_after(&running) {
                 // The nodes were changed during the wait, so the request starts again on the new
                 // ones.
@@ -117,6 +123,7 @@ impl Target {
         spec: Box<Spec>,
         started: Instant,
         RunningEpoch { epoch, places, .. }: &'a RunningEpoch,
+        on_end: &'a mut (impl FnMut(&End) + Send),
     ) -> BoxFuture<'a, Result<Leases, AcquireError>> {
         let params = spec.params;
         let metadata = self.metadata.as_deref();
@@ -125,6 +132,9 @@ impl Target {
             acquire(epoch, places, admission, *spec, metadata, self.options.metrics_kind, started)
         });
         Box::pin(acquiring.instrument(span).map_err(move |why| {
+            if let NotAcquired::Failed(_, end) = &why {
+                on_end(end);
+            }
             let mut error = AcquireError::of(why, &params, epoch);
             if let Kind::Slots(_) = self.kind {
                 error.mark_as_semaphore();

@@ -61,8 +61,6 @@ pub struct Report {
     /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type
     /// would make `AcquireError` so large that Clippy warns in its users' code.
     pub(crate) quorum_delay_ms: Option<NonZeroU16>,
-    /// See [`AcquireError::outage`](crate::AcquireError::outage).
-    pub(crate) outage_seconds: Option<u8>,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }
@@ -143,7 +141,6 @@ impl Report {
             is_lost_in_failover: false,
             had_run_out: false,
             quorum_delay_ms: None,
-            outage_seconds: None,
             hint: None,
         }
     }

@@ -1,4 +1,4 @@
-//! Carries out the steps of a [`Job`] that talk to the nodes.
+//! Drives a [`Job`]: carries out its steps, and leaves only its lock to a [`JobHost`].
 
 use std::time::Duration;
 
@@ -7,15 +7,121 @@ use futures::future::join_all;
 use super::admission::{admitted_by, unasked};
 use super::broadcast::Broadcast;
 use crate::protocol::lock::message::Reply;
+use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::primitives::once::{
-    Batch, Context, Job, Step, Storage, Until, VolatileNodes, is_recorded,
+    Batch, Context, End, Job, Step, Storage, Until, VolatileNodes, is_recorded,
 };
 use crate::protocol::request::NodeStates;
 use crate::runtime::epoch::Epoch;
 
 /// How often a job that would be refused looks whether the nodes' settings have been read again.
 const SETTINGS_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The owner of a job's lock.
+pub(crate) trait JobHost {
+    type Error;
+
+    /// The epoch of the lock. Without one, the client's epoch after the last request.
+    fn epoch(&self) -> &Epoch;
+
+    /// The lock's value on the nodes; `None` without a lock.
+    fn owner(&self) -> Option<String>;
+
+    /// The lock's remaining validity; zero without a lock.
+    fn validity(&self) -> Duration;
+
+    /// Releases the lock if there is one, and asks for it. Finding it held is no failure.
+    async fn lock(&mut self, wait: Wait) -> Result<(), LockFailure<Self::Error>>;
+}
+
+/// A request for a job's lock that has failed.
+pub(crate) struct LockFailure<E> {
+    pub(crate) error: E,
+    /// See [`End::outage_began`](crate::protocol::waiting::strategy::End::outage_began).
+    pub(crate) outage_began: Option<Instant>,
+}
+
+/// Why a job's work may not start. Its host may still have the lock.
+pub(crate) enum NotStarted<E> {
+    Ended(End),
+    /// These nodes lose records, and the others are no quorum.
+    Refused(VolatileNodes),
+    NotLocked(E),
+}
+
+/// The steps of a job that come before its work.
+pub(crate) struct Preparation<'a, H> {
+    pub(crate) job: &'a mut Job,
+    pub(crate) host: &'a mut H,
+    pub(crate) allows_volatile_records: bool,
+}
+
+impl<H: JobHost> Preparation<'_, H> {
+    /// Returns once the work may start. `wait` is that of the first request for the lock.
+    pub(crate) async fn run(mut self, wait: Wait) -> Result<(), NotStarted<H::Error>> {
+        let deadline = wait.deadline(self.now());
+        // The first lock gets the whole wait, however long the read before it takes.
+        let mut first_wait = Some(wait);
+
+        let mut step = Step::Connect;
+        loop {
+            step = match step {
+                Step::Connect => {
+                    connect(self.host.epoch()).await;
+                    self.check_records().await?;
+                    begin(self.host.epoch(), self.job, deadline).await
+                }
+                Step::Lock => {
+                    let wait = first_wait.take().unwrap_or(self.job.remaining_wait(self.now()));
+                    self.lock(wait).await?
+                }
+                Step::Send(batch) => {
+                    let epoch = self.host.epoch();
+                    let replies = exchange(epoch, batch).await;
+                    self.job.handle_replies(&replies, context(epoch, self.host.validity()))
+                }
+                Step::Start => return Ok(()),
+                Step::End(end) => return Err(NotStarted::Ended(end)),
+            };
+        }
+    }
+
+    /// Carries out [`Step::Lock`].
+    async fn lock(&mut self, wait: Wait) -> Result<Step, NotStarted<H::Error>> {
+        if let Err(LockFailure { error, outage_began }) = self.host.lock(wait).await {
+            let now = self.now();
+            let next = outage_began.and_then(|began| self.job.handle_outage(began, now));
+            return next.ok_or(NotStarted::NotLocked(error));
+        }
+
+        // Nodes that connected during the wait have only now told their settings.
+        self.check_records().await?;
+        let epoch = self.host.epoch();
+        if !self.allows_volatile_records {
+            self.job.set_volatile_nodes(volatile_nodes(epoch).all());
+        }
+
+        let owner = self.host.owner();
+        let context = context(epoch, Duration::ZERO);
+        Ok(self.job.handle_lock(owner.as_deref().map(str::as_bytes), context))
+    }
+
+    /// Fails if too few nodes keep records, unless that is allowed.
+    async fn check_records(&self) -> Result<(), NotStarted<H::Error>> {
+        if self.allows_volatile_records {
+            return Ok(());
+        }
+        match refusing_nodes(self.host.epoch()).await {
+            Some(nodes) => Err(NotStarted::Refused(nodes)),
+            None => Ok(()),
+        }
+    }
+
+    fn now(&self) -> Instant {
+        self.host.epoch().clock.now()
+    }
+}
 
 /// The current time and quorum, for a job whose lock has this `validity` left.
 pub(crate) fn context(epoch: &Epoch, validity: Duration) -> Context {
@@ -46,7 +152,7 @@ pub(crate) fn volatile_nodes(epoch: &Epoch) -> VolatileNodes {
 
 /// The nodes that lose records, if the others are no quorum. Their settings are read again first,
 /// so that a running service notices that a server has been corrected.
-pub(crate) async fn refusing_nodes(epoch: &Epoch) -> Option<VolatileNodes> {
+async fn refusing_nodes(epoch: &Epoch) -> Option<VolatileNodes> {
     let asked = epoch.clock.now();
     let deadline = asked.after(epoch.config.timeouts(epoch.config.ttl).longest());
     let is_awaited = |node| {
@@ -64,13 +170,13 @@ pub(crate) async fn refusing_nodes(epoch: &Epoch) -> Option<VolatileNodes> {
 }
 
 /// Carries out [`Step::Connect`].
-pub(crate) async fn connect(epoch: &Epoch) {
+async fn connect(epoch: &Epoch) {
     epoch.stop_waiting.run_until_cancelled(epoch.first_connections()).await;
 }
 
 /// Begins a connected job with the read that may save it its lock. The job does without that read
 /// if it gets no admission by `deadline`, or the client is overloaded with attempts.
-pub(crate) async fn begin(epoch: &Epoch, job: &mut Job, deadline: Instant) -> Step {
+async fn begin(epoch: &Epoch, job: &mut Job, deadline: Instant) -> Step {
     let step = job.handle_connected(context(epoch, Duration::ZERO));
     let Step::Send(batch) = step else { return step };
     let calls = batch.calls.len();

@@ -47,7 +47,7 @@ impl AcquireError {
             NotAcquired::Failed(key, end) => (key, end),
         };
         let is_blocked_by_data = end.is_blocked_by_data();
-        let End { last, waited, holder, contended_at, .. } = end;
+        let End { last, waited, holder, .. } = end;
         let now = epoch.clock.now();
         let round_age = now.since(last.round.started());
         let last = match (Self::of_failure(&last, key, params, epoch), holder) {
@@ -66,23 +66,9 @@ impl AcquireError {
             last => last,
         };
         match waited {
-            Some(waited) => {
-                let since_contention = contended_at.map(|at| now.since(at));
-                Self::TimedOut { waited, last: Box::new(last.after_contention(since_contention)) }
-            }
+            Some(waited) => Self::TimedOut { waited, last: Box::new(last) },
             None => last,
         }
-    }
-
-    fn after_contention(mut self, since: Option<Duration>) -> Self {
-        if let Self::NoQuorum { report, .. }
-        | Self::NodesTooYoung { report, .. }
-        | Self::TooSlow { report, .. } = &mut self
-        {
-            let seconds = |since: Duration| since.as_secs().try_into().unwrap_or(u8::MAX);
-            report.outage_seconds = since.map(seconds);
-        }
-        self
     }
 
     /// Sets the length of a wait that has run out, for a job that has made several requests.
@@ -91,11 +77,6 @@ impl AcquireError {
             *waited = total;
         }
         self
-    }
-
-    /// If an outage has ended a wait behind another holder, how long that outage had lasted.
-    pub(crate) fn outage(&self) -> Option<Duration> {
-        Some(Duration::from_secs(self.report()?.outage_seconds?.into()))
     }
 
     /// Makes a refusal's message name the whole semaphore instead of one slot.

@@ -286,10 +286,10 @@ impl Job {
         self.read(State::Reading { is_retry: false }, Duration::ZERO, Until::Exhaustive, context)
     }
 
-    /// Handles a [`Step::Lock`] whose wait has ended in an outage, which had lasted for `outage`.
-    /// Returns whether to repeat that step: a standby gives each outage a whole wait.
-    pub fn outlasts_outage(&mut self, outage: Duration, now: Instant) -> bool {
-        self.wait.restart(now.before(outage), now)
+    /// Handles a [`Step::Lock`] whose wait has ended in an outage that `began` behind another
+    /// holder. A standby gives each outage a whole wait. Returns `None` if the job gives up.
+    pub fn handle_outage(&mut self, began: Instant, now: Instant) -> Option<Step> {
+        self.wait.restart(began, now).then_some(Step::Lock)
     }
 
     /// The batch has ended. `replies` has a list for each call, with an entry for each node.

@@ -96,6 +96,12 @@ impl End {
         Self { last, waited: None, holder: None, contended_at: None, is_data_confirmed: false }
     }
 
+    /// When the outage began, if one has ended a wait behind another holder.
+    pub fn outage_began(&self) -> Option<Instant> {
+        let is_outage = self.last.failure != Failure::Contended && !self.last.is_final();
+        if is_outage && self.waited.is_some() { self.contended_at } else { None }
+    }
+
     /// Whether the key is taken by a value that can be no lock's. The queue node's report is the
     /// more recent, but it is only one node's.
     pub fn is_blocked_by_data(&self) -> bool {

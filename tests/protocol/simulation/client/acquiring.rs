@@ -411,7 +411,7 @@ impl World {
 
     fn finish(&mut self, task: usize, mut request: Request, outcome: Outcome) {
         self.see_wait_end(task);
-        let Outcome::Failed { end: End { last, waited, .. }, .. } = outcome else {
+        let Outcome::Failed { end, .. } = outcome else {
             let leases: Vec<_> = std::mem::take(&mut self.tasks[task].acquiring.leases)
                 .into_iter()
                 .flatten()
@@ -422,6 +422,7 @@ impl World {
             }
             return self.begin_to_hold(task, leases);
         };
+        let End { last, waited, .. } = &end;
         note!(self, "task {task} gives up after {waited:?}: {:?}", last.failure);
         self.demand(
             Invariant::FailureAwaitsUndo,
@@ -449,7 +450,7 @@ impl World {
             .abandon(&mut self.actor(task));
         }
         if self.tasks[task].job.is_some() {
-            return self.job_not_locked(task, &last);
+            return self.job_not_locked(task, &end);
         }
         // Waiting is useless here, so the task counts as served.
         self.tasks[task].has_acquired |= self.healed && is_final;

@@ -7,7 +7,7 @@ use redquorum::protocol::lock::message::{Operation, Reply};
 use redquorum::protocol::lock::{NodeSet, Ttl};
 use redquorum::protocol::primitives::once::{Batch, Context, End, Job, Params, Step};
 use redquorum::protocol::request::Target;
-use redquorum::protocol::waiting::strategy::Failed;
+use redquorum::protocol::waiting::strategy;
 
 use super::task::State;
 use crate::features::Feature;
@@ -169,17 +169,24 @@ impl World {
     }
 
     /// The job's request for its lock has failed.
-    pub fn job_not_locked(&mut self, task: usize, failed: &Failed) {
+    pub fn job_not_locked(&mut self, task: usize, end: &strategy::End) {
         self.tasks[task].state = State::RunningJob;
         self.wake_after(task, None);
-        match failed.failure {
-            _ if failed.is_final() => self.think(task),
+        match end.last.failure {
+            _ if end.last.is_final() => self.think(task),
             Failure::Contended => {
                 let owner =
                     (self.injected_bug == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
                 self.advance_job(task, |job, context| job.handle_lock(owner, context));
             }
-            _ => self.think(task),
+            _ => {
+                let now = self.client_now(self.tasks[task].client);
+                let job = &mut self.run_of(task).job;
+                match end.outage_began().and_then(|began| job.handle_outage(began, now)) {
+                    Some(step) => self.advance_job(task, |_, _| step),
+                    None => self.think(task),
+                }
+            }
         }
     }
 

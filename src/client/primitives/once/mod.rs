@@ -1,33 +1,31 @@
 //! Running a job once per period.
 
+mod guard;
+mod lock;
+
 use std::fmt::Display;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use self::guard::OnceGuard;
+use self::lock::JobLock;
+use crate::client::LockRequest;
 use crate::client::error::{
     AcquireError, Error, InvalidRequest, NodeTroubles, QueryError, WithLockError,
 };
 use crate::client::lock::forward::forward_options;
-use crate::client::lock::guard_trait::{Leniency, impl_guard};
-use crate::client::lock::target::Kind;
 use crate::client::lock::work::{finish, watched};
 use crate::client::report::job_run::JobRun;
-use crate::client::{LockGuard, LockRequest};
 use crate::protocol::lock::Ttl;
-use crate::protocol::lock::fencing::{FencingToken, Retention};
+use crate::protocol::lock::fencing::Retention;
 use crate::protocol::lock::message::{Auxiliary, Key};
-use crate::protocol::lock::wait::Wait;
-use crate::protocol::primitives::once::JobWait;
 use crate::protocol::primitives::once::{
-    End, Job, MAX_PERIOD, Params, Period, Step, record_key, success,
+    End, Job, JobWait, MAX_PERIOD, Params, Period, record_key, success,
 };
 use crate::runtime::epoch::Epoch;
 use crate::runtime::query::admission::admitted_eventually;
 use crate::runtime::query::broadcast::Broadcast;
-use crate::runtime::query::job::{
-    begin, connect, context, exchange, refusing_nodes, volatile_nodes,
-};
+use crate::runtime::query::job::{JobHost, NotStarted, Preparation};
 
 /// The outcome of [`OnceRequest::run`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -400,91 +398,35 @@ impl OnceRequest {
     ///
     /// Dropping the future gives up the lock. An attempt may have been counted.
     pub async fn begin(self) -> Result<OnceStart, AcquireError> {
-        let mut client = self.lock.redlock.epoch();
-        let mut lock = None::<LockGuard>;
-        let key = client.config.key(&self.lock.target.name)?;
-        let mut job = Job::new(&key, &client.config.prefix, self.params()?);
-        let began = client.clock.now();
-        let chosen_wait = self.lock.target.options.wait.or(client.config.wait);
-        let wait = chosen_wait.unwrap_or(client.config.wait());
+        let epoch = self.lock.redlock.epoch();
+        let config = &epoch.config;
+        let key = config.key(&self.lock.target.name)?;
+        let mut job = Job::new(&key, &config.prefix, self.params()?);
+        let began = epoch.clock.now();
+        let chosen_wait = self.lock.target.options.wait.or(config.wait);
+        let wait = chosen_wait.unwrap_or(config.wait());
         job.set_wait(match chosen_wait {
             Some(wait) => JobWait::fixed(wait, began),
             None => JobWait::standing_by(wait, began, began.after(self.standby_limit)),
         });
-        // The first lock gets the whole wait, however long the read before it takes.
-        let mut first_wait = Some(wait);
 
-        let mut step = Step::Connect;
-        loop {
-            let epoch = lock.as_ref().map_or(&*client, LockGuard::epoch);
-            let validity = || lock.as_ref().map(LockGuard::remaining).unwrap_or_default();
-            step = match step {
-                Step::Connect => {
-                    connect(epoch).await;
-                    self.check_records(epoch, &key).await?;
-                    begin(epoch, &mut job, wait.deadline(began)).await
-                }
-                Step::Lock => {
-                    if let Some(earlier) = lock.take() {
-                        // Nothing ran under it, so the outcome of its release does not matter.
-                        let _ = earlier.release().await;
-                    }
-                    let wait = first_wait.take().unwrap_or(job.remaining_wait(client.clock.now()));
-                    lock = match self.unless_held(wait).await {
-                        Ok(lock) => lock,
-                        Err(error) => match error.outage() {
-                            Some(outage) if job.outlasts_outage(outage, client.clock.now()) => {
-                                continue;
-                            }
-                            _ => return Err(error.after_waiting(client.clock.now().since(began))),
-                        },
-                    };
+        let allows_volatile_records = self.allows_volatile_records || config.allow_volatile_records;
+        let mut lock = JobLock::new(self.lock, epoch);
+        let preparation = Preparation { job: &mut job, host: &mut lock, allows_volatile_records };
+        let Err(why) = preparation.run(wait).await else {
+            return Ok(OnceStart::Due(OnceGuard::new(lock, job)));
+        };
 
-                    // The nodes may change during the wait.
-                    client = self.lock.redlock.epoch();
-                    let epoch = lock.as_ref().map_or(&*client, LockGuard::epoch);
-                    // Nodes that connected during the wait have only now told their settings.
-                    if let Err(refusal) = self.check_records(epoch, &key).await {
-                        if let Some(lock) = lock {
-                            let _ = lock.release().await;
-                        }
-                        return Err(refusal);
-                    }
-
-                    if !self.allows_volatile_records(epoch) {
-                        job.set_volatile_nodes(volatile_nodes(epoch).all());
-                    }
-
-                    let owner = lock.as_ref().map(|lock| lock.value().unwrap_or_default());
-                    job.handle_lock(
-                        owner.as_deref().map(str::as_bytes),
-                        context(epoch, Duration::ZERO),
-                    )
-                }
-                Step::Send(batch) => {
-                    let replies = exchange(epoch, batch).await;
-                    job.handle_replies(&replies, context(epoch, validity()))
-                }
-                Step::Start => {
-                    return Ok(OnceStart::Due(OnceGuard {
-                        locks: lock.into_iter().collect(),
-                        job: job.into(),
-                        has_failure_reason: AtomicBool::new(false),
-                        met_failover: AtomicBool::new(false),
-                        record_outlasted_lock: AtomicBool::new(false),
-                    }));
-                }
-                Step::End(end) => {
-                    let outcome = not_started(end, key, epoch);
-                    if let Some(lock) = lock {
-                        // Nothing ran under the lock, so the outcome of its release does not
-                        // matter.
-                        let _ = lock.release().await;
-                    }
-                    return outcome;
-                }
-            };
-        }
+        let epoch = lock.epoch();
+        let outcome = match why {
+            NotStarted::Ended(end) => not_started(end, key, epoch),
+            NotStarted::Refused(nodes) => Err(AcquireError::volatile_records(key, nodes, epoch)),
+            NotStarted::NotLocked(error) => {
+                Err(error.after_waiting(epoch.clock.now().since(began)))
+            }
+        };
+        lock.release().await;
+        outcome
     }
 
     /// The run that completed the period. `None` if the period has not succeeded, or if its record
@@ -528,21 +470,6 @@ impl OnceRequest {
         Ok(success(&replies).map(JobRun::of))
     }
 
-    fn allows_volatile_records(&self, epoch: &Epoch) -> bool {
-        self.allows_volatile_records || epoch.config.allow_volatile_records
-    }
-
-    /// Fails if too few nodes keep records, unless that is allowed.
-    async fn check_records(&self, epoch: &Epoch, key: &Key) -> Result<(), AcquireError> {
-        if self.allows_volatile_records(epoch) {
-            return Ok(());
-        }
-        match refusing_nodes(epoch).await {
-            Some(nodes) => Err(AcquireError::volatile_records(key.clone(), nodes, epoch)),
-            None => Ok(()),
-        }
-    }
-
     fn params(&self) -> Result<Params, InvalidRequest> {
         let Self { retention, max_attempts, again, .. } = *self;
         if !(1..=MAX_PERIOD).contains(&self.period.len()) {
@@ -566,24 +493,6 @@ impl OnceRequest {
             runner,
             utc_offset: self.utc_offset,
         })
-    }
-
-    /// The lock; `None` if another client has it. Outages and split votes are waited out, as in any
-    /// acquire.
-    async fn unless_held(&self, wait: Wait) -> Result<Option<LockGuard>, AcquireError> {
-        let LockRequest { redlock, mut target, .. } = self.lock.clone().keep_alive();
-        if let Kind::Plain = target.kind {
-            target.kind = Kind::Job;
-        }
-        // The CLI takes a job for dead if its lock names somebody else than the runner in its
-        // history.
-        target.options.omits_holder_name = true;
-        target.options.wait = Some(wait);
-        match target.acquire(&redlock.epochs).await {
-            Ok(acquired) => Ok(Some(acquired.first)),
-            Err(error) if error.is_contention() => Ok(None),
-            Err(error) => Err(error),
-        }
     }
 }
 
@@ -625,100 +534,3 @@ pub(crate) fn error_type<E>(_: &E) -> String {
 pub(crate) fn error_message<E: Display>(error: &E) -> String {
     format!("{error:#}")
 }
-
-/// The lock of a job that is due. Releasing it without [`mark_done`](Self::mark_done) leaves the
-/// job due.
-#[derive(Debug)]
-#[must_use = "dropping the guard releases the lock at once"]
-pub struct OnceGuard {
-    locks: Vec<LockGuard>,
-    job: Box<Job>,
-    has_failure_reason: AtomicBool,
-    /// See [`Job::met_failover`].
-    met_failover: AtomicBool,
-    /// Whether the job succeeded under a valid guard, and its record used up the validity.
-    record_outlasted_lock: AtomicBool,
-}
-
-impl OnceGuard {
-    /// Records the period as done, and returns whether a quorum confirmed it. It retries for the
-    /// lock's remaining validity, and on a
-    /// [replicated group](crate::docs::jobs#on-a-replicated-group) for 10 s more. If the future is
-    /// dropped, the period may or may not be recorded.
-    ///
-    /// Call it after the job's last step. If the lock runs out during these retries, the work was
-    /// still covered, so [`release`](Self::release) reports no loss.
-    ///
-    /// On a group with `confirm`, it waits for all replicas to copy the record. If one of two
-    /// replicas is down, it goes on without that replica after a few seconds.
-    pub async fn mark_done(&self) -> bool {
-        self.record(Ok(())).await
-    }
-
-    /// Notes in the job's [history](crate::Redlock::history) that this attempt failed, with up to
-    /// 128 bytes of `reason`. If the future is dropped, the note may or may not be stored.
-    pub async fn mark_failed(&self, reason: impl Into<String>) {
-        self.has_failure_reason.store(true, Ordering::Relaxed);
-        self.record(Err(reason.into())).await;
-    }
-
-    /// Records what the work returned. A reason that it gave with `mark_failed` stays.
-    pub(crate) async fn record_outcome(&self, result: Result<(), String>) -> bool {
-        let is_recorded = result.is_err() && self.has_failure_reason.load(Ordering::Relaxed);
-        !is_recorded && self.record(result).await
-    }
-
-    async fn record(&self, result: Result<(), String>) -> bool {
-        let epoch = self.locks[0].epoch();
-        let mut job = self.job.clone();
-        let succeeded = result.is_ok();
-        let was_valid = self.is_valid();
-
-        let mut step = job.handle_result(result, context(epoch, self.remaining()));
-        while let (Step::Send(batch), false) = (&step, epoch.is_shut_down()) {
-            let replies = exchange(epoch, batch.clone()).await;
-            step = job.handle_replies(&replies, context(epoch, self.remaining()));
-        }
-
-        self.met_failover.fetch_or(job.met_failover(), Ordering::Relaxed);
-        let recorded = step == Step::End(End::Finished { recorded: true });
-        if succeeded && was_valid && !(recorded && self.is_valid()) {
-            self.record_outlasted_lock.store(true, Ordering::Relaxed);
-        }
-        if succeeded && !recorded {
-            tracing::warn!(
-                key = %self.locks[0].key(),
-                "too few nodes recorded the job as done: it may run again"
-            );
-        }
-        recorded
-    }
-
-    fn leniency(&self) -> Leniency {
-        if self.met_failover.load(Ordering::Relaxed) {
-            Leniency::AnyLoss
-        } else if self.record_outlasted_lock.load(Ordering::Relaxed) {
-            Leniency::RunningOut
-        } else {
-            Leniency::None
-        }
-    }
-
-    /// The number of this attempt within the period, from 1.
-    pub fn attempt(&self) -> u32 {
-        self.job.attempt()
-    }
-
-    /// Whether any node can lose the period's records, because it can evict keys or keeps no
-    /// append-only file. A group with `confirm` needs no such file, since its replicas have them.
-    pub fn has_volatile_records(&self) -> bool {
-        !volatile_nodes(self.locks[0].epoch()).all().is_empty()
-    }
-
-    /// The fencing token, if the request was fenced.
-    pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.locks.first()?.fencing_token()
-    }
-}
-
-impl_guard!(OnceGuard, leniency: OnceGuard::leniency);
