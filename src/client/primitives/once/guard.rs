@@ -6,7 +6,7 @@ use super::lock::JobLock;
 use crate::client::LockGuard;
 use crate::client::lock::guard_trait::{Leniency, impl_guard};
 use crate::protocol::lock::fencing::FencingToken;
-use crate::protocol::primitives::once::{End, Job, Step};
+use crate::protocol::primitives::once::{Context, End, Job, Step};
 use crate::runtime::query::job::{context, exchange, volatile_nodes};
 
 /// The lock of a job that is due. Releasing it without [`mark_done`](Self::mark_done) leaves the
@@ -55,6 +55,16 @@ impl OnceGuard {
         self.record(Err(reason.into())).await;
     }
 
+    /// Like [`mark_failed`](Self::mark_failed), and uses up the period's attempts, whatever their
+    /// limit. Returns whether a quorum confirmed that. For the CLI, which knows when another
+    /// attempt would repeat finished work.
+    #[doc(hidden)]
+    pub async fn mark_failed_finally(&self, reason: impl Into<String>) -> bool {
+        self.has_failure_reason.store(true, Ordering::Relaxed);
+        let reason = reason.into();
+        self.write(|job, context| job.handle_final_failure(reason, context)).await
+    }
+
     /// Records what the work returned. A reason that it gave with `mark_failed` stays.
     pub(crate) async fn record_outcome(&self, result: Result<(), String>) -> bool {
         let is_recorded = result.is_err() && self.has_failure_reason.load(Ordering::Relaxed);
@@ -62,19 +72,10 @@ impl OnceGuard {
     }
 
     async fn record(&self, result: Result<(), String>) -> bool {
-        let epoch = self.locks[0].epoch();
-        let mut job = self.job.clone();
         let succeeded = result.is_ok();
         let was_valid = self.is_valid();
+        let recorded = self.write(|job, context| job.handle_result(result, context)).await;
 
-        let mut step = job.handle_result(result, context(epoch, self.remaining()));
-        while let (Step::Send(batch), false) = (&step, epoch.is_shut_down()) {
-            let replies = exchange(epoch, batch.clone()).await;
-            step = job.handle_replies(&replies, context(epoch, self.remaining()));
-        }
-
-        self.met_failover.fetch_or(job.met_failover(), Ordering::Relaxed);
-        let recorded = step == Step::End(End::Finished { recorded: true });
         if succeeded && was_valid && !(recorded && self.is_valid()) {
             self.record_outlasted_lock.store(true, Ordering::Relaxed);
         }
@@ -85,6 +86,21 @@ impl OnceGuard {
             );
         }
         recorded
+    }
+
+    /// Carries out the steps that follow `end_work`, and returns whether a quorum confirmed them.
+    async fn write(&self, end_work: impl FnOnce(&mut Job, Context) -> Step) -> bool {
+        let epoch = self.locks[0].epoch();
+        let mut job = self.job.clone();
+
+        let mut step = end_work(&mut job, context(epoch, self.remaining()));
+        while let (Step::Send(batch), false) = (&step, epoch.is_shut_down()) {
+            let replies = exchange(epoch, batch.clone()).await;
+            step = job.handle_replies(&replies, context(epoch, self.remaining()));
+        }
+
+        self.met_failover.fetch_or(job.met_failover(), Ordering::Relaxed);
+        step == Step::End(End::Finished { recorded: true })
     }
 
     fn leniency(&self) -> Leniency {

@@ -23,10 +23,10 @@ use std::time::Duration;
 
 pub use self::durability::{Storage, VolatileNodes};
 pub use self::history::{History, MAX_HISTORY, Run};
+use self::records::{Attempts, Keys, Reading};
 pub use self::records::{
     Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success,
 };
-use self::records::{Keys, Reading};
 pub use self::replication::{Acks, Followers};
 use self::replication::{Progress, Replication};
 pub use self::wait::JobWait;
@@ -143,7 +143,7 @@ pub enum End {
     StartUnrecorded(Vec<Reply>),
     /// The work has ended.
     Finished {
-        /// Whether the work succeeded and a quorum confirmed the success record.
+        /// Whether a quorum confirmed the success record, or that no attempt is left.
         recorded: bool,
     },
 }
@@ -165,6 +165,8 @@ pub struct Job {
     awaited_run: Option<Run>,
     /// Whether an attempt may have been counted.
     has_sent_count: bool,
+    /// Whether a failure has used up the period's attempts. A forced run does not change that.
+    is_closed: bool,
     /// Whether the lock was valid when the work ended.
     has_ended_locked: bool,
     met_failover: bool,
@@ -191,7 +193,7 @@ enum State {
     },
     /// Writing the attempt count before the work starts, for a job with an attempt limit.
     Starting,
-    /// Writing the success record.
+    /// Writing the period's outcome: its success record, or the count that closes it.
     Recording,
     /// Waiting until the replicas have a value.
     Replicating(Value, Replication),
@@ -203,7 +205,7 @@ enum State {
 enum Value {
     Lock,
     Count,
-    Success,
+    Outcome,
 }
 
 impl Job {
@@ -225,6 +227,7 @@ impl Job {
             volatile: NodeSet::EMPTY,
             awaited_run: None,
             has_sent_count: false,
+            is_closed: false,
             has_ended_locked: false,
             met_failover: false,
             sent: Instant::default(),
@@ -310,7 +313,7 @@ impl Job {
                 .unwrap_or_else(|| self.stand_by_or_leave(&reading, context)),
             State::Reading { is_retry } => self.decide(&reading, is_retry, context),
             State::Starting if is_confirmed => {
-                let count = self.run.attempt.to_string();
+                let count = self.stored_count().to_string();
                 match Replication::after_write(
                     &self.keys.attempts,
                     count.as_bytes(),
@@ -325,19 +328,19 @@ impl Job {
             }
             State::Starting => self.retry_start(first, context),
             State::Recording if is_confirmed => {
-                match Replication::after_write(
-                    &self.keys.done,
-                    self.run.encode().as_bytes(),
-                    first,
-                    context,
-                ) {
+                let (key, value) = if self.has_succeeded() {
+                    (&self.keys.done, self.run.encode())
+                } else {
+                    (&self.keys.attempts, self.stored_count().to_string())
+                };
+                match Replication::after_write(key, value.as_bytes(), first, context) {
                     Some(replication) => {
-                        self.replicate(Value::Success, replication, Duration::ZERO, context)
+                        self.replicate(Value::Outcome, replication, Duration::ZERO, context)
                     }
                     None => Step::End(End::Finished { recorded: true }),
                 }
             }
-            State::Recording => self.retry_success(context),
+            State::Recording => self.retry_outcome(context),
             State::Replicating(value, replication) => {
                 self.handle_replicas(value, replication, first, context)
             }
@@ -347,19 +350,33 @@ impl Job {
     /// The work has succeeded, or failed for this reason. A success is recorded even if the lock
     /// has ended.
     pub fn handle_result(&mut self, result: Result<(), String>, context: Context) -> Step {
-        let has_succeeded = result.is_ok();
-        self.run.ended = Some((context.wall, result));
-        self.has_ended_locked = !context.validity.is_zero();
-        if has_succeeded {
-            let allowance =
-                if context.groups.is_empty() { Duration::ZERO } else { FAILOVER_ALLOWANCE };
-            self.deadline = context.now.after(context.validity).after(allowance);
-            return self.record_success(Duration::ZERO, context);
+        self.end_run(result, context);
+        if self.has_succeeded() {
+            return self.record_outcome(Duration::ZERO, context);
         }
         // Rewrite the attempt count, so that its retention starts at the end of the work, like that
         // of a success record.
         let calls = self.under_lock([self.count(context), self.log(context)], context);
         self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
+    }
+
+    /// The work has failed in a way that another attempt would only repeat. That uses up the
+    /// period's attempts, and is recorded with the same care as a success.
+    pub fn handle_final_failure(&mut self, reason: String, context: Context) -> Step {
+        self.end_run(Err(reason), context);
+        self.is_closed = true;
+        self.record_outcome(Duration::ZERO, context)
+    }
+
+    fn end_run(&mut self, result: Result<(), String>, context: Context) {
+        self.run.ended = Some((context.wall, result));
+        self.has_ended_locked = !context.validity.is_zero();
+        let allowance = if context.groups.is_empty() { Duration::ZERO } else { FAILOVER_ALLOWANCE };
+        self.deadline = context.now.after(context.validity).after(allowance);
+    }
+
+    fn has_succeeded(&self) -> bool {
+        matches!(self.run.ended, Some((_, Ok(()))))
     }
 
     /// The job's latest run, if it belongs to this period.
@@ -401,17 +418,18 @@ impl Job {
     /// requires that the last attempt is over: it has failed, or a later run has started. Otherwise
     /// it may still be running, and succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
-        let limit = self.params.max_attempts.filter(|_| !self.params.again)?;
         let attempts = reading.attempts();
+        if self.params.again || !attempts.are_used_up(self.params.max_attempts) {
+            return None;
+        }
+
+        let attempts = attempts.made;
         let history = reading.history();
         let (position, last) =
             history.runs().iter().enumerate().find(|(_, run)| run.period == self.params.period)?;
         let has_failed = last.ended.as_ref().map_or(position > 0, |(_, result)| result.is_err());
-        (attempts >= limit
-            && last.attempt == attempts
-            && has_failed
-            && is_read(context.quorum, reading.done))
-        .then(|| Step::End(End::Exhausted { attempts, last: Some(last.clone()) }))
+        (last.attempt == attempts && has_failed && is_read(context.quorum, reading.done))
+            .then(|| Step::End(End::Exhausted { attempts, last: Some(last.clone()) }))
     }
 
     fn decide(&mut self, reading: &Reading<'_>, is_retry: bool, context: Context) -> Step {
@@ -443,19 +461,20 @@ impl Job {
         let attempts = reading.attempts();
         self.history = reading.history();
         self.expiries = reading.expiries(&self.keys, context.now);
-        if !self.params.again && limit.is_some_and(|limit| attempts >= limit) {
+        if !self.params.again && attempts.are_used_up(limit) {
             let last =
                 self.history.runs().iter().find(|run| run.period == self.params.period).cloned();
             let repair = reading.repair_count(&self.keys).into_iter().collect();
             return self.send_before(
-                Step::End(End::Exhausted { attempts, last }),
+                Step::End(End::Exhausted { attempts: attempts.made, last }),
                 repair,
                 Until::Replied,
             );
         }
 
         self.run.serial = self.history.next_serial();
-        self.run.attempt = attempts.saturating_add(1);
+        self.run.attempt = attempts.made + 1;
+        self.is_closed = attempts.is_closed;
         self.run.started = context.wall;
         match limit {
             None => self.start(context),
@@ -516,14 +535,14 @@ impl Job {
             (_, Progress::Settling) => self.replicate(value, replication, SETTLING_PAUSE, context),
             (Value::Lock, Progress::Safe) => self.record_start(Duration::ZERO, context),
             (Value::Count, Progress::Safe) => self.start(context),
-            (Value::Success, Progress::Safe) => Step::End(End::Finished { recorded: true }),
+            (Value::Outcome, Progress::Safe) => Step::End(End::Finished { recorded: true }),
             // Too many nodes lack the lock's key, so the lock was granted by a primary that has
             // since been replaced.
             (Value::Lock, _) if !context.quorum.is_reached_without(absent) => {
                 self.relock(replies, context)
             }
             (Value::Lock | Value::Count, Progress::Failed) => self.retry_start(replies, context),
-            (Value::Success, Progress::Failed) => self.retry_success(context),
+            (Value::Outcome, Progress::Failed) => self.retry_outcome(context),
         }
     }
 
@@ -565,17 +584,22 @@ impl Job {
         self.send_before(Step::Start, calls, Until::Sent)
     }
 
-    fn retry_success(&mut self, context: Context) -> Step {
+    fn retry_outcome(&mut self, context: Context) -> Step {
         self.met_failover = self.has_ended_locked && !context.groups.is_empty();
         match context.now < self.deadline {
-            true => self.record_success(RECORD_RETRY_PAUSE, context),
+            true => self.record_outcome(RECORD_RETRY_PAUSE, context),
             false => Step::End(End::Finished { recorded: false }),
         }
     }
 
-    fn record_success(&mut self, delay: Duration, context: Context) -> Step {
+    fn record_outcome(&mut self, delay: Duration, context: Context) -> Step {
         self.state = State::Recording;
-        let mut calls = vec![self.write(&self.keys.done, &self.run.encode(), context)];
+        let outcome = if self.has_succeeded() {
+            self.write(&self.keys.done, &self.run.encode(), context)
+        } else {
+            self.count(context)
+        };
+        let mut calls = vec![outcome];
         calls.extend(self.under_lock([self.log(context)], context));
         Step::Send(Batch { delay, calls, until: Until::Replied })
     }
@@ -598,13 +622,17 @@ impl Job {
     /// the count, so a script is used that only raises it. Jobs without a limit use a plain write,
     /// so that they work on servers without scripts.
     fn count(&self, context: Context) -> Call {
-        let count = self.run.attempt;
+        let count = self.stored_count();
         let ttl = self.params.retention;
         let plain = self.write(&self.keys.attempts, &count.to_string(), context);
         match self.params.max_attempts {
             Some(_) => Call { request: Auxiliary::RaiseCount { count, ttl }, ..plain },
             None => plain,
         }
+    }
+
+    fn stored_count(&self) -> u32 {
+        Attempts { made: self.run.attempt, is_closed: self.is_closed }.encode()
     }
 
     fn log(&self, context: Context) -> Call {

@@ -13,6 +13,32 @@ use crate::protocol::primitives::nodes_where;
 /// The longest period id, in bytes.
 pub const MAX_PERIOD: usize = 128;
 
+/// Added to a period's stored count of attempts once none is left, whatever the limit. The sum only
+/// ever rises, like any count, and a client that does not know the offset finds its limit exceeded.
+const CLOSED_OFFSET: u32 = 1_000_000_000;
+
+/// The attempts that were made in a period.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Attempts {
+    pub(super) made: u32,
+    /// Whether a failure has used up the rest.
+    pub(super) is_closed: bool,
+}
+
+impl Attempts {
+    fn decode(count: u32) -> Self {
+        Self { made: count % CLOSED_OFFSET, is_closed: count >= CLOSED_OFFSET }
+    }
+
+    pub(super) fn encode(self) -> u32 {
+        if self.is_closed { self.made.saturating_add(CLOSED_OFFSET) } else { self.made }
+    }
+
+    pub(super) fn are_used_up(self, limit: Option<u32>) -> bool {
+        self.is_closed || limit.is_some_and(|limit| self.made >= limit)
+    }
+}
+
 /// The key of a period's success record. The record's existence alone marks the period as done,
 /// whatever its value, because a stored record may be just `1`.
 pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
@@ -144,8 +170,11 @@ impl<'a> Reading<'a> {
         Self { done, done_ttls, counts, count_ttls, histories, history_ttls, age }
     }
 
-    /// The highest count on any node.
-    pub(super) fn attempts(&self) -> u32 {
+    pub(super) fn attempts(&self) -> Attempts {
+        Attempts::decode(self.highest_count())
+    }
+
+    fn highest_count(&self) -> u32 {
         self.counts.iter().filter_map(count).max().unwrap_or_default()
     }
 
@@ -188,7 +217,7 @@ impl<'a> Reading<'a> {
 
     /// The call that copies the highest attempt count to the nodes that have a lower one.
     pub(super) fn repair_count(&self, keys: &Keys) -> Option<Call> {
-        let highest = self.attempts();
+        let highest = self.highest_count();
         let nodes =
             nodes_where(self.counts, |reply| count(reply).is_some_and(|count| count < highest));
         let copies = self

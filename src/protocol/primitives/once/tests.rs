@@ -547,3 +547,29 @@ fn after_the_wait_a_start_is_retried_only_if_its_attempt_may_be_counted() {
     counted.reply(&[all(Reply::Absent)]);
     assert_eq!(counted.calls(), ["await lock"]);
 }
+
+#[test]
+fn a_final_failure_is_retried_until_the_replicas_have_it_and_writes_no_success() {
+    let mut caller = Caller::working(GROUPS);
+    caller.step = caller.job.handle_final_failure("cut".into(), caller.context);
+    assert_eq!(caller.written(0).0, b"1000000001");
+
+    caller.reply(&[one(Reply::Granted)]);
+    assert_eq!(caller.calls(), ["write count", "write history"]);
+    caller.grant();
+    assert_eq!(caller.calls(), ["await count"]);
+    assert_eq!(caller.grant(), Step::End(End::Finished { recorded: true }));
+}
+
+#[test]
+fn a_closed_period_runs_only_if_forced_and_stays_closed() {
+    let closed = stored([(COUNT, vec![record("1"), record("1000000001"), Reply::Absent])]);
+    for limit in [None, Some(5)] {
+        let step = Caller::locked(params(limit), SERVERS).reply(&closed);
+        assert_eq!(step, Step::End(End::Exhausted { attempts: 1, last: None }));
+    }
+
+    let mut forced = Caller::locked(Params { again: true, ..params(None) }, SERVERS);
+    forced.reply(&closed);
+    assert_eq!((forced.job.attempt(), forced.written(0).0), (2, &b"1000000002"[..]));
+}
