@@ -9,6 +9,7 @@
 //! | [`Wakeups`] | The client's waiters, and the routing of wake-ups to them |
 //! | [`CleanupChannel`] | Unsettled releases on their way to the janitor |
 //! | [`ListsInUse`] | The node lists that other clients use |
+//! | [`Standbys`] | The periods of jobs for which the client has a standby |
 //! | [`Mailbox`] | The replies for one caller |
 //!
 //! These types add synchronization to the state machines of [`protocol`](crate::protocol), which
@@ -20,6 +21,7 @@ mod cleanups;
 mod lists_in_use;
 mod mailbox;
 mod node_table;
+mod standbys;
 mod waiter_hints;
 mod wakeups;
 
@@ -30,6 +32,7 @@ pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Answers, Mailbox};
 pub(crate) use node_table::{GroupInfo, KnownSetup, NodeTable, Remembered, Replica, ServerInfo};
 pub use node_table::{Scripts, can_evict};
+pub(crate) use standbys::{Duty, Standbys};
 pub(crate) use waiter_hints::WaiterHints;
 pub(crate) use wakeups::{Listening, Wakeups};
 

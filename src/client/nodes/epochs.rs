@@ -22,7 +22,7 @@ use crate::node::redis::LINGER;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::Key;
 use crate::protocol::nodes::restart::PROBE_INTERVAL;
-use crate::registry::NodeTable;
+use crate::registry::{NodeTable, Standbys};
 use crate::runtime::epoch::Epoch;
 use crate::runtime::lease::renewal::Renewer;
 use crate::runtime::request::places::SharedPlaces;
@@ -72,6 +72,8 @@ pub(crate) struct Epochs {
     changing: tokio::sync::Mutex<()>,
     /// When the client was built, if it is lazy.
     connecting_since: Option<Instant>,
+    /// Not part of an epoch, because a standby outlasts a change of nodes.
+    pub(crate) standbys: Standbys,
     /// Declared last, because dropping its executor may wait for the tasks of the epochs.
     settings: ClientSettings,
 }
@@ -156,7 +158,13 @@ impl Epochs {
         let present = Arc::new(RunningEpoch::start(&settings, lists, None));
         let in_use = RwLock::new(InUse { present, earlier: Vec::new() });
         let connecting_since = settings.config.is_lazy.then(|| settings.clock.now());
-        Self { settings, in_use, changing: tokio::sync::Mutex::default(), connecting_since }
+        Self {
+            settings,
+            in_use,
+            changing: tokio::sync::Mutex::default(),
+            connecting_since,
+            standbys: Standbys::default(),
+        }
     }
 
     /// Gives a lazy client's first connection attempts the time of one round. Without this, a call

@@ -59,7 +59,12 @@ pub(crate) struct Preparation<'a, H> {
 
 impl<H: JobHost> Preparation<'_, H> {
     /// Returns once the work may start. `wait` is that of the first request for the lock.
-    pub(crate) async fn run(mut self, wait: Wait) -> Result<(), NotStarted<H::Error>> {
+    /// `has_other_standby` carries out [`Step::ClaimStandby`].
+    pub(crate) async fn run<F: Future<Output = bool>>(
+        mut self,
+        wait: Wait,
+        mut has_other_standby: impl FnMut() -> F,
+    ) -> Result<(), NotStarted<H::Error>> {
         let deadline = wait.deadline(self.now());
         // The first lock gets the whole wait, however long the read before it takes.
         let mut first_wait = Some(wait);
@@ -75,6 +80,10 @@ impl<H: JobHost> Preparation<'_, H> {
                 Step::Lock => {
                     let wait = first_wait.take().unwrap_or(self.job.remaining_wait(self.now()));
                     self.lock(wait).await?
+                }
+                Step::ClaimStandby => {
+                    let has_other_standby = has_other_standby().await;
+                    self.job.handle_standby(has_other_standby)
                 }
                 Step::Send(batch) => {
                     let epoch = self.host.epoch();

@@ -72,6 +72,31 @@ async fn a_standby_leaves_after_its_own_wait_or_behind_another_period() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_client_keeps_one_standby_for_a_period() {
+    let (_cluster, clients): (_, [_; 10]) = start().await;
+    let _first = running(job(&clients[0], "1")).await;
+    let standbys = clients.each_ref().map(|client| standby(job(client, "1")));
+    sleep(ms(1_000)).await;
+
+    for client in &clients {
+        let further = standby(job(client, "1"));
+        sleep(WAIT + ms(1_000)).await;
+        assert!(further.is_finished());
+        assert_eq!(further.await.unwrap().unwrap(), Once::InProgress);
+    }
+    assert!(!standbys.iter().any(JoinHandle::is_finished));
+
+    // The first replaces a standby that has gone, and the others ask for something else.
+    standbys[1].abort();
+    let same = || job(&clients[2], "1");
+    let staying =
+        [job(&clients[1], "1"), same().wait_forever(), same().again(), same().attempts(3)];
+    let staying = staying.map(standby);
+    sleep(10 * WAIT).await;
+    assert!(!staying.iter().any(JoinHandle::is_finished));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_run_keeps_no_standby_behind_a_plain_lock() {
     let (_cluster, [a, b]) = start().await;
     running(job(&a, "1")).await.mark_failed("no luck").await;

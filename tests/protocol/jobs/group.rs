@@ -248,6 +248,7 @@ impl World {
     fn step(&mut self, client: usize, step: Step) {
         let Client { name, locked_at, valid_until, .. } = self.clients[client];
         match step {
+            Step::ClaimStandby => unreachable!("these jobs have a fixed wait"),
             Step::Connect => self.advance(client, Job::handle_connected),
             Step::Lock => self.lock(client),
             Step::Send(batch) => {

@@ -245,6 +245,7 @@ impl World {
         let Client { period, locked_at, valid_until, ended_at, .. } = self.clients[client];
         let is_valid = self.now < valid_until;
         match step {
+            Step::ClaimStandby => unreachable!("these jobs have a fixed wait"),
             Step::Connect => {
                 let attempts = self.clients[client].connected.iter().filter(|at| **at != u64::MAX);
                 let last = attempts.max().filter(|_| self.bug != Some(Bug::ReadsBeforeConnecting));

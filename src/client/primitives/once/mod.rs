@@ -22,6 +22,7 @@ use crate::protocol::lock::message::{Auxiliary, Key};
 use crate::protocol::primitives::once::{
     End, Job, JobWait, MAX_PERIOD, Params, Period, record_key, success,
 };
+use crate::registry::Duty;
 use crate::runtime::epoch::Epoch;
 use crate::runtime::query::admission::admitted_eventually;
 use crate::runtime::query::broadcast::Broadcast;
@@ -42,7 +43,8 @@ pub enum Once<T> {
     /// The job has succeeded before in this period. [`OnceRequest::success`] tells when and where.
     AlreadyDone,
     /// Someone else held the lock when the [wait](OnceRequest#waiting) ended, so the period may
-    /// still be due. By default, that is so only behind a run of another period.
+    /// still be due. By default, that is so only behind a run of another period, or if another
+    /// request of this client stands by.
     InProgress,
 }
 
@@ -146,9 +148,10 @@ impl LockRequest {
 /// # Waiting
 ///
 /// While the same period runs elsewhere, the request stands by for as long as that takes, and takes
-/// over if that run fails. Behind a run of another period it waits 30 s, so that a timer's ticks do
-/// not pile up behind a run that hangs. It also gives up after 30 s of an outage, not counting
-/// restart delays. A [`wait`](Self::wait) of the request or of its client replaces these rules.
+/// over if that run fails. A client keeps one such standby for a period. Further requests wait
+/// 30 s, as do those behind a run of another period, so that a timer's ticks do not pile up behind
+/// a run that hangs. A request also gives up after 30 s of an outage, not counting restart delays.
+/// A [`wait`](Self::wait) of the request or of its client replaces these rules.
 ///
 /// If a failover takes the lock before a limited start is recorded, the request waits for it again,
 /// within what is left of its wait.
@@ -398,6 +401,23 @@ impl OnceRequest {
     ///
     /// Dropping the future gives up the lock. An attempt may have been counted.
     pub async fn begin(self) -> Result<OnceStart, AcquireError> {
+        let redlock = self.lock.redlock.clone();
+        let mut candidate = redlock.epochs.standbys.candidate(Duty {
+            job: self.lock.target.name.clone(),
+            period: self.period.clone(),
+            max_attempts: self.max_attempts,
+            again: self.again,
+        });
+        self.begin_among(move || std::future::ready(!candidate.claim())).await
+    }
+
+    /// Like [`begin`](Self::begin), and asks `has_other_standby` before each renewal of the default
+    /// wait. For the CLI, whose starts on one host are separate clients.
+    #[doc(hidden)]
+    pub async fn begin_among<F: Future<Output = bool>>(
+        self,
+        has_other_standby: impl FnMut() -> F,
+    ) -> Result<OnceStart, AcquireError> {
         let epoch = self.lock.redlock.epoch();
         let config = &epoch.config;
         let key = config.key(&self.lock.target.name)?;
@@ -413,7 +433,7 @@ impl OnceRequest {
         let allows_volatile_records = self.allows_volatile_records || config.allow_volatile_records;
         let mut lock = JobLock::new(self.lock, epoch);
         let preparation = Preparation { job: &mut job, host: &mut lock, allows_volatile_records };
-        let Err(why) = preparation.run(wait).await else {
+        let Err(why) = preparation.run(wait, has_other_standby).await else {
             return Ok(OnceStart::Due(OnceGuard::new(lock, job)));
         };
 

@@ -89,6 +89,9 @@ pub enum Step {
     Connect,
     /// Release the lock if there is one, acquire it, and call [`Job::handle_lock`].
     Lock,
+    /// Become the only standby for this period on this host, unless another caller there is one.
+    /// Then call [`Job::handle_standby`].
+    ClaimStandby,
     /// Make these calls, and pass their replies to [`Job::handle_replies`].
     Send(Batch),
     /// Run the work if the lock is still valid, and call [`Job::handle_result`].
@@ -295,6 +298,12 @@ impl Job {
         self.wait.restart(began, now).then_some(Step::Lock)
     }
 
+    /// Handles the result of [`Step::ClaimStandby`]. `has_other_standby` must be false in doubt,
+    /// since a host without a standby cannot take over.
+    pub fn handle_standby(&self, has_other_standby: bool) -> Step {
+        if has_other_standby { Step::End(End::InProgress) } else { Step::Lock }
+    }
+
     /// The batch has ended. `replies` has a list for each call, with an entry for each node.
     pub fn handle_replies(&mut self, replies: &[Vec<Reply>], context: Context) -> Step {
         let reading = Reading::new(replies, context.now.since(self.sent));
@@ -394,7 +403,7 @@ impl Job {
 
         let is_unknown = !is_read(context.quorum, reading.done);
         if (is_running || is_unknown) && self.wait.restart(context.now, context.now) {
-            return Step::Lock;
+            return Step::ClaimStandby;
         }
         Step::End(End::InProgress)
     }

@@ -2,7 +2,8 @@
 //!
 //! A host that leaves while another runs its period cannot take over if that run fails. So the
 //! default wait begins again whenever the job finds such a run. Behind a run of another period it
-//! does not, or a timer's ticks would pile up behind a run that hangs.
+//! does not, or a timer's ticks would pile up behind a run that hangs. For the same reason
+//! each host keeps only one standby for a period.
 
 use std::time::Duration;
 

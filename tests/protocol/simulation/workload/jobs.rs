@@ -125,6 +125,8 @@ impl World {
         };
         match handle(&mut self.run_of(task).job, context) {
             Step::Connect => unreachable!("only the first step"),
+            // Each task stands for a host of its own.
+            Step::ClaimStandby => self.advance_job(task, |job, _| job.handle_standby(false)),
             Step::Lock => {
                 if let Some(driver) = self.run_of(task).lock.take() {
                     self.counters.add(Seen::JobRelocked);
