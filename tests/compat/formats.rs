@@ -261,7 +261,7 @@ fn assert_primitives_are_understood(site: &Site) {
     site.call(CURRENT, "run --wait 0 --writer read -- true", 75);
     site.call(CURRENT, "run --wait 0 --shared written -- true", 75);
     site.call(CURRENT, "run --wait 0 --permits 1 pool -- true", 75);
-    site.call(CURRENT, "run --once monday daily -- false", 0);
+    site.call(CURRENT, "run --once monday --retention 1d daily -- false", 0);
 }
 
 fn assert_job_records_are_understood(site: &Site, format: &str) {
@@ -270,7 +270,7 @@ fn assert_job_records_are_understood(site: &Site, format: &str) {
         runs.iter().map(|run| format!("{} {}", run["attempt"], run["result"])).collect()
     };
     assert_eq!(history("daily"), [r#"1 "failed""#, r#"1 "succeeded""#]);
-    site.call(CURRENT, "run --once tuesday --attempts 1 daily -- true", 79);
+    site.call(CURRENT, "run --once tuesday --retention 1d --attempts 1 daily -- true", 79);
     if is_since(format, "0.1.2") {
         assert_eq!(history("yearly"), [r#"1 "succeeded""#]);
     }

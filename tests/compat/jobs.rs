@@ -18,14 +18,14 @@ fn job_attempts_and_history_are_shared_across_versions() {
             command
         };
         for (version, period, command, code) in [
-            (one, "monday", "false", 1),
-            (other, "monday", "false", 1),
-            (one, "monday", "true", 79),
-            (other, "monday", "true", 79),
-            (one, "tuesday", "false", 1),
-            (other, "tuesday", "true", 0),
-            (one, "tuesday", "false", 0),
-            (one, "wednesday", "true", 0),
+            (one, "day-1", "false", 1),
+            (other, "day-1", "false", 1),
+            (one, "day-1", "true", 79),
+            (other, "day-1", "true", 79),
+            (one, "day-2", "false", 1),
+            (other, "day-2", "true", 0),
+            (one, "day-2", "false", 0),
+            (one, "day-3", "true", 0),
         ] {
             let arguments = ["run", "--once", period, "--attempts", "2", "job", "--", command];
             let output = cli(version).args(arguments).output().expect("the CLI starts");
@@ -39,17 +39,32 @@ fn job_attempts_and_history_are_shared_across_versions() {
         let runs = old.as_array().expect("a history");
         let attempts: Vec<_> =
             runs.iter().map(|run| format!("{} {}", run["period"], run["attempt"])).collect();
-        assert_eq!(
-            attempts,
-            [r#""wednesday" 1"#, r#""tuesday" 2"#, r#""monday" 2"#],
-            "{one}: {old:#}"
-        );
+        assert_eq!(attempts, [r#""day-3" 1"#, r#""day-2" 2"#, r#""day-1" 2"#], "{one}: {old:#}");
         for (index, run) in runs.iter().enumerate() {
             for (field, value) in run.as_object().expect("a run") {
                 assert_eq!(&new[index][field], value, "{one}: {field} of {run}");
             }
         }
     }
+}
+
+#[test]
+#[ignore = "make compat"]
+fn the_previous_release_reads_a_period_that_a_leftover_has_closed() {
+    let cluster = ServerSet::durable(3);
+    let code = |version, flags: &str, script| {
+        let mut command = redquorum(version);
+        command.env("REDQUORUM_NODES", cluster.urls().join(","));
+        command.args(["run", "--once", "1"]).args(flags.split_whitespace());
+        command.args(["job", "--", "sh", "-c", script]).output().expect("it starts").status.code()
+    };
+    assert_eq!(code(CURRENT, "--max-hold 5s", "(sleep 60; true) &"), Some(124));
+
+    assert_eq!(code(PREVIOUS, "--attempts 3", "true"), Some(79));
+    assert_eq!(code(PREVIOUS, "--again", "false"), Some(1));
+    assert_eq!(code(CURRENT, "", "true"), Some(79));
+    assert_eq!(code(PREVIOUS, "--again", "true"), Some(0));
+    assert_eq!(code(CURRENT, "", "false"), Some(0));
 }
 
 /// A version that named a schedule's period differently would run the job again.

@@ -164,22 +164,22 @@ fn jobs_need_scripts_only_with_an_attempt_limit() {
 #[test]
 fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
     let cluster = ServerSet::durable(3);
-    call(&cluster, "run --once mon --reason \x1b[2J job -- true", 0);
-    call(&cluster, "run --once tue job -- false", 1);
-    call(&cluster, "run --once wed job -- /no/such/program", exit::NOT_FOUND);
-    call(&cluster, "run --once thu --max-hold 100ms job -- sleep 60", exit::TIMED_OUT);
+    call(&cluster, "run --once one --reason \x1b[2J job -- true", 0);
+    call(&cluster, "run --once two job -- false", 1);
+    call(&cluster, "run --once three job -- /no/such/program", exit::NOT_FOUND);
+    call(&cluster, "run --once four --max-hold 100ms job -- sleep 60", exit::TIMED_OUT);
 
     let shown = out(&call(&cluster, "status job", 0));
-    let expected = r"(?s)thu .*--max-hold.*wed .*not be run.*tue +20\S+Z .* 1 +exit code 1 +pid .*mon .*succeeded";
+    let expected = r"(?s)four .*--max-hold.*three .*not be run.*two +20\S+Z .* 1 +exit code 1 +pid .*one .*succeeded";
     assert!(
         regex::Regex::new(expected).unwrap().is_match(&shown) && !shown.contains('\x1b'),
         "{shown}"
     );
-    let skipped = call(&cluster, "--json run --once mon job -- false", 0);
+    let skipped = call(&cluster, "--json run --once one job -- false", 0);
     assert_events(&skipped);
     let run = event(&skipped, "already_done")["run"].take();
     assert_eq!(run, json(&cluster, "status job")["history"][3]);
-    let said = err(&call(&cluster, "run --once mon job -- false", 0));
+    let said = err(&call(&cluster, "run --once one job -- false", 0));
     assert!(said.contains(&format!("since {} (pid ", run["ended_at"].as_str().unwrap())), "{said}");
 }
 
@@ -216,6 +216,8 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
         (&["--once", "1", "--retention", "1M"], "`m` for minutes, or `month`"),
         (&["--once", "2\r"], "Windows line endings"),
         (&["--once", "monday "], "surrounding space"),
+        (&["--once", "01-31"], "use --every or --schedule"),
+        (&["--once", "Monday"], "comes round again"),
         (&["--once", "24h"], "use --every or --schedule"),
         (&["--once", "daily"], "use --every or --schedule"),
         (&["--once", "1", "--retention", "7"], "means 7 seconds"),

@@ -67,22 +67,19 @@ fn readers_share_until_a_writer_waits() {
 #[test]
 fn once_flag_skips_the_command_only_after_a_success() {
     let cluster = ServerSet::durable(3);
-    let running = holding(&cluster, "--once monday job");
+    let running = holding(&cluster, "--once day-1 job");
     assert!(
-        err(&call(&cluster, "run --once monday --wait 0 job -- true", exit::HELD))
+        err(&call(&cluster, "run --once day-1 --wait 0 job -- true", exit::HELD))
             .contains("in progress (pid")
     );
     stop(running);
-    call(&cluster, "run --once monday job -- false", 1);
-    assert_eq!(
-        out(&call(&cluster, "run --once monday --retention 2d job -- echo ran", 0)),
-        "ran\n"
-    );
+    call(&cluster, "run --once day-1 job -- false", 1);
+    assert_eq!(out(&call(&cluster, "run --once day-1 --retention 2d job -- echo ran", 0)), "ran\n");
 
-    let skipped = call(&cluster, "--json run --once monday job -- false", 0);
+    let skipped = call(&cluster, "--json run --once day-1 job -- false", 0);
     assert_events(&skipped);
-    assert_eq!(event(&skipped, "already_done")["period"], "monday");
-    call(&cluster, "run --once tuesday job -- false", 1);
+    assert_eq!(event(&skipped, "already_done")["period"], "day-1");
+    call(&cluster, "run --once day-2 job -- false", 1);
 }
 
 #[test]

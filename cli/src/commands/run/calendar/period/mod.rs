@@ -1,5 +1,6 @@
 //! The period of a job: its ID and its retention.
 
+mod recurring;
 #[cfg(test)]
 mod replay;
 
@@ -110,8 +111,19 @@ pub struct Calendar {
 
 impl Period {
     /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives
-    /// it, and fails with a retention that is shorter than that period.
+    /// it, and fails with a retention that is shorter than that period. An ID that recurs has no
+    /// default.
     pub fn named(id: &str, retention: Option<Duration>) -> Result<Self, Failure> {
+        if retention.is_none() && recurring::recurs(id) {
+            let what = format!(
+                "the period \"{id}\" comes round again, and its next run would be skipped as done"
+            );
+            return Err(Failure::usage(what).next(
+                "use --every or --schedule, or an ID with the year, such as 2027-01-31. To keep \
+                 this ID, give a --retention that ends before it recurs",
+            ));
+        }
+
         let longest = match named_length(id) {
             Some(length) if retention.is_some_and(|retention| retention < length) => {
                 return Err(short_retention(length));
