@@ -190,7 +190,7 @@ fn the_modules_of_the_run_command_import_only_from_lower_ones() {
         "process calendar",
         "args",
         "job",
-        "period_checks",
+        "period_checks standby",
         "lock scheduled messages",
         "supervisor",
         "lifecycle",

@@ -42,6 +42,7 @@ mod schedules;
 mod schema;
 mod shared_server;
 mod signals;
+mod standbys;
 mod status;
 mod streams;
 mod support;

@@ -25,7 +25,8 @@ use crate::exit::Failure;
 /// What the command leaves behind must not work without the lock. After a success, the lock is held
 /// until its background jobs have ended. After a failure, `run` stops them, and names them. In a
 /// script, start the server that needs the lock with `exec`, and a service that must outlive the
-/// script with `setsid`. Only a crash or a stop ends such a service too.
+/// script as `setsid -f ./service > service.log 2>&1`. Such a service ends too only if the script
+/// crashes or is stopped. If you cannot change the script, write -- setsid ./script.
 ///
 /// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So
 /// put them into the command: -- bash -o pipefail -c './dump | gzip > db.tmp && mv db.tmp db.gz'.
@@ -244,6 +245,7 @@ pub struct Args {
     ///
     /// A value that is too short for the schedule is refused. With --once, the default is guessed
     /// from the period's ID: 7d for a number or a day, and 3 years for a name such as release-42.
+    /// An ID that recurs, such as Monday or 01-31, has no default.
     #[arg(
         long,
         value_name = "TIME",

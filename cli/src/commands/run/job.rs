@@ -27,6 +27,10 @@ pub struct Job<'a> {
     /// The number of the scheduled job's current attempt. It is set when the lock is acquired, and
     /// cleared when the attempt succeeds.
     pub open_attempt: Cell<Option<u32>>,
+    /// Whether that attempt has used up all others, whatever their limit.
+    pub is_period_closed: Cell<bool>,
+    /// Whether the job has ended its wait because another start on this host stands by.
+    pub has_other_standby: Cell<bool>,
     /// When the work or the wait was over, and the client began to close.
     pub ended: Cell<Option<Instant>>,
     /// The lasting hazards that were present just before the client closed.

@@ -22,6 +22,7 @@ use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
 use super::process::{launch, signals, watchdog};
+use super::scheduled::FailedAttempt;
 use super::supervisor;
 use crate::client::nested::{READERS_MARKER, enclosing_locks, readers_marker, refuse_nested};
 use crate::client::nodes::try_all_nodes;
@@ -76,6 +77,8 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
         period,
         waited: Cell::new(None),
         open_attempt: Cell::new(None),
+        is_period_closed: Cell::new(false),
+        has_other_standby: Cell::new(false),
         ended: Cell::new(None),
         hazards: Cell::default(),
     };
@@ -282,9 +285,11 @@ impl Job<'_> {
                 }
             };
         // A job gets the terminal only when it asks for it. Until then Ctrl-C passes through `run`,
-        // which must know of it if the command catches it and exits with 0.
+        // which must know of it if the command catches it and exits with 0. Another session
+        // cannot have this terminal at all.
         if let Some(terminal) = &mut terminal
             && self.period.is_none()
+            && !group.has_own_session
         {
             terminal.lend_unless_piped(group.id());
         }
@@ -295,6 +300,7 @@ impl Job<'_> {
             mark,
             signal: self.signal as i32,
             signals_leader_only: self.args.signal_main_only,
+            spares_detached: false,
             grace: self.deadlines.time_to_kill(),
             key: self.output.json.then(|| self.args.key.clone()),
         };
@@ -323,10 +329,8 @@ impl Job<'_> {
                 ctrl_c::record_interruption(signal);
                 self.release(guard, Ended::Signal(signal as i32).code(), &group, signals).await
             }
-            supervisor::End::Stopped { failure, result } => {
-                if let Some(result) = result {
-                    guard.mark_failed(result).await;
-                }
+            supervisor::End::Stopped { failure, attempt } => {
+                self.record_stop(&guard, attempt).await;
                 if guard.lost().now_or_never() == Some(Lost::TakenOver) {
                     // The command has stopped, so release the revoked lock now. Otherwise it would
                     // block others for the rest of its TTL.
@@ -338,12 +342,22 @@ impl Job<'_> {
                 drop(guard);
                 Err(failure)
             }
-            supervisor::End::StillRunning(failure) => {
+            supervisor::End::StillRunning { failure, attempt } => {
+                self.record_stop(&guard, attempt).await;
                 // The command may still be running, so leak the guard and let the keys expire with
                 // their TTL.
                 std::mem::forget(guard);
                 Err(failure)
             }
+        }
+    }
+
+    async fn record_stop(&self, guard: &Lock, attempt: Option<FailedAttempt>) {
+        let (Lock::Once(guard), Some(attempt)) = (guard, attempt) else { return };
+        if attempt.is_final {
+            self.is_period_closed.set(guard.mark_failed_finally(attempt.reason).await);
+        } else {
+            guard.mark_failed(attempt.reason).await;
         }
     }
 

@@ -7,6 +7,7 @@
 //! | `supervisor` | Watches the command and its lock |
 //! | `lock`, `scheduled`, `messages` | The lock, the record of a period, and what `run` says about them |
 //! | `period_checks` | Refuses a start that would be skipped or repeated by mistake |
+//! | `standby` | Keeps one standby for each period on a host |
 //! | `job` | The settings of one run |
 //! | `args` | The flags |
 //! | `process`, `calendar` | The command's processes; the period of a run |
@@ -27,6 +28,8 @@ mod period_checks;
 mod process;
 #[cfg(unix)]
 mod scheduled;
+#[cfg(unix)]
+mod standby;
 #[cfg(unix)]
 mod supervisor;
 

@@ -9,12 +9,21 @@ use redquorum::{AcquireError, JobRun, LockRequest, OnceGuard, OnceRequest, OnceS
 
 use super::calendar::period::{Period, retention_from_gaps};
 use super::job::Job;
+use super::standby::Candidate;
 use crate::client::errors::{WAIT_LONGER, describe_holder};
 use crate::client::history;
 use crate::config::duration::Wait;
 use crate::exit::{self, Failure, Kind};
 use crate::output::json::Event;
 use crate::signals::ctrl_c;
+
+/// An attempt that `run` has stopped.
+pub struct FailedAttempt {
+    /// The text for the job's history.
+    pub reason: String,
+    /// Whether it uses up the period's attempts.
+    pub is_final: bool,
+}
 
 impl Job<'_> {
     /// Waits until the period is due on this host, or done. The outer error is a refusal by one of
@@ -29,7 +38,7 @@ impl Job<'_> {
         self.check_period(redlock, period).await?;
 
         let request = self.once_per(redlock, period, lock).await;
-        let start = request.clone().begin().await;
+        let start = self.begin_on_host(period, request.clone()).await;
         match &start {
             Ok(OnceStart::Due(guard)) => {
                 // Meanwhile another host may have succeeded, or the nodes may have come up.
@@ -58,20 +67,40 @@ impl Job<'_> {
         Ok(start)
     }
 
+    /// Begins the request, which stands by only if no other start on this host does.
+    async fn begin_on_host(
+        &self,
+        period: &Period,
+        request: OnceRequest,
+    ) -> Result<OnceStart, AcquireError> {
+        let candidate = &Candidate::new(self, period);
+        let has_other_standby = || async move {
+            self.has_other_standby.set(candidate.has_other_standby().await);
+            self.has_other_standby.get()
+        };
+        request.begin_among(has_other_standby).await
+    }
+
     /// The failure of a start that another run still blocks at the end of its `wait`.
     pub async fn give_up(&self, redlock: &Redlock, wait: Wait) -> Failure {
         let key = &self.args.key;
         let holder = describe_holder(redlock, key.as_bytes()).await;
         let mut what = format!("job \"{key}\" is in progress{holder}");
+        let mut next = "that run may still fail: wait for it with --wait";
         if wait != Wait::No {
-            what += WAIT_LONGER;
+            if self.has_other_standby.get() {
+                what += ", and an earlier start on this host already stands by";
+                next = "check whether that run hangs; --max-hold limits its time";
+            } else {
+                what += WAIT_LONGER;
+            }
             // `--quiet` hides the error of a held lock. But a run that outlasts the wait may be
             // stuck, and would then block every later period.
             if self.args.quiet && !self.output.json {
                 self.alert(Event::WARNING, &format!("gave up: {what}"));
             }
         }
-        Failure::new(Kind::Held, what).next("that run may still fail: wait for it with --wait")
+        Failure::new(Kind::Held, what).next(next)
     }
 
     async fn once_per(&self, redlock: &Redlock, period: &Period, lock: LockRequest) -> OnceRequest {
@@ -138,7 +167,7 @@ impl Job<'_> {
             .map_or_else(String::new, |limit| format!(" of {limit}"));
         let next = if self.args.again {
             "if the period had succeeded before, it remains done"
-        } else if limit.is_some_and(|limit| attempt >= limit) {
+        } else if self.is_period_closed.get() || limit.is_some_and(|limit| attempt >= limit) {
             "no attempt is left, so it runs again only with --again"
         } else {
             "a waiting host, or the next start in this period, tries again"

@@ -13,7 +13,7 @@ use super::leftovers::PROCESS;
 use crate::support::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+pub enum Kind {
     Work,
     Service,
 }
@@ -34,8 +34,9 @@ enum Fate {
 }
 
 /// The rule in the manual.
-fn fate(kind: Kind, end: End) -> Fate {
+fn fate(kind: Kind, end: End, caller: Caller) -> Fate {
     match (end, kind) {
+        (End::Success | End::Failure, _) if caller == Caller::Setsid => Fate::GoesOn,
         (End::Success, Kind::Work) => Fate::Awaited,
         (End::Failure, Kind::Work) | (End::Crash, _) => Fate::Stopped,
         (End::Success | End::Failure, Kind::Service) => Fate::GoesOn,
@@ -102,15 +103,17 @@ const TABLE: [(&str, Kind, &str); 21] = [
 ];
 
 /// Who has started `run`.
-#[derive(Clone, Copy, Debug)]
-enum Caller {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
     Plain,
     /// A shell that `exec`s it, and so passes on a child that is not the command's.
     WithHelper,
+    /// One who has put `setsid` before the command.
+    Setsid,
 }
 
 /// Ends the process with the test, even one that does not watch its file.
-struct Subject(Pid);
+pub struct Subject(pub Pid);
 
 impl Drop for Subject {
     fn drop(&mut self) {
@@ -125,6 +128,7 @@ fn write_programs(scratch: &Scratch) {
         ("step", "echo $$ > step.pid; exec \"$@\""),
         // It ignores the signal, so that the test can see the wait.
         ("worker", &format!("set -- subject :\n{PROCESS}")),
+        ("service", &format!("set -- service.pid exit\n{PROCESS}")),
         ("worker-in-tmux", "while [ -e step ]; do sleep 0.02; done"),
     ] {
         // Written by another process, since a file that this one has open cannot be executed.
@@ -135,16 +139,27 @@ fn write_programs(scratch: &Scratch) {
     }
 }
 
-fn start(cluster: &ServerSet, scratch: &Scratch, caller: Caller, script: &str) -> Running {
+pub fn start(
+    cluster: &ServerSet,
+    scratch: &Scratch,
+    caller: Caller,
+    flags: &str,
+    script: &str,
+) -> Running {
     write_programs(scratch);
     let script = format!("exec > log 2>&1; {script}");
     let helper = match caller {
-        Caller::Plain => "",
+        Caller::Plain | Caller::Setsid => "",
         Caller::WithHelper => "while [ -e step ]; do sleep 0.2; done > /dev/null 2>&1 &",
     };
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("{helper} exec \"$@\""), "sh"]);
-    wrap(&mut shell, &cli(cluster, &["run", "-q", "job", "--", "bash", "-c", &script]));
+    let mut run = cli(cluster, &["run", "-q"]);
+    run.args(flags.split_whitespace()).args(["job", "--"]);
+    if caller == Caller::Setsid {
+        run.arg("setsid");
+    }
+    wrap(&mut shell, run.args(["bash", "-c", &script]));
     shell.current_dir(scratch.dir()).env("HOME", scratch.dir());
     shell.env("server", harness::server_binary());
     spawn(shell)
@@ -153,11 +168,11 @@ fn start(cluster: &ServerSet, scratch: &Scratch, caller: Caller, script: &str) -
 fn check(kind: Kind, end: End, caller: Caller, script: &str) {
     let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let script = format!("{script}; exit {}", end as i32);
-    let mut running = start(&cluster, &scratch, caller, &script);
+    let mut running = start(&cluster, &scratch, caller, "", &script);
     let is_up = |file| scratch.read(file).ends_with('\n');
     eventually(&script, || is_up("subject") && is_up("step.pid"));
     let subject = Subject(scratch.pid("subject"));
-    let fate = fate(kind, end);
+    let fate = fate(kind, end, caller);
     let case = format!("{caller:?}: {script}");
 
     kill(scratch.pid("step.pid"), SIGKILL).expect("send a signal");
@@ -165,7 +180,7 @@ fn check(kind: Kind, end: End, caller: Caller, script: &str) {
     // Our worker outlasts its signal. A real service follows it.
     let is_told = || !scratch.read("subject.signals").is_empty();
     let is_worker = script.contains("./worker") && !script.contains("tmux");
-    if kind == Kind::Work || is_worker && fate == Fate::Stopped {
+    if fate != Fate::GoesOn && (kind == Kind::Work || is_worker) {
         running.wait_for_stderr("keeping the lock");
         if fate == Fate::Stopped {
             eventually(&case, is_told);
@@ -184,7 +199,8 @@ fn check(kind: Kind, end: End, caller: Caller, script: &str) {
     assert_eq!(err(&output).contains(&name), fate != Fate::GoesOn, "{case}");
 }
 
-fn check_table(end: End) {
+/// Calls `check` for each row and each of `callers`.
+pub fn for_each_row(callers: &[Caller], check: impl Fn(Kind, Caller, &str) + Sync) {
     let is_installed = |program: &str| {
         let mut shell = Command::new("sh");
         shell.args(["-c", "command -v $0", program]);
@@ -192,19 +208,25 @@ fn check_table(end: End) {
     };
 
     // Most of a row's time is spent waiting.
-    for rows in TABLE.chunks(4) {
+    let check = &check;
+    for rows in TABLE.chunks(5) {
         std::thread::scope(|scope| {
             for (program, kind, script) in rows {
                 if !is_installed(program) {
                     harness::skip(&format!("needs {program}"));
                     continue;
                 }
-                for caller in [Caller::Plain, Caller::WithHelper] {
-                    scope.spawn(move || check(*kind, end, caller, script));
+                for caller in callers {
+                    scope.spawn(move || check(*kind, *caller, script));
                 }
             }
         });
     }
+}
+
+fn check_table(end: End) {
+    let callers = [Caller::Plain, Caller::WithHelper, Caller::Setsid];
+    for_each_row(&callers, |kind, caller, script| check(kind, end, caller, script));
 }
 
 #[test]
@@ -234,7 +256,7 @@ fn processes_that_end_or_leave_at_once_are_neither_stopped_nor_named() {
         };
         let script = format!("({orphaned}; echo sent > mail) & {service} exit {}", end as i32);
 
-        let output = start(&cluster, &scratch, Caller::Plain, &script).end();
+        let output = start(&cluster, &scratch, Caller::Plain, "", &script).end();
 
         assert_eq!((code(&output), err(&output).as_str()), (end as i32, ""));
         assert_eq!(scratch.read("mail"), "sent\n");

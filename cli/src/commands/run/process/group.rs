@@ -5,7 +5,8 @@
 //!
 //! Not every child of `run` belongs to the command: a shell that `exec`s it passes on its own
 //! children, and PID 1 of a container inherits every orphan. The command's processes are then
-//! identified by their start time. A marker in their environment would not do: `sudo` clears it.
+//! identified by their start time, and by being outside `run`'s own process group. A marker in
+//! their environment would not do: `sudo` clears it.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -14,11 +15,11 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgid, getsid};
+use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use rustix::process::{WaitOptions, wait};
 
 use super::exit_status::Ended;
-use super::launch::Launch;
+use super::launch::{Launch, starts_session};
 use super::policy::{asks_for_terminal, demands_exit};
 use super::procfs::{self, is_pid_reused, own_children, parent, processes, start_time};
 use crate::exit::Failure;
@@ -49,6 +50,10 @@ pub struct ProcessGroup {
     is_empty: Cell<bool>,
     /// Whether `run` may have children that are not the command's.
     has_strangers: bool,
+    /// Whether the command has a session of its own, because its first word is `setsid`.
+    pub has_own_session: bool,
+    /// Whether the processes that have left the session are no longer signalled or awaited.
+    pub spares_detached: bool,
     /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
     /// The daemons that were asked to stop, until they are reaped.
@@ -69,8 +74,7 @@ fn become_subreaper() -> bool {
 }
 
 impl ProcessGroup {
-    /// Spawns the launcher in a new process group. The command itself starts with
-    /// [`Launch::begin`].
+    /// Spawns the launcher. The command itself starts with [`Launch::begin`].
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
@@ -91,6 +95,8 @@ impl ProcessGroup {
                 command_start,
                 is_empty,
                 has_strangers: has_other_children || own.as_raw() == 1,
+                has_own_session: starts_session(command),
+                spares_detached: false,
                 watchdog,
                 stopping_daemons: HashSet::new(),
                 is_subreaper,
@@ -117,8 +123,9 @@ impl ProcessGroup {
 
     /// Sends a signal to the whole group.
     pub fn signal(&self, signal: Signal) {
-        if !self.is_empty() {
-            let _ = killpg(self.leader, signal);
+        // Until `setsid` has made the group, there is only its future leader.
+        if !self.is_empty() && killpg(self.leader, signal) == Err(Errno::ESRCH) {
+            self.signal_leader(signal);
         }
     }
 
@@ -135,6 +142,9 @@ impl ProcessGroup {
     /// This is checked as soon as the leader is reaped, and the result is latched. Otherwise an
     /// unrelated process could reuse the PID, exit, and leave behind a group with the same ID.
     pub fn is_empty(&self) -> bool {
+        if self.ended.is_none() {
+            return false;
+        }
         if killpg(self.leader, None) == Err(Errno::ESRCH)
             || is_pid_reused(self.leader, self.leader_start)
         {
@@ -143,20 +153,70 @@ impl ProcessGroup {
         self.is_empty.get()
     }
 
-    /// The processes in the group, as far as the system shows them.
+    /// Whether the group has a process that may still run.
+    pub fn has_live_members(&self) -> bool {
+        self.has_member(is_live)
+    }
+
+    /// Whether anything in the command's session may still be at work.
+    pub fn has_session_work(&self) -> bool {
+        self.has_member(is_work) || self.session_daemons().into_iter().any(is_work)
+    }
+
+    /// Whether the group has a process that `counts`. In doubt it has.
+    fn has_member(&self, counts: fn(Pid) -> bool) -> bool {
+        if self.is_empty() {
+            return false;
+        }
+        let has_child = || own_children().into_iter().any(|pid| self.is_member(pid) && counts(pid));
+        if has_child() {
+            return true;
+        }
+
+        // The scan can miss the child of a process that exits meanwhile, but that child is adopted.
+        let members = procfs::group_members(self.leader);
+        members.is_empty() || members.into_iter().any(counts) || has_child()
+    }
+
+    fn is_member(&self, pid: Pid) -> bool {
+        getpgid(Some(pid)) == Ok(self.leader)
+    }
+
+    fn is_in_session(&self, pid: Pid) -> bool {
+        getsid(Some(pid)) == if self.has_own_session { Ok(self.leader) } else { getsid(None) }
+    }
+
+    /// The live processes in the group, as far as the system shows them.
     pub fn members(&self) -> Vec<Pid> {
-        if self.is_empty() { Vec::new() } else { procfs::group_members(self.leader) }
+        if self.is_empty() {
+            return Vec::new();
+        }
+        procfs::group_members(self.leader).into_iter().filter(|pid| is_live(*pid)).collect()
     }
 
-    /// The adopted processes that have left the group.
+    /// The adopted processes that have left the group, unless they are spared.
     pub fn daemons(&self) -> Vec<Pid> {
-        self.adopted().into_iter().filter(|pid| getpgid(Some(*pid)) != Ok(self.leader)).collect()
+        self.adopted().into_iter().filter(|pid| !self.is_member(*pid)).collect()
     }
 
-    /// The daemons that are still in this process's session, as under `timeout`.
+    /// The daemons that are still in the command's session, as under `timeout`.
     pub fn session_daemons(&self) -> Vec<Pid> {
-        let session = getsid(None);
-        self.daemons().into_iter().filter(|pid| getsid(Some(*pid)) == session).collect()
+        self.daemons().into_iter().filter(|pid| self.is_in_session(*pid)).collect()
+    }
+
+    /// The processes in the command's session that may still be at work.
+    pub fn session_work(&self) -> Vec<Pid> {
+        self.members()
+            .into_iter()
+            .chain(self.session_daemons())
+            .filter(|pid| is_work(*pid))
+            .collect()
+    }
+
+    /// Like [`Self::session_work`], with the processes that have left the session, even if spared.
+    pub fn all_work(&self) -> Vec<Pid> {
+        let daemons = self.children().into_iter().filter(|pid| !self.is_member(*pid));
+        self.members().into_iter().chain(daemons).filter(|pid| is_work(*pid)).collect()
     }
 
     /// Sends a signal to every daemon.
@@ -227,16 +287,16 @@ impl ProcessGroup {
         }
     }
 
-    /// Whether any process of the command is known to be still alive.
+    /// Whether any process of the command is known to be still alive, unless it is spared.
     pub fn has_survivors(&self) -> bool {
-        let group = !self.is_empty()
+        let group = self.has_live_members()
             && (killpg(self.leader, None).is_ok() || self.is_owned_by_other_user());
         self.ended.is_none() || group || !self.adopted().is_empty()
     }
 
     /// Whether a member of the group has a suspended child in another group, as a nested `run` has.
     pub fn has_suspended_job(&self) -> bool {
-        let is_member = |pid| getpgid(Some(pid)) == Ok(self.leader);
+        let is_member = |pid| self.is_member(pid);
         let mut suspended = processes().filter(|pid| procfs::is_suspended(*pid));
         suspended.any(|pid| !is_member(pid) && parent(pid).is_some_and(is_member))
     }
@@ -289,131 +349,45 @@ impl ProcessGroup {
         }
     }
 
-    /// The children of this process that belong to the command: the leader and adopted orphans.
+    /// Those of [`Self::children`] that are not spared.
     fn adopted(&self) -> Vec<Pid> {
+        let mut children = self.children();
+        children.retain(|pid| !self.spares_detached || self.is_in_session(*pid));
+        children
+    }
+
+    /// The children of this process that belong to the command: the leader and adopted orphans.
+    fn children(&self) -> Vec<Pid> {
         if !self.is_subreaper {
             return Vec::new();
         }
+        let mut children = own_children();
+        children.retain(|pid| Some(*pid) != self.watchdog && !self.is_stranger(*pid));
+        children
+    }
+
+    fn is_stranger(&self, pid: Pid) -> bool {
+        if !self.has_strangers {
+            return false;
+        }
         // PIDs order the starts within one clock tick.
-        let belongs_to_command = |pid: &Pid| {
-            !self.has_strangers || (start_time(*pid), *pid) >= (self.command_start, self.leader)
-        };
-        own_children()
-            .into_iter()
-            .filter(|pid| Some(*pid) != self.watchdog && belongs_to_command(pid))
-            .collect()
+        let is_older = (start_time(pid), pid) < (self.command_start, self.leader);
+        is_older || getpgid(Some(pid)) == Ok(getpgrp())
     }
 }
 
-/// Whether `mark` is in the environment of the process. Always false for a zombie, whose
-/// environment is empty.
-#[cfg(target_os = "linux")]
-fn has_mark(pid: Pid, mark: &str) -> bool {
-    use crate::config::RUN_MARKER;
-
-    let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-    let marks = environment
-        .split(|byte| *byte == 0)
-        .filter_map(|entry| entry.strip_prefix(RUN_MARKER.as_bytes())?.strip_prefix(b"="));
-    marks.flat_map(|marks| marks.split(|byte| *byte == b',')).any(|found| found == mark.as_bytes())
+/// Whether a process may still run. Another's zombie can stay for ever. One of `run`'s own counts
+/// until it is reaped, because it may have left children that were not seen yet.
+fn is_live(pid: Pid) -> bool {
+    !procfs::is_zombie(pid) || parent(pid) == Some(Pid::this())
 }
 
-/// Processes that have left the command's group, and have its marker or an ancestor with it. sudo,
-/// for example, has the marker, but clears it for its child. They can only be found on Linux.
-#[cfg(target_os = "linux")]
-pub struct Marked(Vec<ProcessHandle>);
-
-/// A reference to a process that is safe against PID reuse.
-#[cfg(target_os = "linux")]
-struct ProcessHandle {
-    pid: Pid,
-    started: Option<u64>,
-    /// Unavailable before Linux 5.3 and in some containers. The start time identifies the process
-    /// then.
-    pidfd: Option<std::os::fd::OwnedFd>,
-}
-
-#[cfg(target_os = "linux")]
-impl Marked {
-    /// Scans all processes, which takes a few milliseconds.
-    pub fn find(mark: &str, group: Pid) -> Self {
-        let marked: HashSet<_> = processes().filter(|pid| has_mark(*pid, mark)).collect();
-        // Read once, since most processes share their ancestors.
-        let parents: std::collections::BTreeMap<_, _> =
-            processes().filter_map(|pid| Some((pid, parent(pid)?))).collect();
-        let lineage = |pid| {
-            std::iter::successors(Some(pid), |pid| parents.get(pid).copied()).take(parents.len())
-        };
-        let has_left = |pid: &Pid| {
-            lineage(*pid).any(|it| marked.contains(&it)) && getpgid(Some(*pid)) != Ok(group)
-        };
-        let handle = |pid: Pid| {
-            let handle = ProcessHandle::new(pid);
-            // Check again after opening the handle, since the PID may have been reused in between.
-            (has_mark(pid, mark) || procfs::ancestors(pid).any(|it| marked.contains(&it)))
-                .then_some(handle)
-        };
-        Self(parents.keys().copied().filter(has_left).filter_map(handle).collect())
-    }
-
-    /// Kills the processes that are not yet in `killed`, adds them to it, and returns whether there
-    /// were any.
-    ///
-    /// A killed process runs no more code, but stays visible until the kernel has torn it down, so
-    /// it must not be counted twice.
-    pub fn kill(&self, killed: &mut Vec<Pid>) -> bool {
-        let before = killed.len();
-        for handle in &self.0 {
-            if !killed.contains(&handle.pid) && handle.kill() {
-                killed.push(handle.pid);
-            }
-        }
-        killed.len() > before
-    }
-}
-
-#[cfg(target_os = "linux")]
-impl ProcessHandle {
-    fn new(pid: Pid) -> Self {
-        use rustix::process::{Pid, PidfdFlags, pidfd_open};
-
-        let number = Pid::from_raw(pid.as_raw());
-        let pidfd = number.and_then(|number| pidfd_open(number, PidfdFlags::empty()).ok());
-        Self { pid, started: start_time(pid), pidfd }
-    }
-
-    /// Sends SIGKILL to the process, and to its group if it leads one. Returns whether the process
-    /// still existed.
-    fn kill(&self) -> bool {
-        let existed = match &self.pidfd {
-            Some(pidfd) => {
-                rustix::process::pidfd_send_signal(pidfd, rustix::process::Signal::KILL).is_ok()
-            }
-            None => {
-                !is_pid_reused(self.pid, self.started) && kill(self.pid, Signal::SIGKILL).is_ok()
-            }
-        };
-        if existed {
-            // No later scan would find a child without the marker that it has started since this
-            // one.
-            let _ = killpg(self.pid, Signal::SIGKILL);
-        }
-        existed
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-pub struct Marked;
-
-#[cfg(not(target_os = "linux"))]
-impl Marked {
-    pub fn find(_: &str, _: Pid) -> Self {
-        Self
-    }
-
-    pub fn kill(&self, _: &mut Vec<Pid>) -> bool {
-        false
-    }
+/// Whether a process may still do anything. Nothing follows a `sleep` that has lost its parent, as
+/// when a script kills the subshell of its timeout.
+fn is_work(pid: Pid) -> bool {
+    let is_orphaned_sleep =
+        procfs::name(pid).as_deref() == Some("sleep") && parent(pid) == Some(Pid::this());
+    is_live(pid) && !is_orphaned_sleep
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -422,7 +396,6 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-    use crate::config::RUN_MARKER;
 
     /// Spawns a process in its own group. It exits after a minute if the test fails to kill it.
     fn unrelated() -> std::process::Child {
@@ -450,6 +423,8 @@ mod tests {
             command_start,
             is_empty,
             has_strangers: true,
+            has_own_session: false,
+            spares_detached: false,
             watchdog,
             stopping_daemons: HashSet::new(),
             is_subreaper: true,
@@ -468,51 +443,5 @@ mod tests {
 
         unrelated.kill().expect("a process");
         unrelated.wait().expect("a process");
-    }
-
-    /// Invariant: without a pidfd, a process is killed only if its start time matches.
-    #[test]
-    fn reused_pid_is_not_killed_without_a_pidfd() {
-        let mut marked = unrelated();
-        let pid = id(&marked);
-        let kill = |started| {
-            Marked(vec![ProcessHandle { pid, started, pidfd: None }]).kill(&mut Vec::new())
-        };
-        assert!(!kill(None) && !kill(Some(1)));
-        assert!(matches!(marked.try_wait(), Ok(None)), "it was killed");
-        assert!(kill(start_time(pid)));
-        marked.wait().expect("a process");
-    }
-
-    /// A marker matches only a complete entry of the comma-separated list, and a matching process
-    /// is killed once.
-    #[test]
-    fn environment_marker_must_match_a_whole_variable() {
-        let mut marked =
-            Command::new("sleep").arg("60").env(RUN_MARKER, "xyz,abcd").spawn().expect("a process");
-        let pid = id(&marked);
-        let wait_for_mark = |wanted: bool| {
-            let started = Instant::now();
-            while has_mark(pid, "abcd") != wanted {
-                assert!(started.elapsed() < Duration::from_secs(30), "not {wanted}");
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        };
-
-        wait_for_mark(true);
-        assert!(
-            !has_mark(pid, "abc")
-                && !has_mark(pid, "abcde")
-                && !has_mark(Pid::from_raw(i32::MAX), "abcd")
-        );
-
-        let mut killed = Vec::new();
-        let mut kill = |mark, group| Marked::find(mark, group).kill(&mut killed);
-        assert!(!kill("abc", pid) && !kill("abcd", getpgid(Some(pid)).expect("it is there")));
-        assert!(kill("abcd", Pid::from_raw(1)) && !kill("abcd", Pid::from_raw(1)));
-
-        // The process is now a zombie.
-        wait_for_mark(false);
-        marked.wait().expect("a process");
     }
 }

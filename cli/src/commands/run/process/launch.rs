@@ -12,7 +12,7 @@ use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
@@ -24,7 +24,6 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-use super::exit_status::Ended;
 use crate::exit::{Failure, Kind, NOT_FOUND, NOT_RUN, SYSTEM};
 use crate::signals::startup;
 
@@ -38,8 +37,8 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// Spawns the launcher in a new process group. A variable whose value is `None` is removed from
-    /// its environment.
+    /// Spawns the launcher, whose PID becomes the ID of the command's process group. A variable
+    /// whose value is `None` is removed from its environment.
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
@@ -58,7 +57,14 @@ impl Launch {
             };
         }
         let started = UnixStream::pair().and_then(|(socket, child_socket)| {
-            let child = spawn_in_new_group(launcher.stdin(OwnedFd::from(child_socket)))?;
+            launcher.stdin(OwnedFd::from(child_socket));
+            // As the leader of a group, setsid would fork and exit at once, and leave its work
+            // unlocked. Otherwise it makes the group itself, and becomes its command.
+            let child = if starts_session(command) {
+                launcher.spawn()?
+            } else {
+                spawn_in_new_group(&mut launcher)?
+            };
             Ok((child, Self { socket, program: program.clone() }))
         });
         started.map_err(|error| not_run(program, &error))
@@ -81,6 +87,11 @@ impl Launch {
         self.socket.read_exact(&mut errno).ok()?;
         Some(not_run(&self.program, &io::Error::from_raw_os_error(i32::from_ne_bytes(errno))))
     }
+}
+
+/// Whether the command's first word is `setsid`.
+pub fn starts_session(command: &[OsString]) -> bool {
+    command.first().is_some_and(|program| Path::new(program).ends_with("setsid"))
 }
 
 fn not_run(program: &OsStr, error: &io::Error) -> Failure {
@@ -130,18 +141,7 @@ fn exec_command() -> io::Result<u8> {
     let mut command = Command::new(&program);
     command.args(argv);
 
-    // As the leader of a group, setsid would fork and exit at once, and leave its work unlocked.
-    let error = if Path::new(&program).ends_with("setsid") {
-        match command.status() {
-            Ok(status) => {
-                let exited = Ended::Code(status.code().unwrap_or(NOT_RUN.into()));
-                return Ok(status.signal().map_or(exited, Ended::Signal).code());
-            }
-            Err(error) => error,
-        }
-    } else {
-        command.exec()
-    };
+    let error = command.exec();
     socket.write_all(&error.raw_os_error().unwrap_or_default().to_ne_bytes())?;
     Ok(NOT_RUN)
 }

@@ -7,6 +7,7 @@ pub(super) mod deadlines;
 pub(super) mod exit_status;
 pub(super) mod group;
 pub(super) mod launch;
+pub(super) mod marked;
 pub(super) mod policy;
 pub(super) mod procfs;
 pub(super) mod signals;

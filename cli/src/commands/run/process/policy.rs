@@ -12,7 +12,7 @@ use super::exit_status::Ended;
 use crate::signals::startup::TERMINATION_SIGNALS;
 
 /// How long a script's processes may take to end by themselves, as a log's filter or a mail does,
-/// or to leave the session, as `setsid ./service &` in its last line does.
+/// or to leave the session, as `setsid -f ./service` in its last line does.
 pub const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// How far the command has come.
@@ -143,7 +143,8 @@ impl MainExit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drain {
     /// After a success: those that are still in `run`'s session. A process group would be too
-    /// narrow: `timeout`, GNU parallel and ninja make new ones for their work.
+    /// narrow: `timeout`, GNU parallel and ninja make new ones for their work. No later
+    /// stop reaches further, since it would undo what the command has achieved.
     Jobs,
     /// The same after a failure, when they are asked to stop.
     Session,

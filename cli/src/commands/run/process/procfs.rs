@@ -30,6 +30,12 @@ pub fn is_suspended(pid: Pid) -> bool {
     stat(pid, 0).as_deref() == Some("T")
 }
 
+/// Whether a process has ended, and was not reaped. One whose first thread has exited shows the same
+/// state, while its other threads work on.
+pub fn is_zombie(pid: Pid) -> bool {
+    stat(pid, 0).as_deref() == Some("Z") && stat(pid, 17).as_deref() == Some("1")
+}
+
 /// The children of this process.
 ///
 /// A scan of all processes can take seconds on an overloaded machine, and holds up the renewal. So

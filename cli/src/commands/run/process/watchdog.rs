@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::deadlines::{Moment, now};
-use super::group::Marked;
 use super::launch::{self_command, spawn_in_new_group};
+use super::marked::Marked;
 use super::procfs::is_pid_reused;
 use crate::exit;
 use crate::output::format::escape_controls;
@@ -64,6 +64,9 @@ pub struct Target {
     /// replaced its executable.
     #[serde(default)]
     pub signals_leader_only: bool,
+    /// Whether the processes that have left the session go on, because the command has succeeded.
+    #[serde(default)]
+    pub spares_detached: bool,
     /// The time between that signal and SIGKILL.
     pub grace: Duration,
     /// The lock's key if events are to be written as JSON, `None` for plain text.
@@ -270,11 +273,14 @@ impl Target {
     /// `/proc` on a busy system cannot delay killing the group.
     fn scan(&self) -> Receiver<Marked> {
         let (found, scan) = mpsc::channel();
-        let mark = self.mark.clone();
-        let group = self.group();
+        let target = self.clone();
         // If no thread can be spawned, `kill` still scans after it has killed the group.
-        let _ = std::thread::Builder::new().spawn(move || found.send(Marked::find(&mark, group)));
+        let _ = std::thread::Builder::new().spawn(move || found.send(target.find_marked()));
         scan
+    }
+
+    fn find_marked(&self) -> Marked {
+        Marked::find(&self.mark, self.group(), self.spares_detached)
     }
 
     /// Kills the group and the processes that left it. Returns the time of the last kill, or `None`
@@ -288,9 +294,7 @@ impl Target {
         }
         // Repeat the scan, since a process may have forked before it was killed.
         let started = Instant::now();
-        while Marked::find(&self.mark, self.group()).kill(&mut killed)
-            && started.elapsed() < KILL_TIMEOUT
-        {
+        while self.find_marked().kill(&mut killed) && started.elapsed() < KILL_TIMEOUT {
             last_kill = Some(now());
         }
         last_kill
@@ -299,7 +303,13 @@ impl Target {
     /// Signals the group, or only probes it if `signal` is `None`. Returns false if the group is
     /// empty or its ID has been reused.
     fn signal(&self, signal: impl Into<Option<Signal>>) -> bool {
-        !is_pid_reused(self.group(), self.leader_start) && killpg(self.group(), signal).is_ok()
+        if is_pid_reused(self.group(), self.leader_start) {
+            return false;
+        }
+        let signal = signal.into();
+        // Until `setsid` has made the group, there is only its future leader.
+        killpg(self.group(), signal).is_ok()
+            || self.leader_start.is_some() && kill(self.group(), signal).is_ok()
     }
 
     fn group(&self) -> Pid {
@@ -340,6 +350,7 @@ mod tests {
             mark: "4C4CBB5B".to_owned(),
             signal: 2,
             signals_leader_only: true,
+            spares_detached: true,
             grace: Duration::from_nanos(5_000),
             key: Some("two\nlines".to_owned()),
         };

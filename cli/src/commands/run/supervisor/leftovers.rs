@@ -31,7 +31,10 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The most processes that a message names. Its JSON event has all of them.
 const MAX_NAMED_PROCESSES: usize = 8;
 
-const USE_SETSID: &str = ". If one is a service that needs no lock, start it with `setsid`";
+pub(super) const USE_SETSID: &str = ". Start a service that needs no lock as `setsid -f SERVICE > \
+                                     LOG 2>&1`, so that it keeps no filter such as tee waiting \
+                                     either. If you cannot change the script, write `-- setsid \
+                                     COMMAND`";
 const START_ELSEWHERE: &str = ". A service that must go on has to be started outside `run`";
 
 /// What the supervisor remembers of the processes that outlive the command's own.
@@ -43,6 +46,8 @@ pub(super) struct Leftovers {
     pub announce_at: Option<Moment>,
     /// The signal that has interrupted the wait for a successful command's background jobs.
     pub interrupted_by: Option<Signal>,
+    /// The list of those jobs, if `--max-hold` has ended that wait.
+    pub cut_jobs: Option<String>,
     /// When to ask the group to stop, if that is still to come.
     stop_at: Option<Moment>,
     /// Whether that has happened, and the rest of the session must follow.
@@ -60,7 +65,20 @@ impl Supervisor<'_> {
         if self.awaits_all() {
             return !self.group.has_survivors();
         }
-        self.group.is_empty() && self.group.session_daemons().is_empty()
+        // `setsid` as the command asks for all of its leftovers to go on.
+        self.group.has_own_session || !self.group.has_session_work()
+    }
+
+    /// Whether the command has exited with 0 before any stop, and only its jobs are left.
+    pub(super) fn awaits_jobs(&self) -> bool {
+        self.leftovers.drain == Some(Drain::Jobs)
+    }
+
+    /// Notes the jobs that `--max-hold` is about to stop, unless a signal came first.
+    pub(super) fn note_cut_jobs(&mut self) {
+        if self.awaits_jobs() && self.leftovers.interrupted_by.is_none() {
+            self.leftovers.cut_jobs = Some(list(&identify(&self.group.session_work())));
+        }
     }
 
     fn awaits_all(&self) -> bool {
@@ -74,18 +92,10 @@ impl Supervisor<'_> {
         self.group.ended?;
         let Leftovers { announce_at, stop_at, .. } = self.leftovers;
 
-        // The wait also ends if the last process leaves the session, or is reaped by a daemon.
-        let interval = if !self.group.is_subreaper {
-            Some(POLL_INTERVAL)
-        } else if self.awaits_all() {
-            None
-        } else if announce_at.is_some() {
-            Some(POLL_INTERVAL)
-        } else {
-            Some(SLOW_POLL_INTERVAL)
-        };
-        let poll_at = interval.map(|interval| now() + interval);
-        [announce_at, stop_at, poll_at].into_iter().flatten().min()
+        // The wait also ends if the last process leaves the session, or is the child of a daemon.
+        let is_brief = announce_at.is_some() || self.stopping.is_some() || !self.group.is_subreaper;
+        let poll_at = now() + if is_brief { POLL_INTERVAL } else { SLOW_POLL_INTERVAL };
+        [announce_at, stop_at, Some(poll_at)].into_iter().flatten().min()
     }
 
     fn main_exit(&self, ended: Ended) -> MainExit {
@@ -97,10 +107,13 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Begins to wait for unfinished work once the command has exited. A later stop signal extends
-    /// that wait to the daemons.
+    /// Begins to wait for unfinished work once the command has exited. Unless it has succeeded, a
+    /// later stop signal extends that wait to the daemons.
     pub(super) fn drain_if_due(&mut self, signals: &Signals) {
         let Some(ended) = self.group.ended else { return };
+        if self.awaits_jobs() {
+            return self.note_interruption(signals);
+        }
         let drain = match signals.stop_requested() {
             Some(_) => Drain::All,
             None => self.main_exit(ended).unfinished_work(),
@@ -109,14 +122,30 @@ impl Supervisor<'_> {
             return;
         }
 
-        if self.leftovers.drain == Some(Drain::Jobs) {
-            self.leftovers.interrupted_by = signals.stop_requested();
+        if drain == Drain::Jobs {
+            self.spare_detached();
         }
         self.leftovers.drain = Some(drain);
         let delay = if drain == Drain::Jobs { SETTLE_TIME } else { ANNOUNCE_DRAINING_AFTER };
         self.leftovers.announce_at = Some(self.leftovers.stop_at.unwrap_or_else(now) + delay);
         // The next Ctrl-C must reach this process.
         self.take_terminal_back();
+    }
+
+    fn note_interruption(&mut self, signals: &Signals) {
+        if self.leftovers.interrupted_by.is_none() && signals.stop_requested().is_some() {
+            self.leftovers.interrupted_by = signals.stop_requested();
+            self.leftovers.announce_at = Some(now() + ANNOUNCE_DRAINING_AFTER);
+        }
+    }
+
+    /// Keeps every later stop, even the watchdog's, from the services that the command has started.
+    fn spare_detached(&mut self) {
+        self.group.spares_detached = true;
+        self.target.spares_detached = true;
+        if let Some(watchdog) = self.watchdog {
+            watchdog.set_target(&self.target);
+        }
     }
 
     /// Schedules a stop for the rest of the group after the command's exit, if it needs one.
@@ -148,23 +177,29 @@ impl Supervisor<'_> {
         // agent.
         let stops_services = self.stopping.is_some()
             || self.leftovers.drain == Some(Drain::All)
+            || self.leftovers.interrupted_by.is_some()
             || self.is_exit_demanded;
-        if stops_services && self.group.is_empty() {
+        if stops_services && !self.group.has_live_members() {
             let signal = if self.stopping.is_some() { self.job.signal } else { Signal::SIGTERM };
             let due = self.group.not_stopping(self.group.daemons());
-            self.stop_daemons(&due, signal, START_ELSEWHERE);
+            self.stop_daemons(&due, signal, self.daemon_advice());
         }
     }
 
-    /// Asks the group and every daemon to stop, even those that were asked before.
+    /// Asks the group and every daemon that is not spared to stop, even those that were asked
+    /// before.
     pub(super) fn stop_all(&mut self, signal: Signal) {
         self.leftovers.stop_at = None;
         self.stop_members(signal, "");
-        self.stop_daemons(&self.group.daemons(), signal, START_ELSEWHERE);
+        self.stop_daemons(&self.group.daemons(), signal, self.daemon_advice());
+    }
+
+    fn daemon_advice(&self) -> &'static str {
+        if self.awaits_jobs() { "" } else { START_ELSEWHERE }
     }
 
     fn stop_members(&mut self, signal: Signal, advice: &str) {
-        if self.group.ended.is_some() && !self.group.is_empty() {
+        if self.group.ended.is_some() && self.group.has_live_members() {
             self.report_stop(&self.group.members(), signal, advice);
         }
         self.group.stop_members(signal);
@@ -195,12 +230,11 @@ impl Supervisor<'_> {
         if self.has_exited() {
             return;
         }
-        let mut awaited = self.group.members();
-        if self.awaits_all() {
-            awaited.extend(self.group.daemons());
+        let awaited = if self.awaits_all() {
+            [self.group.members(), self.group.daemons()].concat()
         } else {
-            awaited.extend(self.group.session_daemons());
-        }
+            self.group.session_work()
+        };
         let processes = identify(&awaited);
 
         let last_resort = match std::process::id() {
@@ -208,7 +242,7 @@ impl Supervisor<'_> {
             1 => "killing the container kills them".to_owned(),
             pid => format!("`kill -KILL {pid}` makes the watchdog kill them"),
         };
-        let awaits_jobs = self.leftovers.drain == Some(Drain::Jobs);
+        let awaits_jobs = self.awaits_jobs();
         let advice = if awaits_jobs { USE_SETSID } else { "" };
         let text = format!(
             "keeping the lock until the command's remaining processes have ended{}; Ctrl-C or \
@@ -226,11 +260,11 @@ impl Supervisor<'_> {
 
 /// Names the processes that go on after the lock's release.
 pub fn report_survivors(job: &Job<'_>, group: &ProcessGroup) {
-    if !group.has_survivors() {
+    let processes = identify(&group.all_work());
+    if processes.is_empty() {
         return;
     }
 
-    let processes = identify(&[group.members(), group.daemons()].concat());
     let text = format!(
         "the command has ended, but processes that it started continue without the lock{}. If one \
          needs the lock, add --wait-for-all",

@@ -5,17 +5,18 @@
 //! only lengthen it.
 
 mod leftovers;
+mod outcome;
 mod signals;
 
 use crate::output::json::Event;
 use std::pin::pin;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use redquorum::Lost;
 
 use self::leftovers::Leftovers;
 pub use self::leftovers::report_survivors;
+pub use self::outcome::End;
 use self::signals::JobControl;
 use super::job::Job;
 use super::lock::Lock;
@@ -27,7 +28,7 @@ use super::process::policy::demands_exit;
 use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
-use crate::exit::{self, Failure, Kind};
+use crate::exit::{Failure, Kind};
 use crate::output::advice::RAISE_TTL;
 use crate::output::format::{millis, time};
 use crate::signals::ctrl_c;
@@ -63,26 +64,8 @@ const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes los
                                   doctor` checks each of them. Another client may have got the \
                                   lock while the command ran";
 
-const MAX_HOLD_ADVICE: &str = "check for work that the command started elsewhere, such as a query \
-                               through psql or a program through ssh: it can go on, without the \
-                               lock";
-
 const NO_TERMINAL: &str = "the command needs the terminal, but runs in the background, and no \
                            shell is left that could bring it back with `fg`";
-const NO_TERMINAL_ADVICE: &str = "run it in the foreground, or give it its input without a prompt";
-
-/// The outcome of supervision.
-pub enum End {
-    /// The command exited while the lock was held.
-    Finished,
-    /// The command succeeded, but this signal interrupted its background jobs.
-    Interrupted(Signal),
-    /// The command was stopped. If the lock was still held, `result` is the text for a scheduled
-    /// job's history.
-    Stopped { failure: Failure, result: Option<&'static str> },
-    /// The command had to be stopped, but survived SIGKILL.
-    StillRunning(Failure),
-}
 
 /// Forwards signals to the command, and stops it before the lock expires.
 pub struct Supervisor<'a> {
@@ -240,7 +223,7 @@ impl<'a> Supervisor<'a> {
         );
         let failure = Failure::new(Kind::Lost, what)
             .next("run it again; find out who stopped this process, or suspended the machine");
-        End::Stopped { failure, result: None }
+        End::Stopped { failure, attempt: None }
     }
 
     /// Picks up any extension of the lock and moves the watchdog's deadline accordingly.
@@ -300,7 +283,8 @@ impl<'a> Supervisor<'a> {
             let reason = self.lock.with_cause("it cannot be extended");
             let next = outage_advice(&reason);
             self.request_stop(StopReason::Lock { reason, next, is_already_lost: false });
-        } else if self.max_hold_at <= now {
+        } else if self.max_hold_at <= now && !self.has_exited() {
+            self.note_cut_jobs();
             self.request_stop(StopReason::MaxHold);
         }
         None
@@ -442,121 +426,6 @@ impl<'a> Supervisor<'a> {
         self.still_running()
     }
 
-    /// The key with the least validity left.
-    fn lost_key(&self) -> &'a str {
-        let Job { args, config, .. } = self.job;
-        args.keys()
-            .min_by_key(|key| self.lock.named(&config.prefix, key).remaining())
-            .unwrap_or(&args.key)
-    }
-
-    /// Builds the outcome for a command that survived SIGKILL.
-    fn still_running(&mut self) -> End {
-        if let Some(watchdog) = self.watchdog {
-            watchdog.disarm();
-        }
-        let Some(Stopping { cause, .. }) = self.stopping.take() else { return End::Finished };
-        let key = self.lost_key();
-        let (code, cause) = match cause {
-            StopReason::MaxHold => {
-                (exit::TIMED_OUT, format!("the command has run for {}", self.max_hold_text()))
-            }
-            StopReason::NoTerminal => (exit::SYSTEM, NO_TERMINAL.to_owned()),
-            StopReason::Lock { reason, .. } => {
-                (exit::LOST, format!("lock \"{key}\" was lost: {reason}"))
-            }
-            StopReason::Paused => {
-                (exit::LOST, format!("lock \"{key}\" was lost: this process was paused"))
-            }
-        };
-        let what = format!("{cause}. The command could not be stopped, and is still running");
-        End::StillRunning(Failure::new(Kind::StillRunning { code }, what).next(
-            "stop it yourself before the TTL ends; to run a command as another user, run \
-             redquorum as that user",
-        ))
-    }
-
-    fn end(&mut self) -> End {
-        if let Some(watchdog) = self.watchdog {
-            watchdog.disarm();
-        }
-        let Some(Stopping { cause, .. }) = self.stopping.take() else {
-            return self.leftovers.interrupted_by.map_or(End::Finished, End::Interrupted);
-        };
-
-        let now = now();
-        // After a pause, only the watchdog knows when the command was killed.
-        let killed = self
-            .watchdog
-            .as_mut()
-            .filter(|_| cause == StopReason::Paused)
-            .and_then(Watchdog::killed_at);
-        let ended_at = killed.unwrap_or(now);
-        let left = self.valid_until.saturating_sub(ended_at);
-        let late = ended_at.saturating_sub(self.valid_until);
-
-        let event = Event::Gone {
-            reason: cause.name(),
-            by: if killed.is_some() { "guardian" } else { "tool" },
-            validity_ms: millis(left),
-            late_ms: millis(late),
-        };
-        self.job.progress(event, "the command has ended");
-
-        let key = self.lost_key();
-        let when = match late.is_zero() {
-            true => format!("{} before the lock would have expired", time(left)),
-            false => format!("{} after the lock had expired", time(late)),
-        };
-        let result = cause.job_result();
-        let failure = match cause {
-            StopReason::MaxHold => {
-                let what = format!(
-                    "the command ran for {}, the most that --max-hold allows, and was stopped",
-                    self.max_hold_text()
-                );
-                Failure::new(Kind::MaxHold, what).next(MAX_HOLD_ADVICE)
-            }
-            StopReason::NoTerminal => {
-                let what =
-                    "the command was stopped, since it would have waited for the terminal for ever";
-                Failure::new(Kind::NoTerminal, what).next(NO_TERMINAL_ADVICE)
-            }
-            StopReason::Lock { reason, next, is_already_lost } => {
-                // The time that was left is no margin if the nodes no longer had the key.
-                let fate = if is_already_lost {
-                    "ran on until the loss was noticed, and was then stopped".to_owned()
-                } else {
-                    format!("was stopped {when}")
-                };
-                let what = format!("lock \"{key}\" was lost: {reason}. The command {fate}");
-                Failure::new(Kind::Lost, what).next(next)
-            }
-            StopReason::Paused => {
-                let who = match killed {
-                    Some(_) => format!(
-                        "Its watchdog killed the command {when}, {} ago",
-                        time(now.saturating_sub(ended_at))
-                    ),
-                    None => format!("The command ended {when}"),
-                };
-                let what = format!(
-                    "lock \"{key}\" was lost: this process was paused and could not extend it. \
-                     {who}"
-                );
-                let next = match late.is_zero() {
-                    true => "find out who stopped this process, or suspended the machine",
-                    false => {
-                        "nothing stopped the command in time, as when the whole machine is paused: \
-                         another client may have held the lock meanwhile; use --fenced"
-                    }
-                };
-                Failure::new(Kind::Lost, what).next(next)
-            }
-        };
-        End::Stopped { failure, result }
-    }
-
     /// Handles SIGCHLD, which may concern the command or the watchdog.
     fn handle_children(&mut self) {
         for change in self.group.reap() {
@@ -587,8 +456,11 @@ impl<'a> Supervisor<'a> {
             watchdog.set_target(&self.target);
         }
         let had_terminal = self.terminal.as_ref().is_some_and(Terminal::is_lent);
-        if had_terminal && let Some(signal) = ended.signal() {
-            ctrl_c::record_command_signal(signal);
+        match ended.signal() {
+            Some(signal) if had_terminal => ctrl_c::record_command_signal(signal),
+            // Such a command never has the terminal, so Ctrl-C has come through this process.
+            Some(signal) if self.group.has_own_session => ctrl_c::record_interruption(signal),
+            _ => {}
         }
         // Take the terminal back once the group is empty. Processes outside the group cannot read
         // from it anyway, and Ctrl-C must be able to interrupt the wait for them.

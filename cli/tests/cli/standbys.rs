@@ -1,0 +1,42 @@
+//! Which starts of a job stand by while its period runs elsewhere.
+#![cfg(target_os = "linux")]
+
+use std::process::Command;
+
+use crate::support::*;
+
+/// Runs `inner` under another host name.
+fn on_host(name: &str, inner: &Command) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--user", "--map-root-user", "--uts", "sh", "-c", "hostname $0 && exec \"$@\""]);
+    wrap(command.arg(name), inner);
+    command
+}
+
+#[test]
+fn each_of_ten_hosts_keeps_one_standby_and_further_starts_leave() {
+    if !on_host("web", &Command::new("true")).status().is_ok_and(|status| status.success()) {
+        return harness::skip("no containers here");
+    }
+    let cluster = durable_node();
+    let start = |host: usize, flags: &[&str]| {
+        let args = [&["run", "--once", "1"], flags, &["job", "--", "echo", "ran"]].concat();
+        let mut running = spawn(on_host(&format!("web-{host}"), &cli(&cluster, &args)));
+        running.wait_for_stderr("waiting for");
+        running
+    };
+    let hanging = holding(&cluster, "--once 1 job");
+    let mut standbys: Vec<_> = (0..10).map(|host| start(host, &[])).collect();
+    standbys.push(start(0, &["--wait", "1h"]));
+
+    for further in [start(0, &[]), start(9, &[])] {
+        let output = further.end();
+        assert_eq!(code(&output), exit::HELD, "{output:?}");
+        assert!(err(&output).contains("already stands by"), "{output:?}");
+    }
+
+    stop(hanging);
+    let outputs: Vec<_> = standbys.into_iter().map(Running::end).collect();
+    assert!(outputs.iter().all(|output| code(output) == 0), "{outputs:?}");
+    assert_eq!(outputs.iter().map(out).collect::<String>(), "ran\n");
+}
