@@ -209,7 +209,7 @@ pub fn for_each_row(callers: &[Caller], check: impl Fn(Kind, Caller, &str) + Syn
 
     // Most of a row's time is spent waiting.
     let check = &check;
-    for rows in TABLE.chunks(5) {
+    for rows in TABLE.chunks(9 / callers.len()) {
         std::thread::scope(|scope| {
             for (program, kind, script) in rows {
                 if !is_installed(program) {

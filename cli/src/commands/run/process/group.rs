@@ -213,10 +213,9 @@ impl ProcessGroup {
             .collect()
     }
 
-    /// Like [`Self::session_work`], with the processes that have left the session, even if spared.
-    pub fn all_work(&self) -> Vec<Pid> {
-        let daemons = self.children().into_iter().filter(|pid| !self.is_member(*pid));
-        self.members().into_iter().chain(daemons).filter(|pid| is_work(*pid)).collect()
+    /// The adopted processes that have left the session, even if they are spared.
+    pub fn detached(&self) -> Vec<Pid> {
+        self.children().into_iter().filter(|pid| !self.is_in_session(*pid)).collect()
     }
 
     /// Sends a signal to every daemon.

@@ -260,7 +260,7 @@ impl Supervisor<'_> {
 
 /// Names the processes that go on after the lock's release.
 pub fn report_survivors(job: &Job<'_>, group: &ProcessGroup) {
-    let processes = identify(&group.all_work());
+    let processes = identify(&[group.session_work(), group.detached()].concat());
     if processes.is_empty() {
         return;
     }
