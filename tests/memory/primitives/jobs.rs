@@ -158,7 +158,10 @@ async fn used_up_attempts_are_reported_while_another_period_runs() {
     }
     for (period, limit) in [("failed", 2), ("running", 1)] {
         assert!(
-            matches!(limited(period, limit).begin().await, Ok(OnceStart::InProgress)),
+            matches!(
+                limited(period, limit).wait(ms(60_000)).begin().await,
+                Ok(OnceStart::InProgress)
+            ),
             "{period}"
         );
     }
