@@ -326,9 +326,13 @@ def work():
     while os.path.exists('threads'): time.sleep(0.05)
     os._exit(0)
 threading.Thread(target=work).start()
+print(os.getpid(), file=open('feeder', 'w'), flush=True)
 ctypes.CDLL(None).pthread_exit(None)";
     std::fs::write(deploy.scratch.path("threads"), program).expect("write a file");
-    let mut running = deploy.run("", &with_feeder("exec python3 threads"));
+    let start = with_feeder("exec python3 threads");
+    let wait =
+        "until [ -s feeder ] && grep -q zombie /proc/$(cat feeder)/status; do sleep 0.1; done";
+    let mut running = deploy.run("", &format!("{start}; {wait}"));
     deploy.wait_for("service");
     let _service = Subject(deploy.scratch.pid("service"));
 
