@@ -30,8 +30,8 @@ pub fn is_suspended(pid: Pid) -> bool {
     stat(pid, 0).as_deref() == Some("T")
 }
 
-/// Whether a process has ended, and was not reaped. One whose first thread has exited shows the same
-/// state, while its other threads work on.
+/// Whether a process has ended, and was not reaped. One whose first thread has exited shows the
+/// same state, while its other threads work on.
 pub fn is_zombie(pid: Pid) -> bool {
     stat(pid, 0).as_deref() == Some("Z") && stat(pid, 17).as_deref() == Some("1")
 }
