@@ -64,6 +64,7 @@ fn parse_and_run() -> u8 {
         Err(code) => return code,
     };
 
+    redquorum::BuilderOption::rename_all(output::format::flag_name);
     let global = &cli.global;
     let verbosity = match (&cli.command, global.verbose) {
         (Command::Run(run), _) if run.quiet => Verbosity::Quiet,

@@ -5,15 +5,18 @@ use std::sync::LazyLock;
 
 use super::*;
 
-const SECOND_HOLDER: &str = "two holders|hold the same lock|a lock that is still held";
+const SECOND_HOLDER: &str =
+    "two holders|a second holder|hold the same lock|a lock that is still held";
 
 /// Each option or command, and what a message that names it must say.
-const RISKS: [(&str, &str); 9] = [
-    ("--no-restart-delay|without_restart_delay", SECOND_HOLDER),
+const RISKS: [(&str, &str); 11] = [
+    ("--no-restart-delay|without_restart_delay|WithoutRestartDelay", SECOND_HOLDER),
+    ("--no-address-check|without_address_check|WithoutAddressCheck", SECOND_HOLDER),
+    ("eviction=allow", SECOND_HOLDER),
     ("--allow-other-lists|allow_other_lists", SECOND_HOLDER),
     ("--allow-unusual-prefix|allow_unusual_prefix", SECOND_HOLDER),
     ("confirm=0", SECOND_HOLDER),
-    ("--allow-volatile-records|allow_volatile_records", "can run again"),
+    ("--allow-volatile-records|allow_volatile_records|AllowVolatileRecords", "can run again"),
     ("--trust-exit-code", "unfinished work"),
     ("--again", "once more|runs again|start the job again|before its command started"),
     ("#insecure", "can read the password"),
@@ -21,15 +24,11 @@ const RISKS: [(&str, &str); 9] = [
 ];
 
 /// Parts of messages that need no caution of their own.
-const EXEMPT: [&str; 6] = [
+const EXEMPT: [&str; 3] = [
     // These do not advise the option.
-    "renamed to",
     "remove --no-restart-delay",
     "The restart delay was not checked",
     "the only fragment that a TLS address can have",
-    // These clauses complete a warning that names the second holder.
-    "add ?confirm=0 to its address",
-    "to its address to prevent that",
 ];
 
 /// A string literal. Comments, characters and raw strings are matched too, so that a quote in them
@@ -60,6 +59,9 @@ fn a_hint_that_names_an_unsafe_option_says_what_can_go_wrong() {
             .collect::<Vec<_>>()
     };
     let mut hints: Vec<_> = sources.iter().flat_map(read).collect();
+    for exempt in EXEMPT {
+        assert!(hints.iter().any(|hint| hint.contains(exempt)), "no message has {exempt:?}");
+    }
     hints.retain(|hint| !EXEMPT.iter().any(|exempt| hint.contains(exempt)));
 
     let mut wrong = Vec::new();

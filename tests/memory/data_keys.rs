@@ -10,7 +10,7 @@ use tokio::time::timeout;
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 const HINT: &str = "if the key holds data, give locks a prefix, or names of their own";
-const DELAY_ADVICE: &str = "set restart_delay";
+const DELAY_ADVICE: &str = "set `restart_delay`";
 const DATA: &[u8] = br#"{"card":4711}"#;
 
 fn nodes_with(value: &[u8]) -> MemoryCluster {

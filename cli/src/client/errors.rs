@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use redquorum::{
-    AcquireError, BuildError, InvalidRequest, ListError, Outcome, Redlock, ReleaseError, Report,
-    RevokeError,
+    AcquireError, BuildError, CauseKind, InvalidRequest, ListError, Outcome, Redlock, ReleaseError,
+    Report, RevokeError,
 };
 
 use super::lock_view::{LockView, NOT_OURS, State};
 use crate::config::is_login_refused;
 use crate::exit::{Failure, Kind};
 use crate::output::advice::RAISE_TTL;
-use crate::output::format::{strip_errno, time, with_flag_names};
+use crate::output::format::{strip_errno, time};
 
 const CHECK_NAME: &str = "check --prefix and the lock's name";
 
@@ -23,7 +23,7 @@ pub const WAIT_LONGER: &str = "; to wait longer, use --wait with a duration or `
 
 impl From<BuildError> for Failure {
     fn from(error: BuildError) -> Self {
-        let what = with_flag_names(&strip_errno(&format!("{error:#}")));
+        let what = strip_errno(&format!("{error:#}"));
         match error {
             BuildError::NotConnected { .. } => {
                 Self::new(Kind::NoQuorum, what).next(match is_login_refused(&error) {
@@ -110,7 +110,7 @@ impl From<AcquireError> for Failure {
 
 fn acquire_failure(error: &AcquireError, has_readers: bool) -> Failure {
     let (kind, next) = classify(error);
-    let what = with_flag_names(&strip_errno(&summarize(error, has_readers)));
+    let what = strip_errno(&summarize(error, has_readers));
     let nodes = error.report().cloned().map(Box::new);
     Failure { nodes, ..Failure::new(kind, what).next(next) }
 }
@@ -171,7 +171,7 @@ fn classify(error: &AcquireError) -> (Kind, String) {
         ),
         AcquireError::NotALock { .. } => (Kind::Config, CHECK_NAME),
         // A client that has started before its nodes learns of their set-up only now.
-        AcquireError::NoQuorum { report, .. } if report.has_refused_quorum() => {
+        AcquireError::NoQuorum { report, .. } if report.cause_kind() == CauseKind::RefusedNodes => {
             (Kind::Config, CHECK_NODES)
         }
         AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
@@ -224,7 +224,7 @@ fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String 
     // Round up and add a second, since the remaining delay is an estimate.
     let limit = remaining.map(|left| format!(" {}s", left.as_secs() + 2)).unwrap_or_default();
     let wait = format!("try again with --wait{limit}");
-    if report.follows_eviction() {
+    if report.cause_kind() == CauseKind::Eviction {
         "if the evictions go on, no wait helps; `redquorum doctor` checks each node".to_owned()
     } else if report.hint().is_some() {
         format!("{wait}; `redquorum doctor` checks each node")

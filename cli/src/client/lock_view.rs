@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lock::message::HolderValue;
 use redquorum::{Inspection, LockState, NodeInspection, NodeState, NodeStatus, NodeVote, Redlock};
 
 use super::nodes::lists;
@@ -73,9 +74,13 @@ pub struct LockView {
     lists: Vec<Vec<usize>>,
 }
 
+fn is_foreign(state: &NodeState) -> bool {
+    state.stored.as_ref().is_some_and(HolderValue::is_foreign)
+}
+
 /// A key's full value, or only the length of another program's, which may be a secret.
 pub fn shown_value(state: &NodeState) -> Option<&str> {
-    if state.is_foreign { state.holder.as_deref() } else { state.value.as_deref() }
+    if is_foreign(state) { state.holder.as_deref() } else { state.value.as_deref() }
 }
 
 impl LockView {
@@ -174,6 +179,11 @@ impl LockView {
         self.majority_holder()?.0.value.as_deref()
     }
 
+    /// Like [`Self::value`], as a type.
+    pub fn stored(&self) -> Option<&HolderValue> {
+        self.majority_holder()?.0.stored.as_ref()
+    }
+
     /// The holder's metadata for display, falling back to [`Self::holder`].
     pub fn who(&self) -> Option<String> {
         let holder = self.holder()?;
@@ -236,9 +246,9 @@ impl LockView {
     fn foreign_value(&self) -> Option<String> {
         let (state, _) = self.majority_holder().filter(|_| !self.inspection.is_revoked())?;
         let value = state.holder.as_deref()?;
-        if state.has_other_type {
+        if state.stored == Some(HolderValue::NotALock) {
             Some(value.to_owned())
-        } else if !state.is_foreign {
+        } else if !is_foreign(state) {
             None
         } else if self.looks_like_lock() {
             Some(format!("{value}, {NOT_OURS}"))

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use redquorum::{
-    BuildError, Health, NodeAddress, NodeFault, NodeList, NodeStatus, NodeVote, Outcome, Redlock,
-    RedlockBuilder, Scripts, ServerMessage,
+    BuildError, Explanation, Health, NodeAddress, NodeFault, NodeList, NodeStatus, NodeVote,
+    Outcome, Redlock, RedlockBuilder, Scripts, ServerMessage,
 };
 
 use crate::config::Config;
-use crate::output::format::{millis, strip_errno, time, with_flag_names};
+use crate::output::format::{millis, strip_errno, time};
 use crate::output::json;
 use crate::output::log::SAFETY;
 use crate::output::style::Tone;
@@ -87,6 +87,11 @@ pub struct NodeProbe {
     pub refused: Option<String>,
 }
 
+/// The kind of the error for which a node is down or refuses locks.
+pub fn fault(node: &NodeStatus) -> Option<NodeFault> {
+    node.error.as_ref().map(ServerMessage::fault)
+}
+
 impl NodeProbe {
     /// A probe result without a trial lock.
     pub fn of(node: &NodeStatus) -> Self {
@@ -99,12 +104,15 @@ impl NodeProbe {
     }
 
     /// Why the node grants no locks, unless it is only in its restart delay.
-    pub fn outage(&self) -> Option<String> {
-        match (&self.refused, &self.status.health, self.status.vote) {
-            (Some(why), ..) | (None, Health::Down(why), _) => Some(why.clone()),
-            (None, Health::Up, NodeVote::Counts | NodeVote::TooYoung { .. }) => None,
-            (None, Health::Up, vote) => Some(format!("it {vote}")),
-            (None, ..) => Some("it is silent".to_owned()),
+    pub fn outage(&self) -> Option<Explanation> {
+        let NodeStatus { health, vote, error, .. } = &self.status;
+        if self.refused.is_some() || matches!(health, Health::Down(_)) {
+            return Some(error.as_ref()?.explanation().clone());
+        }
+        match (health, vote) {
+            (Health::Up, NodeVote::Counts | NodeVote::TooYoung { .. }) => None,
+            (Health::Up, vote) => Some(format!("it {vote}").into()),
+            _ => Some("it is silent".into()),
         }
     }
 
@@ -175,9 +183,8 @@ pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
             let refused = match (&status.health, &status.refusal) {
                 (Health::Up, Some(why)) => Some(why.to_string()),
                 (Health::Up, None) => {
-                    let refusal = refusal(config, node).await;
-                    status.fault = refusal.as_ref().map(ServerMessage::fault);
-                    refusal.as_deref().map(str::to_owned)
+                    status.error = refusal(config, node).await;
+                    status.error.as_deref().map(str::to_owned)
                 }
                 _ => None,
             };
@@ -199,16 +206,16 @@ pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
 
 /// Returns the error with which a client would refuse these nodes because they are Sentinels,
 /// replicas of each other or a misconfigured group. The error names the address to use instead.
-pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<String> {
+pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Explanation> {
     // Build a client only if a node's status suggests such a problem. If the nodes are merely down,
     // building would take a whole connect timeout.
     let is_suspect = |node: &NodeProbe| match &node.status.health {
-        Health::Down(_) => node.status.fault == Some(NodeFault::Sentinel),
+        Health::Down(_) => fault(&node.status) == Some(NodeFault::Sentinel),
         _ => node.status.vote == NodeVote::Replica,
     };
     nodes.iter().find(|node| is_suspect(node))?;
     match config.builder().client_name(OBSERVER_NAME).allow_other_lists().build().await {
-        Err(error @ BuildError::Topology { .. }) => Some(error.to_string()),
+        Err(BuildError::Topology { explanation, .. }) => Some(explanation),
         _ => None,
     }
 }
@@ -221,10 +228,7 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
     let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
     let redlock = match one.build().await {
         Ok(redlock) => redlock,
-        Err(BuildError::UnsafeNodes { reason, .. }) => {
-            let why = reason.strip_prefix("n1 is refused: ").unwrap_or(&reason);
-            return Some(ServerMessage::new(NodeFault::Unsafe, with_flag_names(why)));
-        }
+        Err(BuildError::UnsafeNodes { mut refusals, .. }) => return refusals.pop(),
         Err(_) => return None,
     };
 
@@ -329,9 +333,9 @@ pub fn warn_about_rejected_connections(redlock: &Redlock) {
         let redlock = redlock.clone();
         // Spawned, so that acquiring does not wait for a slow node.
         tokio::spawn(async move {
-            while let Some(NodeStatus { health, address, fault, refusal, .. }) =
-                redlock.nodes().get(index)
-            {
+            while let Some(node) = redlock.nodes().get(index) {
+                let NodeStatus { health, address, refusal, .. } = node;
+                let fault = fault(node);
                 match health {
                     Health::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
                     Health::Down(why)
@@ -345,7 +349,7 @@ pub fn warn_about_rejected_connections(redlock: &Redlock) {
                         );
                         break;
                     }
-                    Health::Up if *fault == Some(NodeFault::Unsafe) => {
+                    Health::Up if fault == Some(NodeFault::Unsafe) => {
                         let why = refusal.as_deref().unwrap_or_default();
                         tracing::warn!(
                             { SAFETY } = true,

@@ -163,7 +163,7 @@ fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
             let what = format!("{voting} of {} {role} can vote, need {needed}", list.len());
             let next = if list.iter().any(|node| node.outage().is_some()) {
                 "`redquorum doctor` shows what is wrong and how to fix it"
-            } else if list.iter().any(|node| node.status.has_evicted) {
+            } else if list.iter().any(|node| node.status.is_delayed_by_eviction) {
                 "a node has evicted keys, and votes once it has evicted none for a whole restart \
                  delay. If it goes on, run `redquorum doctor`"
             } else {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lock::message::{HolderValue, Owner, READERS, TOMBSTONE};
 use redquorum::{Redlock, RevokeError};
 
 use crate::client::lock_view::{Expiry, LockView, State};
@@ -53,11 +54,12 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let (key, found) = choose(&redlock, args, output).await?;
     let stored_key = format!("{}{key}", config.prefix);
     let holder = holder_to_revoke(args, &stored_key, &found)?;
-    let revoked = redlock.revoke(&key, holder).await;
+    let revoked = redlock.revoke(&key, &holder).await;
     redlock.close(Duration::ZERO).await;
 
     let endpoints: Vec<_> = config.all_nodes().filter_map(|node| config.endpoint(node)).collect();
-    let deletion = Deletion::of(&endpoints, &stored_key, &found, holder);
+    let owner = owner_named(&holder, &found);
+    let deletion = Deletion::of(&endpoints, &stored_key, &found, owner);
     let free_in = match revoked {
         Ok(revoked) => revoked.free_in,
         Err(error @ RevokeError::NotRevocable { .. }) if found.details().readers.is_some() => {
@@ -76,8 +78,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     };
 
     // The user may have typed an application's secret, so no output repeats a foreign value.
-    let is_own = is_own_format(original(holder));
-    let shown = if is_own { holder } else { found.shown_value().unwrap_or("a foreign value") };
+    let is_own = owner.is_some();
+    let shown = if is_own { &holder } else { found.shown_value().unwrap_or("a foreign value") };
     let mut restore_commands = Vec::new();
     if !is_own {
         restore_commands
@@ -108,42 +110,41 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
 
 /// The value to revoke, as the library shows it. Fails if the user named none, and redquorum
 /// did not write the key.
-fn holder_to_revoke<'a>(
-    args: &'a Args,
-    stored_key: &str,
-    found: &'a LockView,
-) -> Result<&'a str, Failure> {
-    match (args.holder.as_deref(), found.value()) {
+fn holder_to_revoke(args: &Args, stored_key: &str, found: &LockView) -> Result<String, Failure> {
+    if let Some(named) = &args.holder {
         // The library puts quotes around a foreign value, which the user need not repeat.
-        (Some(named), Some(value)) if value == format!("\"{named}\"") => Ok(value),
-        (Some(named), _) => Ok(named),
-        // The library itself refuses a read lock, and a key without an expiry or of another type.
-        (None, Some(value))
-            if value.starts_with('"')
-                && found.details().readers.is_none()
-                && found.remaining() != Some(Expiry::Never) =>
-        {
-            let what = format!(
-                "\"{stored_key}\" was left alone: redquorum did not write its value, so it may be \
-                 an application's data"
-            );
-            Err(Failure::new(Kind::NotRevocable, what).next(
-                "check --prefix and the name; if it is another library's lock, read its value \
-                 with GET, and give that as --holder",
-            ))
-        }
-        // An empty value matches nothing, and the library's error then explains the lock's state.
-        (None, value) => Ok(value.unwrap_or_default()),
+        let quoted = format!("\"{named}\"");
+        return Ok(if found.value() == Some(&quoted) { quoted } else { named.clone() });
     }
+
+    // The library itself refuses a read lock, and a key without an expiry or of another type.
+    if matches!(found.stored(), Some(HolderValue::Foreign(_)))
+        && found.details().readers.is_none()
+        && found.remaining() != Some(Expiry::Never)
+    {
+        let what = format!(
+            "\"{stored_key}\" was left alone: redquorum did not write its value, so it may be an \
+             application's data"
+        );
+        return Err(Failure::new(Kind::NotRevocable, what).next(
+            "check --prefix and the name; if it is another library's lock, read its value with \
+             GET, and give that as --holder",
+        ));
+    }
+
+    // An empty value matches nothing, and the library's error then explains the lock's state.
+    Ok(found.value().unwrap_or_default().to_owned())
 }
 
-/// A holder's value without quotes, as it was before any revocation.
-fn original(holder: &str) -> &str {
-    holder.trim_matches('"').trim_start_matches("revoked:")
-}
-
-fn is_own_format(value: &str) -> bool {
-    value.len() == 32 && value.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'A'..=b'F'))
+/// The owner that `holder` names, by its own value or by that of its tombstone. `None` for a value
+/// that redquorum did not write.
+fn owner_named(holder: &str, found: &LockView) -> Option<Owner> {
+    let stored = found.nodes().iter().filter_map(|node| node.state.as_ref().ok()?.stored.as_ref());
+    let tombstone = { stored }.find(|value| value.whole() == holder).and_then(HolderValue::revoked);
+    match tombstone.unwrap_or_else(|| HolderValue::read(holder.as_bytes())) {
+        HolderValue::Owner(owner) => Some(owner),
+        _ => None,
+    }
 }
 
 fn show_commands(output: &Output, advice: &str, commands: &[String]) -> Result<(), Failure> {
@@ -206,18 +207,18 @@ struct Deletion {
 }
 
 impl Deletion {
-    fn of(endpoints: &[Endpoint], key: &str, found: &LockView, holder: &str) -> Self {
-        let owner = original(holder);
+    fn of(endpoints: &[Endpoint], key: &str, found: &LockView, owner: Option<Owner>) -> Self {
         let (risk, value) = match found.details().readers {
             Some(_) => (
                 "These commands free the lock at once. A writer can then start beside any reader \
                  that is still running:",
-                "redquorum:readers".to_owned(),
+                String::from_utf8_lossy(READERS).into_owned(),
             ),
             None => (
                 "If the holder is dead, these commands free the lock at once. If it is not, there \
                  can be two holders:",
-                format!("revoked:{}", if is_own_format(owner) { owner } else { "" }),
+                String::from_utf8_lossy(TOMBSTONE).into_owned()
+                    + &owner.map(Owner::whole).unwrap_or_default(),
             ),
         };
         Self {

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lock::message::HolderValue;
 use redquorum::{JobRun, NodeInspection, Redlock};
 
 use crate::client::data_ages::DataAges;
@@ -211,7 +212,9 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
                             config.all_nodes().nth(index).and_then(|node| config.endpoint(node));
                         // A key of another type is certainly an application's data, so no delete is
                         // suggested.
-                        endless.extend(endpoint.filter(|_| !state.has_other_type));
+                        endless.extend(
+                            endpoint.filter(|_| state.stored != Some(HolderValue::NotALock)),
+                        );
                         cell(Tone::Warning, Expiry::Never.describe())
                     }
                     (None, None) => plain("-"),

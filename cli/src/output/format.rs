@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use redquorum::BuilderOption;
+
 /// Formats a duration with a suitable unit and precision.
 pub fn time(time: Duration) -> String {
     match time.as_secs_f64() * 1_000.0 {
@@ -104,18 +106,16 @@ pub fn millis(time: Duration) -> f64 {
     (time.as_secs_f64() * 1_000_000.0).round() / 1_000.0
 }
 
-/// Replaces the builder methods that a library message recommends with the corresponding CLI flags.
-pub fn with_flag_names(message: &str) -> String {
-    let mut message = message.replace("`without_restart_delay`", "--no-restart-delay");
-    message = message.replace("`without_address_check`", "--no-address-check");
-    for name in ["allow_volatile_records", "restart_delay", "reply_timeout", "connect_timeout"] {
-        let flag = format!("--{}", name.replace('_', "-"));
-        message = message
-            .replace(&format!("`{name}`"), &flag)
-            .replace(&format!("set {name}"), &format!("set {flag}"));
+/// The flag that stands for a builder method in the library's messages.
+pub fn flag_name(option: BuilderOption) -> &'static str {
+    match option {
+        BuilderOption::RestartDelay => "--restart-delay",
+        BuilderOption::WithoutRestartDelay => "--no-restart-delay",
+        BuilderOption::WithoutAddressCheck => "--no-address-check",
+        BuilderOption::AllowVolatileRecords => "--allow-volatile-records",
     }
-    message
 }
+
 #[cfg(test)]
 mod tests {
     use super::*;

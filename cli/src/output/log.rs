@@ -12,7 +12,7 @@ use tracing_subscriber::layer::{Context, Filter};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Layer};
 
-use super::format::{escape_controls, with_flag_names};
+use super::format::escape_controls;
 use crate::output::json::Event;
 use crate::output::stderr;
 
@@ -130,7 +130,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
         let mut text = String::new();
         let mut details = Vec::new();
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
-            "message" => text = with_flag_names(&format!("{value:?}")),
+            "message" => text = format!("{value:?}"),
             SAFETY => {}
             name => details.push(format!("{name}={value:?}")),
         });

@@ -7,7 +7,8 @@ use thiserror::Error;
 
 use super::NodeTroubles;
 use crate::config::InvalidRequest;
-use crate::runtime::lease::cause::describe_fault;
+use crate::protocol::lock::message::{Explanation, ServerMessage};
+use crate::runtime::lease::faults::describe_fault;
 
 /// Why a client could not be built.
 ///
@@ -143,6 +144,9 @@ pub enum BuildError {
     Topology {
         /// What was found, and which address or permission to use.
         reason: String,
+        /// The same in its parts, for the CLI.
+        #[doc(hidden)]
+        explanation: Explanation,
     },
     /// The current and the next node list give one host and port different TLS names. The client
     /// cannot tell whether those lead to one server or, through a gateway, to two.
@@ -179,6 +183,9 @@ pub enum BuildError {
     UnsafeNodes {
         /// What was found on each of them, its cure, and how to accept the risk.
         reason: String,
+        /// The refusal of each of them, for the CLI.
+        #[doc(hidden)]
+        refusals: Vec<ServerMessage>,
     },
 }
 
@@ -192,8 +199,9 @@ fn not_connected(
 ) -> fmt::Result {
     const USE_LAZY: &str =
         "to start before the nodes are ready, use `Redlock::builder()` with `build_lazy()`";
-    let known =
-        trouble.faults.iter().filter_map(|fault| Some((fault, describe_fault(*fault)?))).min();
+    let described =
+        trouble.faults.iter().filter_map(|fault| Some((fault, describe_fault(*fault)?)));
+    let known = described.min_by_key(|(fault, _)| **fault);
 
     write!(f, "connected to {connected} of {nodes} nodes")?;
     match known {

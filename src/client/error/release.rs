@@ -9,6 +9,7 @@ use crate::client::report::replies::Report;
 use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Released;
 use crate::protocol::lock::message::Key;
+use crate::runtime::lease::cause::CauseKind;
 
 /// The lock had ended before its release, or the nodes have not confirmed the release. After a
 /// loss, check the work's result. Do not retry the release in either case.
@@ -112,8 +113,9 @@ impl ReleaseError {
         loss: Option<Lost>,
         is_closed: bool,
     ) -> Self {
-        report.had_run_out =
-            matches!(loss, Some(Lost::Expired | Lost::MaxHoldReached | Lost::Closed));
+        if matches!(loss, Some(Lost::Expired | Lost::MaxHoldReached | Lost::Closed)) {
+            report.set_cause_kind(CauseKind::RanOut);
+        }
         match (released, loss) {
             (Released::TakenOver, _) => Self::TakenOver { key, report },
             (Released::Gone, _) => Self::Expired { key, report },
@@ -123,15 +125,6 @@ impl ReleaseError {
             (_, None) if is_closed => Self::Closed { key, report },
             (_, None) => Self::Unconfirmed { key, report },
         }
-    }
-
-    /// Whether the lock's time had run out before the release, for the CLI too.
-    ///
-    /// That does not concern work which had ended under a valid guard. Any other loss does, since
-    /// the nodes may have lost the key long before the client noticed.
-    #[doc(hidden)]
-    pub fn had_run_out(&self) -> bool {
-        self.report().had_run_out
     }
 
     /// Each node's reply.

@@ -124,7 +124,7 @@ impl LockGuard {
     }
 
     fn extension_report(&self) -> Report {
-        self.report().of_an_extension().with_hint(self.extension_failure())
+        self.report().of_an_extension().with_cause(self.extension_cause())
     }
 
     fn round(&self) -> Round {
@@ -295,7 +295,7 @@ impl LockGuard {
         }
 
         let report = Report::new(&driver.round(), &epoch.nodes).of_a_release();
-        let report = report.with_failover(cause::lost_in_failover(&driver.round(), &epoch));
+        let report = report.with_cause(cause::lost_in_failover(&driver.round(), &epoch));
         Err(ReleaseError::new(key, report, released, loss, epoch.is_shut_down()))
     }
 }
@@ -413,10 +413,7 @@ impl LockGuard {
     /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so
     /// slower nodes may still show as [`Outcome::Pending`](crate::Outcome::Pending).
     pub fn report(&self) -> Report {
-        let round = self.round();
-        let mut report = Report::new(&round, &self.epoch.nodes);
-        report.is_lost_in_failover = cause::lost_in_failover(&round, &self.epoch).is_some();
-        report
+        Report::new(&self.round(), &self.epoch.nodes)
     }
 
     /// Why the latest extension failed or is overdue, such as a failover or a missing replica.
@@ -431,6 +428,12 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn extension_failure(&self) -> Option<String> {
+        self.extension_cause()?.text().map(str::to_owned)
+    }
+
+    /// Like [`Self::extension_failure`], with the kind of the cause, for the CLI.
+    #[doc(hidden)]
+    pub fn extension_cause(&self) -> Option<cause::Cause> {
         self.lease.with_driver(Driver::extension_failure)?
     }
 }

@@ -11,6 +11,7 @@ use crate::client::error::{ExtendError, ReleaseError};
 use crate::clock::Process;
 use crate::protocol::lock::message::Key;
 use crate::runtime::epoch::watched::Lost;
+use crate::runtime::lease::cause::CauseKind;
 
 /// Any kind of held lock, for code that is generic over them. Only this crate implements it.
 ///
@@ -105,7 +106,8 @@ pub(crate) async fn release_all(locks: Vec<LockGuard>) -> Result<(), ReleaseErro
     let was_held = |error: &ReleaseError| {
         !matches!(error, ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })
     };
-    errors.min_by_key(|error| (was_held(error), error.had_run_out())).map_or(Ok(()), Err)
+    let had_run_out = |error: &ReleaseError| error.report().cause_kind() == CauseKind::RanOut;
+    errors.min_by_key(|error| (was_held(error), had_run_out(error))).map_or(Ok(()), Err)
 }
 
 /// Which losses are known to have come after a job's work.
@@ -127,7 +129,7 @@ impl Leniency {
         };
         match self {
             Self::AnyLoss => Ok(()),
-            Self::RunningOut if report.had_run_out => {
+            Self::RunningOut if report.cause_kind() == CauseKind::RanOut => {
                 Err(ReleaseError::Unconfirmed { key: key.clone(), report: report.clone() })
             }
             Self::RunningOut | Self::None => released,

@@ -10,6 +10,7 @@ use crate::client::{LockGuard, ReleaseError, WithLockError};
 use crate::clock::Process;
 use crate::protocol::lock::Instant;
 use crate::runtime::epoch::watched::{LOSS_LEAD_TIME, Lost};
+use crate::runtime::lease::cause::CauseKind;
 
 /// The guard for work that may be skipped; `None` if somebody else has the lock.
 pub(crate) fn unless_held<G>(acquired: Result<G, AcquireError>) -> Result<Option<G>, Error> {
@@ -152,7 +153,7 @@ pub(crate) fn released<T>(
     output: T,
 ) -> Result<T, WithLockError<T>> {
     let Err(error) = release else { return Ok(output) };
-    if error.had_run_out() {
+    if error.report().cause_kind() == CauseKind::RanOut {
         // That was after the work, as while a job's success was being recorded.
         return Ok(output);
     }

@@ -16,7 +16,7 @@ use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::protocol::nodes::startup::{Limits, Snapshot, Startup, Step};
 use crate::runtime::epoch::Epoch;
-use crate::runtime::lease::cause::{describe_refused, why_refused};
+use crate::runtime::lease::cause::{describe_refused, why_refused, why_refused_in_full};
 
 /// Poll interval for the nodes' records of which lists are in use.
 const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
@@ -156,7 +156,10 @@ fn unfit(epoch: &Epoch, nodes: &Snapshot) -> BuildError {
     if !misconfigured.is_empty() || !nodes.replicas.is_empty() {
         return topology::error(epoch, nodes.replicas, misconfigured);
     }
-    BuildError::UnsafeNodes { reason: describe_refused(refused, epoch) }
+    BuildError::UnsafeNodes {
+        reason: describe_refused(refused, epoch).to_string(),
+        refusals: refused.filter_map(|node| why_refused_in_full(node, epoch)).collect(),
+    }
 }
 
 /// The error for too few connections. If all nodes are connected, two addresses must lead to one

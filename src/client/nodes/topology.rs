@@ -4,6 +4,7 @@
 use crate::client::error::BuildError;
 use crate::node::State;
 use crate::node::redis::address::Address;
+use crate::protocol::lock::message::Explanation;
 use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::replicas::safe_confirm;
 use crate::protocol::nodes::restart::Role;
@@ -16,10 +17,11 @@ pub(super) fn error(epoch: &Epoch, replicas: NodeSet, misconfigured: NodeSet) ->
     for node in misconfigured.filter(|node| epoch.node_table.group(*node).monitored.is_none()) {
         let state = epoch.nodes.get(node.index()).map(|node| node.state().borrow().clone());
         if let Some(State::Down(why)) = state {
-            reasons.push(format!("{node} {}: {why}", name(epoch, node)));
+            reasons.push(why.explanation().after(format_args!("{node} {}: ", name(epoch, node))));
         }
     }
-    BuildError::Topology { reason: reasons.join("; ") }
+    let explanation = Explanation::join(&reasons);
+    BuildError::Topology { reason: explanation.to_string(), explanation }
 }
 
 /// The replicas that share their replication ID with another node. A lone replica is not among
@@ -41,7 +43,7 @@ fn same_history(epoch: &Epoch, node: NodeId) -> NodeSet {
     epoch.quorum.all().filter(|other| own.is_some() && history(*other) == own).collect()
 }
 
-fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
+fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<Explanation> {
     let replica = replicas.next()?;
     let members = same_history(epoch, replica);
     let primary =
@@ -60,23 +62,22 @@ fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
         }
     };
 
-    let mut text = format!(
-        "{} replicate the same data, and replicas do not vote. Give the whole group as one node: \
-         {url}, or a redis+sentinel:// or redis+cluster:// address, which \
-         follows a failover",
-        list(members)
+    let observed = format!("{} replicate the same data, and replicas do not vote", list(members));
+    let mut cure = format!(
+        "Give the whole group as one node: {url}, or a redis+sentinel:// or redis+cluster:// \
+         address, which follows a failover"
     );
     if address.database() != 0 {
-        text += ". Keep the database number";
+        cure += ". Keep the database number";
     }
     if primary.is_none() {
-        text +=
+        cure +=
             ". If the primary has further replicas, set confirm to half their total, rounded up";
     }
-    Some(text)
+    Some(Explanation::sentences(observed, cure))
 }
 
-fn sentinels(epoch: &Epoch) -> Option<String> {
+fn sentinels(epoch: &Epoch) -> Option<Explanation> {
     let nodes: NodeSet = epoch
         .quorum
         .all()
@@ -97,11 +98,12 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
     };
 
     let are = if nodes.len() == 1 { "is a Sentinel" } else { "are Sentinels" };
-    Some(format!(
-        "{} {are} and cannot store locks. Use the one address \
-         {scheme}+sentinel://{seed}/{group}{database}{query}{choices} (with more than two \
-         replicas, add the option confirm: half their number, rounded up)",
-        list(nodes)
+    Some(Explanation::sentences(
+        format!("{} {are} and cannot store locks", list(nodes)),
+        format_args!(
+            "Use the one address {scheme}+sentinel://{seed}/{group}{database}{query}{choices} \
+             (with more than two replicas, add the option confirm: half their number, rounded up)"
+        ),
     ))
 }
 

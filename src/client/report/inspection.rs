@@ -56,12 +56,9 @@ pub struct NodeState {
     pub remaining: Option<Duration>,
     /// The number of waiters queued on this node. Usually a single node keeps the whole queue.
     pub waiting: u32,
-    /// Whether the key is of another type than a lock's, for the CLI.
+    /// The same value as a type, for the CLI.
     #[doc(hidden)]
-    pub has_other_type: bool,
-    /// Whether `value` is another program's, so that the CLI must not print it.
-    #[doc(hidden)]
-    pub is_foreign: bool,
+    pub stored: Option<HolderValue>,
 }
 
 impl Inspection {
@@ -87,10 +84,7 @@ impl Inspection {
             Reply::Found(Found { holder, waiting }) => Ok(NodeState {
                 remaining: holder.as_ref().and_then(|holder| holder.remaining),
                 value: holder.as_ref().map(|holder| holder.value.whole()),
-                has_other_type: holder
-                    .as_ref()
-                    .is_some_and(|holder| holder.value == HolderValue::NotALock),
-                is_foreign: holder.as_ref().is_some_and(|holder| holder.value.is_foreign()),
+                stored: holder.as_ref().map(|holder| holder.value.clone()),
                 holder: holder.map(|holder| holder.value.to_string()),
                 waiting,
             }),

@@ -1,22 +1,16 @@
 //! The report of a round: what each node replied, and when.
 
 use std::fmt;
-use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::outcome::{GRANTED, Outcome};
+use crate::config::BuilderOption::WithoutRestartDelay;
 use crate::node::Node;
-use crate::protocol::lock::message::{Holder, HolderValue, NodeFault, NotSent, Reply};
+use crate::protocol::lock::message::{Explanation, Holder, HolderValue, NodeFault, NotSent, Reply};
 use crate::protocol::lock::round::{Round, Vote};
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
-
-/// Why a restart delay has begun, as far as the advice depends on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DelayCause {
-    Eviction,
-    Other,
-}
+use crate::runtime::lease::cause::{Cause, CauseKind};
 
 /// What a successful reply has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,22 +41,7 @@ pub struct Report {
     quorum: Quorum,
     nodes: Arc<[NodeReport]>,
     done: Verb,
-    /// Whether a guard of this client is the holder.
-    is_own: bool,
-    /// Whether the key is the last slot that a request for a permit tried.
-    pub(crate) is_slot: bool,
-    /// Whether the client was too busy to ask a quorum.
-    pub(crate) is_overload: bool,
-    /// Why the restart delay has begun, if an acquire failed because of it.
-    pub(crate) delay: Option<DelayCause>,
-    pub(crate) is_lost_in_failover: bool,
-    /// See [`ReleaseError::had_run_out`](crate::ReleaseError::had_run_out).
-    pub(crate) had_run_out: bool,
-    /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type
-    /// would make `AcquireError` so large that Clippy warns in its users' code.
-    pub(crate) quorum_delay_ms: Option<NonZeroU16>,
-    /// The likely cause of a failure and its fix.
-    hint: Option<Arc<str>>,
+    cause: Option<Arc<Cause>>,
 }
 
 /// One node's result in a [`Report`].
@@ -86,39 +65,35 @@ pub struct NodeReport {
 }
 
 impl Report {
-    /// Whether the client has refused so many nodes as unsafe that no quorum remains. For the CLI.
+    /// The kind of the failure's cause, for the CLI too.
     #[doc(hidden)]
-    pub fn has_refused_quorum(&self) -> bool {
-        let nodes = self.quorum.all().zip(self.nodes.iter());
-        let refused = nodes.filter(|(_, report)| report.fault == Some(NodeFault::Unsafe));
-        !self.quorum.is_reached_without(refused.map(|(node, _)| node).collect())
+    pub fn cause_kind(&self) -> CauseKind {
+        self.cause.as_ref().map_or(CauseKind::Other, |cause| cause.kind)
     }
 
-    /// Whether an acquire has met a restart delay that evictions caused. For the CLI.
-    #[doc(hidden)]
-    pub fn follows_eviction(&self) -> bool {
-        self.delay == Some(DelayCause::Eviction)
+    pub(crate) fn explanation(&self) -> Option<&Explanation> {
+        self.cause.as_ref()?.explanation.as_ref()
     }
 
-    pub(crate) fn with_hint(self, hint: Option<String>) -> Self {
-        Self { hint: hint.map(Into::into), ..self }
+    pub(crate) fn with_cause(self, cause: Option<Cause>) -> Self {
+        Self { cause: cause.map(Arc::new), ..self }
     }
 
-    /// Adds the description of a failover that has lost the key, if there was one.
-    pub(crate) fn with_failover(self, failover: Option<String>) -> Self {
-        Self { is_lost_in_failover: failover.is_some(), ..self }.with_hint(failover)
+    /// Like [`Self::with_cause`], but stores nothing for an ordinary refusal, which can be frequent.
+    pub(crate) fn because(self, kind: CauseKind, explanation: Option<Explanation>) -> Self {
+        let is_known = kind != CauseKind::Other || explanation.is_some();
+        self.with_cause(is_known.then_some(Cause { kind, explanation }))
     }
 
-    /// Whether an extension or a release failed because a new primary lacks the key, for the CLI.
-    #[doc(hidden)]
-    pub fn is_lost_in_failover(&self) -> bool {
-        self.is_lost_in_failover
+    /// Changes the kind of the cause, and keeps its explanation.
+    pub(crate) fn set_cause_kind(&mut self, kind: CauseKind) {
+        self.cause = Some(Arc::new(Cause { kind, explanation: self.explanation().cloned() }));
     }
 
     /// The likely cause of a failed request and the setting that fixes it, if the client can tell.
     /// The error message includes it.
     pub fn hint(&self) -> Option<&str> {
-        self.hint.as_deref()
+        self.cause.as_ref()?.text()
     }
 
     pub(crate) fn new(round: &Round, nodes: &[Node]) -> Self {
@@ -130,19 +105,7 @@ impl Report {
     }
 
     fn of_nodes(quorum: Quorum, nodes: Arc<[NodeReport]>) -> Self {
-        Self {
-            quorum,
-            nodes,
-            done: Verb::Granted,
-            is_own: false,
-            is_slot: false,
-            is_overload: false,
-            delay: None,
-            is_lost_in_failover: false,
-            had_run_out: false,
-            quorum_delay_ms: None,
-            hint: None,
-        }
+        Self { quorum, nodes, done: Verb::Granted, cause: None }
     }
 
     /// Words the report for an extension.
@@ -153,16 +116,6 @@ impl Report {
     /// Words the report for a release.
     pub(crate) fn of_a_release(self) -> Self {
         Self { done: Verb::Deleted, ..self }
-    }
-
-    /// Records whether a guard of this client is the holder.
-    pub(crate) fn of_own_lock(self, is_own: bool) -> Self {
-        Self { is_own, ..self }
-    }
-
-    /// Whether a guard of this client is the holder.
-    pub(crate) fn is_own(&self) -> bool {
-        self.is_own
     }
 
     /// Replaces one node's outcome with the holder that it reported most recently.
@@ -213,11 +166,7 @@ impl Report {
     /// that is.
     #[doc(hidden)]
     pub fn is_plain_refusal(&self) -> bool {
-        !(self.is_split()
-            || self.is_slot
-            || self.is_own
-            || self.is_held_by_readers()
-            || self.hint.is_some())
+        self.cause.is_none() && !self.is_split() && !self.is_held_by_readers()
     }
 
     /// The number of nodes that granted, extended or deleted the lock as requested.
@@ -371,16 +320,17 @@ impl fmt::Display for Report {
 
         // Advice for developers. A service may show the error's own text to its callers, and error
         // libraries do not pass `#` on, but they do print this source.
-        if self.delay == Some(DelayCause::Other) {
-            if self.hint.is_none() {
+        if self.cause_kind() == CauseKind::RestartDelay {
+            if self.hint().is_none() {
                 f.write_str(
                     ". Wait; the delay is the longest TTL, so prefer a short TTL, \
                      on all clients alike",
                 )?;
             }
-            f.write_str(
-                ". In tests only, `without_restart_delay` turns the delay off: a lock can then \
-                 have two holders",
+            write!(
+                f,
+                ". In tests only, {WithoutRestartDelay} turns the delay off: a lock can then have \
+                 two holders",
             )?;
         }
         Ok(())

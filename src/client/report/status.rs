@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use super::format::rounded;
 use crate::node::{Node, State};
-use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Eligibility, Role};
@@ -69,10 +69,10 @@ pub struct NodeStatus {
     pub group: Option<GroupStatus>,
     /// Why the node is down or refuses writes, for the CLI.
     #[doc(hidden)]
-    pub fault: Option<NodeFault>,
+    pub error: Option<ServerMessage>,
     /// Whether the node is in its restart delay because it has evicted keys, for the CLI.
     #[doc(hidden)]
-    pub has_evicted: bool,
+    pub is_delayed_by_eviction: bool,
 }
 
 /// The primary and replicas of a [replicated group](crate::docs::failover), as of the client's last
@@ -90,6 +90,9 @@ pub struct GroupStatus {
     pub confirm: Option<u8>,
     /// Why the primary is not confirmed, if confirmations fail.
     pub unconfirmed: Option<Arc<str>>,
+    /// The same in its parts, for the CLI.
+    #[doc(hidden)]
+    pub error: Option<ServerMessage>,
 }
 
 /// A replica, as its primary reports it.
@@ -114,12 +117,12 @@ impl GroupStatus {
                 address: replica.address,
             })
             .collect();
-        let unconfirmed = unconfirmed.as_deref().map(Into::into);
         (is_group || !replicas.is_empty()).then_some(Self {
             primary,
             replicas,
             confirm,
-            unconfirmed,
+            unconfirmed: unconfirmed.as_deref().map(Into::into),
+            error: unconfirmed,
         })
     }
 }
@@ -302,9 +305,9 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         eviction_policy: eviction,
         scripts,
         round_trip: epoch.node_table.round_trip(id).smoothed(),
-        fault: state.fault().or(refusal.as_ref().map(ServerMessage::fault)),
+        error: if let State::Down(why) = state { Some(why) } else { refusal },
         group: GroupStatus::of(group),
-        has_evicted: evictions.delay_grants(now),
+        is_delayed_by_eviction: evictions.delay_grants(now),
     }
 }
 

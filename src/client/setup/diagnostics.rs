@@ -14,8 +14,9 @@ use crate::node::redis::{
     resolve_primaries,
 };
 pub use crate::node::redis::{Info, OLDEST_REDIS};
-pub use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
+pub use crate::protocol::lock::message::{Denial, Explanation, NodeFault, ServerMessage};
 pub use crate::registry::can_evict;
+pub use crate::runtime::lease::cause::{Cause, CauseKind};
 
 /// What one Sentinel or cluster seed says.
 #[doc(hidden)]

@@ -69,6 +69,7 @@ use self::session::{Ended, History, Session};
 pub(crate) use self::settings::Settings;
 use super::Inbox;
 use super::silence_log::RateLimit;
+use crate::config::BuilderOption::WithoutRestartDelay;
 use crate::hazard::{Hazard, Lasting};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 #[cfg(feature = "testing")]
@@ -183,8 +184,10 @@ fn hazards_of(settings: &Settings) -> [Lasting; 2] {
     if settings.delay.is_none() && settings.address.topology().required_acks().is_some() {
         undelayed.raise(
             settings.details(),
-            "`without_restart_delay` turns off the guarantee of confirm: after a failover, the \
-             new primary can grant a lock that is still held",
+            &format!(
+                "{WithoutRestartDelay} turns off the guarantee of confirm: after a failover, the \
+                 new primary can grant a lock that is still held"
+            ),
         );
     }
 

@@ -77,7 +77,7 @@ impl Failed {
     }
 
     pub fn with_fault(self, fault: NodeFault) -> Self {
-        Self { reason: ServerMessage::new(fault, &*self.reason), ..self }
+        Self { reason: self.reason.with_fault(fault), ..self }
     }
 }
 

@@ -5,6 +5,7 @@
 //! Metadata and job records block nobody, so they need no cleanup and may outlast any lock.
 
 pub mod holder;
+pub mod long_lock;
 pub mod once;
 pub mod owner;
 pub mod revocation;

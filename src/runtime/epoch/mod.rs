@@ -6,11 +6,16 @@
 pub(crate) mod backlog;
 pub(crate) mod hazards;
 pub(crate) mod leftovers;
+pub(crate) mod logged;
+mod long_locks;
+pub(crate) mod notices;
 pub(crate) mod open_work;
+mod queues;
 pub(crate) mod random;
 mod state;
 pub(crate) mod timer;
+mod tokens;
 mod verdicts;
 pub(crate) mod watched;
 
-pub(crate) use self::state::{Counted, DATA_HINT, Epoch};
+pub(crate) use self::state::{Counted, Epoch};

@@ -31,6 +31,7 @@ use crate::registry::{
 };
 use crate::runtime::epoch::hazards::Hazards;
 use crate::runtime::epoch::leftovers::Leftovers;
+use crate::runtime::epoch::logged::Logged;
 use crate::runtime::epoch::open_work::{Held, OpenWork};
 use crate::runtime::epoch::random::Random;
 use crate::runtime::epoch::{Epoch, backlog};
@@ -75,7 +76,7 @@ pub(crate) struct ClientSettings {
     pub(crate) clock: Clock,
     pub(crate) executor: Executor,
     pub(crate) client_name: String,
-    /// See [`Epoch::has_warned_of_data`].
+    /// Whether the warning about a key that seems to hold data has been logged.
     pub(crate) has_warned_of_data: Arc<AtomicBool>,
 }
 
@@ -227,10 +228,7 @@ pub(crate) fn start(
         config,
         delay,
         hazards: Hazards::new(),
-        restart_delay_is_short: AtomicBool::new(false),
-        has_warned_of_data: settings.has_warned_of_data.clone(),
-        waits_for_young_nodes: AtomicBool::new(false),
-        expired_guards: Arc::default(),
+        logged: Logged::new(settings.has_warned_of_data.clone()),
         clock,
         random,
         closing,

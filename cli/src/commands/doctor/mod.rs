@@ -159,11 +159,14 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         let is_sentinel = ["redis_mode", "server_mode"]
             .iter()
             .any(|field| server.info.get(*field).is_some_and(|mode| mode == "sentinel"));
-        if let (Health::Down(why), true) = (&node.status.health, address.is_group() || is_sentinel)
+        if let (Health::Down(_), Some(why)) = (&node.status.health, &node.status.error)
+            && (address.is_group() || is_sentinel)
         {
-            let is_denied = node.status.fault == Some(NodeFault::LoginRefused);
-            let error = if is_denied { ProbeError::Denied } else { ProbeError::NoPrimary };
-            *server = ServerInfo { error: Some(error(why.clone())), ..ServerInfo::default() };
+            let error = match why.fault() {
+                NodeFault::LoginRefused => ProbeError::Denied(why.to_string()),
+                _ => ProbeError::NoPrimary(why.clone()),
+            };
+            *server = ServerInfo { error: Some(error), ..ServerInfo::default() };
         }
     }
 

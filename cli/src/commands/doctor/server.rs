@@ -144,7 +144,7 @@ pub enum ProbeError {
     Stalled(String),
     Denied(String),
     /// The address names a replicated group or a Sentinel, and no usable primary was found.
-    NoPrimary(String),
+    NoPrimary(#[cfg_attr(test, serde(with = "super::tests::recording"))] ServerMessage),
 }
 
 /// A server's clock compared with the local clock. Times are in microseconds.

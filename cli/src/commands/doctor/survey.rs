@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use redquorum::{GroupStatus, Health, NodeFault, NodeList, NodeVote, Scripts};
+use redquorum::{Explanation, GroupStatus, Health, NodeFault, NodeList, NodeVote, Scripts};
 
 use super::members::Members;
 use super::server::ServerInfo;
 use crate::client::data_ages::DataAges;
-use crate::client::nodes::NodeProbe;
+use crate::client::nodes::{NodeProbe, fault};
 use crate::config::endpoint::Endpoint;
 
 /// Everything collected from the nodes, as input for the checks.
@@ -21,7 +21,8 @@ pub struct Survey {
     pub members: Vec<Members>,
     /// Why a client refuses to start, if the nodes are Sentinels, replicas or a misconfigured
     /// group.
-    pub topology_error: Option<String>,
+    #[cfg_attr(test, serde(with = "super::tests::recording"))]
+    pub topology_error: Option<Explanation>,
     /// The library's view of each node. Empty if it rejected the list because of a duplicate.
     pub probes: Vec<NodeView>,
     /// Fingerprints of the current and the next node list, as they appear in client names.
@@ -107,13 +108,14 @@ pub struct NodeView {
     #[cfg_attr(test, serde(with = "super::tests::recording"))]
     pub fault: Option<NodeFault>,
     /// Why the node grants no locks, unless it is only in its restart delay.
-    pub outage: Option<String>,
+    #[cfg_attr(test, serde(with = "super::tests::recording"))]
+    pub outage: Option<Explanation>,
     /// Whether the node's grants count now.
     pub votes: bool,
     pub delay: Option<Delay>,
     /// Whether evictions have caused that delay.
     #[cfg_attr(test, serde(default))]
-    pub has_evicted: bool,
+    pub is_delayed_by_eviction: bool,
     /// Whether the client uses native commands instead of scripts.
     pub uses_native_commands: bool,
     pub group: Option<Group>,
@@ -129,7 +131,7 @@ impl NodeView {
                 Health::Down(why) => Some(why.clone()),
                 _ => None,
             },
-            fault: status.fault,
+            fault: fault(status),
             outage: node.outage(),
             votes: node.votes(),
             delay: match status.vote {
@@ -137,7 +139,7 @@ impl NodeView {
                 NodeVote::TooYoung { remaining: None } => Some(Delay::NotBegun),
                 _ => None,
             },
-            has_evicted: status.has_evicted,
+            is_delayed_by_eviction: status.is_delayed_by_eviction,
             uses_native_commands: status.scripts == Some(Scripts::Replaced),
             group: status.group.as_ref().map(Group::of),
         }
@@ -166,7 +168,8 @@ pub struct Group {
     pub replicas: Vec<Replica>,
     pub confirm: Option<u8>,
     /// Why the primary is not confirmed.
-    pub unconfirmed: Option<String>,
+    #[cfg_attr(test, serde(with = "super::tests::recording"))]
+    pub unconfirmed: Option<Explanation>,
 }
 
 #[cfg_attr(test, derive(serde::Serialize, serde::Deserialize))]
@@ -185,7 +188,7 @@ impl Group {
             primary: group.primary.as_deref().map(str::to_owned),
             replicas: replicas.collect(),
             confirm: group.confirm,
-            unconfirmed: group.unconfirmed.as_deref().map(str::to_owned),
+            unconfirmed: group.error.as_ref().map(|why| why.explanation().clone()),
         }
     }
 }

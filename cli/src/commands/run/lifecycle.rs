@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::join;
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
-use redquorum::{LockGuard, Lost, Redlock};
+use redquorum::{CauseKind, LockGuard, Lost, Redlock};
 
 use super::args::Args;
 use super::job::Job;
@@ -401,7 +401,7 @@ impl Job<'_> {
         let Some(Err(error)) = released else { return Ok(code) };
         use redquorum::ReleaseError::{Expired, TakenOver};
         match error {
-            _ if error.had_run_out() => {
+            _ if error.report().cause_kind() == CauseKind::RanOut => {
                 let text = format!(
                     "lock \"{}\" covered the command, but expired before its release",
                     self.args.key
@@ -410,7 +410,7 @@ impl Job<'_> {
                 Ok(code)
             }
             Expired { .. } | TakenOver { .. } => {
-                let next = if error.report().is_lost_in_failover() {
+                let next = if error.report().cause_kind() == CauseKind::Failover {
                     supervisor::FAILOVER_ADVICE
                 } else {
                     "check what the command did; find out who deletes keys on the nodes"

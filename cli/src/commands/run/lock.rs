@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::select_all;
 use redquorum::{
-    AcquireError, Guard, LockGuard, LockRequest, Lost, MultiLockGuard, OnceGuard, OnceStart,
-    ReadGuard, Redlock, ReleaseError, SemaphorePermit,
+    AcquireError, CauseKind, Guard, LockGuard, LockRequest, Lost, MultiLockGuard, OnceGuard,
+    OnceStart, ReadGuard, Redlock, ReleaseError, SemaphorePermit,
 };
 
 use super::args::Args;
@@ -130,8 +130,9 @@ impl Lock {
         cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason}: {cause}"))
     }
 
-    pub fn is_lost_in_failover(&self) -> bool {
-        self.locks().iter().any(|lock| lock.report().is_lost_in_failover())
+    /// Whether the last extension of any key has failed for a cause of this kind.
+    pub fn has_cause(&self, kind: CauseKind) -> bool {
+        self.locks().iter().filter_map(LockGuard::extension_cause).any(|cause| cause.kind == kind)
     }
 
     pub fn is_valid(&self) -> bool {

@@ -1,19 +1,20 @@
 //! Turns the end of a failed request into an [`AcquireError`], with what the client knows of its
 //! nodes.
 
-use std::num::NonZeroU16;
 use std::time::Duration;
 
 use super::AcquireError;
 use crate::client::error::NodeTroubles;
 use crate::client::error::hint;
-use crate::client::report::replies::{DelayCause, Report};
+use crate::client::report::replies::Report;
 use crate::protocol::lock::lease::{Failure, Params};
-use crate::protocol::lock::message::Key;
+use crate::protocol::lock::message::{HolderValue, Key};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::primitives::once::VolatileNodes;
 use crate::protocol::waiting::strategy::{End, Failed};
-use crate::runtime::epoch::{DATA_HINT, Epoch};
+use crate::runtime::epoch::Epoch;
+use crate::runtime::epoch::notices::data_hint;
+use crate::runtime::lease::cause::CauseKind;
 use crate::runtime::request::host::NotAcquired;
 
 impl AcquireError {
@@ -52,16 +53,14 @@ impl AcquireError {
         let round_age = now.since(last.round.started());
         let last = match (Self::of_failure(&last, key, params, epoch), holder) {
             (Self::Held { key, report }, Some((node, holder))) => {
-                let is_own = epoch.open_work.holds(&holder.value);
-                let report = report.with_hint(hint::of_holder(&holder.value));
-                let report = report.with_holder(node, holder, round_age);
-                Self::Held { key, report: report.of_own_lock(is_own) }
+                let report = held_by(report, &holder.value, epoch);
+                Self::Held { key, report: report.with_holder(node, holder, round_age) }
             }
             (error, _) => error,
         };
         let last = match last {
             Self::Held { key, report } if is_blocked_by_data => {
-                Self::NotALock { key, report: report.with_hint(Some(DATA_HINT.to_owned())) }
+                Self::NotALock { key, report: report.because(CauseKind::Other, Some(data_hint())) }
             }
             last => last,
         };
@@ -82,44 +81,55 @@ impl AcquireError {
     /// Makes a refusal's message name the whole semaphore instead of one slot.
     pub(crate) fn mark_as_semaphore(&mut self) {
         match self {
-            Self::Held { report, .. } => report.is_slot = true,
+            Self::Held { report, .. } => {
+                let is_own_slot = report.cause_kind() == CauseKind::OwnLock;
+                report.set_cause_kind(CauseKind::FullSemaphore { is_own_slot });
+            }
             Self::TimedOut { last, .. } => last.mark_as_semaphore(),
             _ => {}
         }
     }
 
     fn of_failure(failed: &Failed, key: Key, params: &Params, epoch: &Epoch) -> Self {
-        let mut report = Report::new(&failed.round, &epoch.nodes);
-        report.is_overload = failed.is_overload();
-        if report.is_overload {
-            report.quorum_delay_ms = epoch
-                .quorum_delay()
-                .map(|delay| {
-                    delay.latest.as_micros().div_ceil(1_000).try_into().unwrap_or(u16::MAX)
-                })
-                .and_then(NonZeroU16::new);
-        }
+        let report = Report::new(&failed.round, &epoch.nodes);
+        // An overload is named first, since callers must shed load whatever else is wrong.
+        let or_overload = |kind| {
+            if !failed.is_overload() {
+                return kind;
+            }
+            CauseKind::Overload { quorum_delay: epoch.quorum_delay().map(|delay| delay.latest) }
+        };
 
         // Any keys are then those of other requests, which must fail too.
-        if let Some(cause) = hint::refused_nodes(epoch).or_else(|| hint::misrouted(epoch)) {
-            return Self::NoQuorum { key, report: report.with_hint(Some(cause)) };
+        if let Some(why) = hint::refused_nodes(epoch) {
+            let report = report.because(or_overload(CauseKind::RefusedNodes), Some(why));
+            return Self::NoQuorum { key, report };
+        }
+        if let Some(why) = hint::misrouted(epoch) {
+            let report = report.because(or_overload(CauseKind::Other), Some(why));
+            return Self::NoQuorum { key, report };
         }
 
-        let mut evictions = None;
-        if matches!(failed.failure, Failure::TooYoung { .. }) {
-            evictions = hint::evictions(failed, epoch);
-            report.delay =
-                Some(if evictions.is_some() { DelayCause::Eviction } else { DelayCause::Other });
-        }
-        let report = report.with_hint(evictions.or_else(|| hint::of(failed, params, epoch)));
+        let report = match failed.failure {
+            Failure::Contended => report,
+            Failure::TooYoung { .. } => match hint::evictions(failed, epoch) {
+                Some(why) => report.because(CauseKind::Eviction, Some(why)),
+                None => report.because(CauseKind::RestartDelay, hint::restart_delay(failed, epoch)),
+            },
+            Failure::Unavailable => {
+                report.because(or_overload(CauseKind::Other), hint::outage(failed, params, epoch))
+            }
+            Failure::Exhausted { .. } => {
+                report.because(CauseKind::Other, hint::distance(failed, params, epoch))
+            }
+        };
         match failed.failure {
             Failure::Contended => {
-                let holder = failed.round.majority_holder();
-                if let Some(value) = holder {
-                    epoch.check_holder_value(&key, value);
-                }
-                let is_own = holder.is_some_and(|holder| epoch.open_work.holds(holder));
-                Self::Held { key, report: report.of_own_lock(is_own) }
+                let Some(holder) = failed.round.majority_holder() else {
+                    return Self::Held { key, report };
+                };
+                epoch.check_holder_value(&key, holder);
+                Self::Held { key, report: held_by(report, holder, epoch) }
             }
             Failure::Unavailable if failed.tokens_exhausted() => {
                 Self::TokensExhausted { key, report }
@@ -134,4 +144,10 @@ impl AcquireError {
             }
         }
     }
+}
+
+/// Adds to a refusal's report what is special about its `holder`.
+fn held_by(report: Report, holder: &HolderValue, epoch: &Epoch) -> Report {
+    let kind = if epoch.open_work.holds(holder) { CauseKind::OwnLock } else { CauseKind::Other };
+    report.because(kind, hint::of_holder(holder))
 }

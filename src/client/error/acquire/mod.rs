@@ -11,6 +11,7 @@ use crate::client::report::job_run::JobRun;
 use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
+use crate::runtime::lease::cause::CauseKind;
 
 /// Why a lock was not acquired. The attempt's keys are deleted before the error is returned; nodes
 /// that do not reply in time are cleaned up in the background.
@@ -205,7 +206,7 @@ impl AcquireError {
     /// # }
     /// ```
     pub fn is_overload(&self) -> bool {
-        self.report().is_some_and(|report| report.is_overload)
+        matches!(self.report().map(Report::cause_kind), Some(CauseKind::Overload { .. }))
     }
 
     /// Whether another guard of this client holds the lock. Locks are not reentrant, so a task that
@@ -221,7 +222,10 @@ impl AcquireError {
     /// # }
     /// ```
     pub fn is_held_by_this_client(&self) -> bool {
-        self.report().is_some_and(Report::is_own)
+        matches!(
+            self.report().map(Report::cause_kind),
+            Some(CauseKind::OwnLock | CauseKind::FullSemaphore { is_own_slot: true })
+        )
     }
 
     /// The holder's abbreviated value, if the nodes reported it in the last attempt. A redquorum
@@ -256,7 +260,7 @@ impl AcquireError {
         match self {
             Self::Held { .. } => "contended",
             Self::NotALock { .. } => "not_a_lock",
-            Self::NoQuorum { report, .. } if report.is_overload => "overloaded",
+            Self::NoQuorum { .. } if self.is_overload() => "overloaded",
             Self::NoQuorum { .. } | Self::PeriodUnknown { .. } | Self::StartUnrecorded { .. } => {
                 "no_quorum"
             }

@@ -3,12 +3,14 @@
 use std::fmt;
 
 use super::AcquireError;
-use crate::client::error::hint::RAISE_TTL;
+use crate::client::error::hint::raise_ttl;
 use crate::client::error::{RUNTIME_ENDED, with_answers};
 use crate::client::report::format::rounded;
-use crate::client::report::replies::{DelayCause, Report};
+use crate::client::report::replies::Report;
+use crate::config::BuilderOption::{AllowVolatileRecords, WithoutRestartDelay};
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
+use crate::runtime::lease::cause::CauseKind;
 
 impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -19,14 +21,16 @@ impl fmt::Display for AcquireError {
                     "several clients asked for lock \"{key}\" at once, and none got a majority"
                 )?;
             }
-            Self::Held { key, report } if report.is_slot => {
+            Self::Held { key, report }
+                if matches!(report.cause_kind(), CauseKind::FullSemaphore { .. }) =>
+            {
                 let name = key.as_slot().map_or_else(|| key.clone(), |(name, _)| Key::new(name));
                 write!(f, "no permit of semaphore \"{name}\" is free")?;
             }
             Self::Held { key, report } if report.is_held_by_readers() => {
                 write!(f, "lock \"{key}\" is held by readers")?;
             }
-            Self::Held { key, report } if report.is_own() => {
+            Self::Held { key, report } if report.cause_kind() == CauseKind::OwnLock => {
                 write!(
                     f,
                     "lock \"{key}\" is held by this client, in this or another task (locks are \
@@ -35,14 +39,17 @@ impl fmt::Display for AcquireError {
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
             Self::NotALock { key, .. } => write!(f, "the key of lock \"{key}\" is taken")?,
-            Self::NoQuorum { key, report } if report.is_overload => {
+            Self::NoQuorum { key, report } if self.is_overload() => {
                 write!(
                     f,
                     "lock \"{key}\" was not requested in time, because this client is overloaded: \
                      it is asked for more locks than this process or its nodes can serve"
                 )?;
-                if let Some(delay) = report.quorum_delay_ms {
-                    write!(f, ", and the nodes now take {delay} ms to reply")?;
+                if let CauseKind::Overload { quorum_delay: Some(delay) } = report.cause_kind()
+                    && !delay.is_zero()
+                {
+                    let millis = delay.as_micros().div_ceil(1_000);
+                    write!(f, ", and the nodes now take {millis} ms to reply")?;
                 }
             }
             Self::NoQuorum { key, report } if report.unconnected().is_some() => {
@@ -65,7 +72,7 @@ impl fmt::Display for AcquireError {
                 )?;
             }
             Self::NodesTooYoung { key, report, .. }
-                if report.delay == Some(DelayCause::Eviction) =>
+                if report.cause_kind() == CauseKind::Eviction =>
             {
                 write!(
                     f,
@@ -95,7 +102,8 @@ impl fmt::Display for AcquireError {
                 if report.hint().is_none() {
                     write!(
                         f,
-                        ": use nearer nodes, or a longer TTL on all of its clients; {RAISE_TTL}"
+                        ": use nearer nodes, or a longer TTL on all of its clients; {}",
+                        raise_ttl()
                     )?;
                 }
             }
@@ -156,13 +164,13 @@ impl fmt::Display for AcquireError {
                 write!(
                     f,
                     ", and so can lose its records: {cure}. Or accept with \
-                     `allow_volatile_records` that a finished job can run again"
+                     {AllowVolatileRecords} that a finished job can run again"
                 )?;
             }
             Self::Closed => f.write_str("the client is closed")?,
             Self::Invalid(why @ InvalidRequest::TtlTooLong { .. }) if f.alternate() => write!(
                 f,
-                "invalid request: {why}. In tests only, `without_restart_delay` lifts the default \
+                "invalid request: {why}. In tests only, {WithoutRestartDelay} lifts the default \
                  maximum: a lock can then have two holders"
             )?,
             Self::Invalid(why) => write!(f, "invalid request: {why}")?,

@@ -16,7 +16,7 @@ use crate::node::redis::query::{Response, command, is_forbidden, query_some};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::protocol::lock::message::{Explanation, NodeFault, ServerMessage};
 use crate::protocol::nodes::group::{
     ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
     acks_of_servers,
@@ -120,9 +120,7 @@ impl Confirming {
                 self.history = history;
                 match self.confirmer.handle_reading(&reading) {
                     Outcome::Confirmed(confirmation) => Ok(confirmation),
-                    Outcome::Failed(why) => {
-                        Err(NotConfirmed::new(Kind::Temporary, why.to_string()))
-                    }
+                    Outcome::Failed(why) => Err(NotConfirmed::new(Kind::Temporary, why.explain())),
                     Outcome::Again => return Ok(None),
                     Outcome::AskReplicas => {
                         let uptimes =
@@ -219,9 +217,10 @@ fn read(
     else {
         return Err(NotConfirmed::new(
             Kind::Unsupported,
-            format!(
+            Explanation::sentences(
                 "confirm needs WAIT, TIME, and role, master_replid, sync_full and sync_partial_ok \
-                 in INFO, but this server does not report them all. {WITHOUT_CONFIRM}"
+                 in INFO, but this server does not report them all",
+                WITHOUT_CONFIRM,
             ),
         ));
     };
@@ -272,15 +271,15 @@ fn parse_term(record: &Value) -> Option<Term> {
 }
 
 impl NotConfirmed {
-    fn new(kind: Kind, reason: impl Into<ServerMessage>) -> Self {
-        Self { kind, reason: reason.into() }
+    fn new(kind: Kind, reason: impl Into<Explanation>) -> Self {
+        Self { kind, reason: ServerMessage::new(NodeFault::Other, reason) }
     }
 
     fn of(command: &str, error: &RedisError, address: &Address) -> Self {
         let text = server_error::describe(error, address);
         if text.fault() == NodeFault::UnknownCommand {
-            let reason = format!("confirm needs the {command} command: {text}. {WITHOUT_CONFIRM}");
-            return Self::new(Kind::Unsupported, reason);
+            let observed = format!("confirm needs the {command} command: {text}");
+            return Self::new(Kind::Unsupported, Explanation::sentences(observed, WITHOUT_CONFIRM));
         }
         if is_forbidden(error) {
             let rule = command.to_ascii_lowercase();
@@ -294,7 +293,7 @@ impl NotConfirmed {
             Some("OOM") => Kind::Full,
             _ => Kind::Temporary,
         };
-        Self::new(kind, text.reworded(format!("{command} failed: {text}")))
+        Self { kind, reason: text.reworded(format!("{command} failed: {text}")) }
     }
 }
 

@@ -133,7 +133,9 @@ pub(super) async fn run(
         let mut confirming = Confirming::new(connection, settings, acks);
         let verdict = confirming.run(settings, address).await?;
         if let Err(NotConfirmed { kind: Kind::Unsupported, reason }) = verdict {
-            return Err(Aborted::Unusable(Failed::misconfigured(reason.to_string())));
+            return Err(Aborted::Unusable(Failed::refused(
+                reason.with_fault(NodeFault::Misconfigured),
+            )));
         }
         confirmation = Some((confirming, verdict));
     }

@@ -20,7 +20,7 @@ use crate::node::redis::group::seed::{Server, redirect};
 use crate::node::redis::group::watch::Discovered;
 use crate::node::redis::probe::findings::Findings;
 use crate::node::redis::settings::Settings;
-use crate::protocol::lock::message::NodeFault;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::attempt::{Attempt, Event, Location, Setback, Step, Target};
 use crate::protocol::nodes::last_address::Sighting;
 use crate::protocol::nodes::reconnect::{Failed, Failure};
@@ -275,7 +275,7 @@ impl<'a> Visit<'a> {
     /// Adds to the attempt's error what a timeout has waited for, and which seed has announced the
     /// server.
     pub(super) fn explain(&self, mut failed: Failed, login: &Address) -> Failed {
-        let mut reason = failed.reason.to_string();
+        let mut reason = failed.reason.explanation().clone();
         let is_timeout = failed.reason.fault() == NodeFault::Timeout;
         if is_timeout && self.is_accepted() {
             // The server may be overloaded, and immediate retries from all clients would keep it
@@ -283,26 +283,33 @@ impl<'a> Visit<'a> {
             failed.failure = Failure::Refused;
             // A plain-text server reads a TLS hello as an incomplete command, and never replies.
             if login.is_tls() && self.is_first {
-                reason +=
-                    " (does this port speak TLS? servers have one of their own for it, tls-port)";
+                reason = reason.followed_by(
+                    " (does this port speak TLS? servers have one of their own for it, tls-port)",
+                );
                 failed = failed.with_fault(NodeFault::TlsTimeout);
             } else if self.is_first {
                 failed = failed.with_fault(NodeFault::HandshakeTimeout);
             }
         } else if is_timeout && self.locator.is_some_and(|locator| locator.awaits_lookups()) {
-            reason += " (the name lookup has not returned)";
+            reason = reason.followed_by(" (the name lookup has not returned)");
             failed = failed.with_fault(NodeFault::LookupTimeout);
         }
 
-        if let Some(Named { server, seed, .. }) = &self.named {
-            // An announced name may be an echo of the password.
-            let announced = login.redact(&server.to_string());
-            reason = format!("primary {announced}, announced by {seed}: {}", login.redact(&reason));
-            if self.is_first && !self.is_accepted() {
-                reason += &announcement_advice(login);
-            }
+        let Some(Named { server, seed, .. }) = &self.named else {
+            return Failed { reason: failed.reason.reworded(reason), ..failed };
+        };
+
+        // An announced name may be an echo of the password.
+        let primary = login.redact(&server.to_string());
+        reason = reason.masked(|text| login.redact(text));
+        if self.is_first && !self.is_accepted() {
+            reason = reason.with_cure(". ", announcement_advice(login));
         }
-        Failed { reason: failed.reason.reworded(reason), ..failed }
+        let fault = failed.reason.fault();
+        Failed {
+            reason: ServerMessage::announced(fault, &reason, primary, seed.to_string()),
+            ..failed
+        }
     }
 }
 
@@ -320,7 +327,7 @@ fn announcement_advice(address: &Address) -> String {
     };
     let confirm = address.topology().confirm.unwrap_or(1);
     format!(
-        ". If that server is down, wait for the failover, or start it. If it runs, but clients \
+        "If that server is down, wait for the failover, or start it. If it runs, but clients \
          cannot reach it at that address, as with published container ports, you have two options. \
          Set {settings}. Or connect directly with \
          {scheme}://HOST:PORT{database}?confirm={confirm}, which does not follow a failover"

@@ -7,6 +7,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use super::Explanation;
+
 /// The kind of a node's error. Not a public interface.
 ///
 /// If several nodes or seeds fail differently, the first of their faults in this order is reported.
@@ -142,20 +144,55 @@ impl NodeFault {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ServerMessage {
     fault: NodeFault,
-    text: Arc<str>,
+    details: Arc<MessageDetails>,
+}
+
+#[derive(PartialEq, Eq, Hash, Debug)]
+struct MessageDetails {
+    explanation: Explanation,
+    announcement: Option<Announcement>,
+}
+
+/// The failure of a primary that a Sentinel or cluster seed has named. Not a public interface.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Announcement {
+    pub primary: Arc<str>,
+    pub seed: String,
+    /// What was observed at that primary.
+    pub error: String,
 }
 
 impl ServerMessage {
-    pub fn new(fault: NodeFault, text: impl Into<Arc<str>>) -> Self {
-        Self { fault, text: text.into() }
+    pub fn new(fault: NodeFault, text: impl Into<Explanation>) -> Self {
+        let details = MessageDetails { explanation: text.into(), announcement: None };
+        Self { fault, details: Arc::new(details) }
+    }
+
+    /// The error `why` of the `primary` that `seed` has named.
+    pub fn announced(fault: NodeFault, why: &Explanation, primary: Arc<str>, seed: String) -> Self {
+        let explanation = why.after(format_args!("primary {primary}, announced by {seed}: "));
+        let announcement = Some(Announcement { primary, seed, error: why.observed().to_owned() });
+        Self { fault, details: Arc::new(MessageDetails { explanation, announcement }) }
     }
 
     pub fn fault(&self) -> NodeFault {
         self.fault
     }
 
+    pub fn explanation(&self) -> &Explanation {
+        &self.details.explanation
+    }
+
+    pub fn announcement(&self) -> Option<&Announcement> {
+        self.details.announcement.as_ref()
+    }
+
+    pub fn with_fault(self, fault: NodeFault) -> Self {
+        Self { fault, ..self }
+    }
+
     /// The same fault with another text, which usually adds context to this one.
-    pub fn reworded(&self, text: impl Into<Arc<str>>) -> Self {
+    pub fn reworded(&self, text: impl Into<Explanation>) -> Self {
         Self::new(self.fault, text)
     }
 }
@@ -171,13 +208,13 @@ impl Deref for ServerMessage {
     type Target = str;
 
     fn deref(&self) -> &str {
-        &self.text
+        self.explanation().as_str()
     }
 }
 
 impl fmt::Display for ServerMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.text.fmt(f)
+        self.explanation().fmt(f)
     }
 }
 

@@ -4,6 +4,7 @@
 //! the reply according to the operation that was sent.
 
 mod auxiliary;
+mod explanation;
 mod fault;
 mod names;
 mod operation;
@@ -15,7 +16,8 @@ pub use auxiliary::{
     Auxiliary, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, READERS, TOMBSTONE, auxiliary_key,
     has_tag, key_of_auxiliary, write_auxiliary_key,
 };
-pub use fault::{Denial, NodeFault, ServerMessage};
+pub use explanation::Explanation;
+pub use fault::{Announcement, Denial, NodeFault, ServerMessage};
 pub use names::*;
 pub use operation::{Operation, ReaderAction};
 pub use reply::{

@@ -1,11 +1,11 @@
 //! The round trips that confirm a group's primary (rules G1 and G3), and how long a new primary
 //! must wait before its replies count (G4 and G5).
 
-use std::fmt;
 use std::time::Duration;
 
 use super::term::{Counters, Reading, Term, Verified};
 use super::{ACK_TIMEOUT, CONFIRMATION_VALIDITY, Confirmation, predecessor_wait};
+use crate::protocol::lock::message::Explanation;
 use crate::protocol::lock::{Drift, Quorum};
 use crate::protocol::nodes::restart::{Id, RestartDelay};
 
@@ -58,34 +58,35 @@ pub enum Unconfirmed {
     Unsettled,
 }
 
-impl fmt::Display for Unconfirmed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Unconfirmed {
+    pub fn explain(&self) -> Explanation {
         match *self {
             // An isolated or newly promoted primary looks the same as the primary of a group with
             // too few servers, so the message covers both cases.
-            Self::TooFewAcks { acks, confirm } => write!(
-                f,
-                "{acks} of the {confirm} required replicas acknowledged a write within {} ms, so \
-                 a replica is slow or missing, or a failover is under way. confirm={confirm} \
-                 needs {} running servers: if one is down, restore it",
-                ACK_TIMEOUT.as_millis(),
-                confirm + 1
+            Self::TooFewAcks { acks, confirm } => Explanation::sentences(
+                format!(
+                    "{acks} of the {confirm} required replicas acknowledged a write within {} ms, \
+                     so a replica is slow or missing, or a failover is under way",
+                    ACK_TIMEOUT.as_millis()
+                ),
+                format_args!(
+                    "confirm={confirm} needs {} running servers: if one is down, restore it",
+                    confirm + 1
+                ),
             ),
-            Self::Syncing => f.write_str(
+            Self::Syncing => Explanation::sentences(
                 "it waits for a replica's full synchronisation, as after a failover or a \
-                 replica's restart. That takes repl-diskless-sync-delay plus the time to copy the \
-                 data",
+                 replica's restart",
+                "That takes repl-diskless-sync-delay plus the time to copy the data",
             ),
-            Self::NoMajority { acks, replicas } => {
-                write!(
-                    f,
-                    "{acks} of its {replicas} replicas acknowledged a write, which is no majority \
-                     of the group: the others are slow or missing"
-                )
+            Self::NoMajority { acks, replicas } => format!(
+                "{acks} of its {replicas} replicas acknowledged a write, which is no majority of \
+                 the group: the others are slow or missing"
+            )
+            .into(),
+            Self::Unsettled => {
+                "replicas keep reconnecting, or other clients keep reporting a failover".into()
             }
-            Self::Unsettled => f.write_str(
-                "replicas keep reconnecting, or other clients keep reporting a failover",
-            ),
         }
     }
 }

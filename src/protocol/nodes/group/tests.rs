@@ -219,7 +219,7 @@ fn a_primary_without_a_majority_of_acknowledgements_is_not_confirmed() {
     let failure = |confirmer: &mut Confirmer, reading: Reading| {
         let outcomes = std::iter::repeat_with(|| confirmer.handle_reading(&reading));
         match outcomes.take(MAX_STEPS.into()).find(|outcome| *outcome != Outcome::Again) {
-            Some(Outcome::Failed(why)) => why.to_string(),
+            Some(Outcome::Failed(why)) => why.explain().to_string(),
             other => panic!("{other:?}"),
         }
     };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Driver;
 use crate::protocol::lock::lease::Lease;
 use crate::runtime::epoch::watched::Lost;
+use crate::runtime::lease::cause::Cause;
 
 /// The shortest interval between a client's warnings of expired guards. Code that outlives its lock
 /// tends to do so on every call.
@@ -16,7 +17,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A loss that has yet to be logged.
 pub(super) struct Loss {
     why: Lost,
-    cause: Option<String>,
+    cause: Option<Cause>,
 }
 
 impl Driver {
@@ -51,10 +52,10 @@ impl Driver {
     /// Warns of the first expired guard in an interval, and counts the others in a summary at its
     /// end.
     fn log_expired_guard(&self) {
-        if self.epoch.expired_guards.fetch_add(1, Ordering::Relaxed) > 0 {
+        if self.epoch.logged.expired_guards.fetch_add(1, Ordering::Relaxed) > 0 {
             return;
         }
-        let expired_guards = Arc::clone(&self.epoch.expired_guards);
+        let expired_guards = Arc::clone(&self.epoch.logged.expired_guards);
         let clock = self.epoch.clock.clone();
         let shutdown = self.epoch.shutdown.clone();
         let interval_end = clock.now().after(WARNING_INTERVAL);
@@ -87,8 +88,9 @@ impl Driver {
 
 impl Loss {
     fn log(self, lease: &Lease) {
+        let cause = self.cause.as_ref().and_then(Cause::text);
         tracing::warn!(
-            key = %lease.key(), why = %self.why, cause = self.cause, holder = %lease.owner(),
+            key = %lease.key(), why = %self.why, cause, holder = %lease.owner(),
             "lock lost"
         );
     }

@@ -20,6 +20,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::task::coop::consume_budget;
 
+use super::cause::{Cause, CauseKind};
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
@@ -171,7 +172,7 @@ impl Driver {
     }
 
     /// Why the last extension failed, or the present one is overdue.
-    pub(crate) fn extension_failure(&self) -> Option<String> {
+    pub(crate) fn extension_failure(&self) -> Option<Cause> {
         let round = self.lease.round();
         if let Some(failover) = super::cause::lost_in_failover(round, &self.epoch) {
             return Some(failover);
@@ -181,20 +182,22 @@ impl Driver {
         let obstacle = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue));
         let has_expired = self.watched.lost_by(self.epoch.clock.now()) == Some(Lost::Expired);
 
-        let cause = if let Some(obstacle) = obstacle {
+        let (kind, mut explanation) = if let Some(obstacle) = obstacle {
             super::cause::describe_with_outage(obstacle, round, &self.epoch)
         } else if !has_expired || self.is_renewed != Some(true) {
             return None;
         } else if self.has_tried_in_time {
-            "a renewal started in time, but this client saw no quorum confirm it".to_owned()
+            let observed = "a renewal started in time, but this client saw no quorum confirm it";
+            (CauseKind::Other, observed.into())
         } else {
-            "no renewal was sent in time, because this process was paused, blocked or overloaded"
-                .to_owned()
+            let observed = "no renewal was sent in time, because this process was paused, blocked or overloaded";
+            (CauseKind::Other, observed.into())
         };
-        Some(match self.displaced_on {
-            Some(node) => format!("{cause}, and another client has the key on {node}"),
-            None => cause,
-        })
+        if let Some(node) = self.displaced_on {
+            explanation =
+                explanation.followed_by(format_args!(", and another client has the key on {node}"));
+        }
+        Some(Cause::new(kind, explanation))
     }
 
     /// The obstacle of an extension that is still undecided.

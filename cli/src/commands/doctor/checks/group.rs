@@ -1,5 +1,6 @@
 //! Checks for replicated groups, and for nodes that should be configured as one.
 
+use redquorum::protocol::lock::message::Announcement;
 use redquorum::protocol::nodes::replicas::safe_confirm;
 
 use super::each::{each_group, each_replica};
@@ -21,26 +22,17 @@ fn seed_role(survey: &Survey, index: usize) -> &'static str {
     if is_sentinel { "Sentinel" } else { "cluster node" }
 }
 
-/// Splits one of the library's messages into its first sentence, which has the diagnosis, and the
-/// rest, which has the advice.
-fn diagnosis_and_advice<'a>(message: &'a str, default_advice: &'a str) -> (&'a str, &'a str) {
-    message.split_once(". ").unwrap_or((message, default_advice))
-}
-
 pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
     if let Some(error) = &survey.topology_error {
-        let (what, advice) = diagnosis_and_advice(error, "correct the addresses in every client");
+        let advice = error.cure().unwrap_or("correct the addresses in every client");
         let why = "a primary with its replicas and Sentinels is one node, with one address";
-        return vec![Finding::new(what, Fix::advise(advice)).because(why)];
+        return vec![Finding::new(error.observed(), Fix::advise(advice)).because(why)];
     }
 
     let found = survey.servers.iter().enumerate().filter_map(|(index, server)| {
         let Some(ProbeError::NoPrimary(why)) = &server.error else { return None };
         // The library's advice on a primary that was named but not reached goes into the fix.
-        let (why, default_advice) = match why.split_once(". If ") {
-            Some((diagnosis, advice)) => (diagnosis, format!("if {advice}")),
-            None => (why.as_str(), NO_PRIMARY.to_owned()),
-        };
+        let default_advice = why.explanation().cure().map_or(NO_PRIMARY.to_owned(), uncapitalise);
         let advice = match survey.probes.get(index).and_then(|node| node.fault) {
             Some(fault) if rejects_connections(fault) || fault.stops_all_writes() => {
                 advice_on_refusal(fault)
@@ -49,8 +41,9 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
         };
 
         let fix = Fix::advise(advice);
-        let Some(Announced { primary, seed, error }) = Announced::parse(why) else {
-            return Some(Finding::new(format!("has no usable primary: {why}"), fix).on(index));
+        let Some(Announcement { primary, seed, error }) = why.announcement() else {
+            let what = format!("has no usable primary: {}", why.explanation().observed());
+            return Some(Finding::new(what, fix).on(index));
         };
         let role = seed_role(survey, index);
         let what =
@@ -60,27 +53,17 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
     found.collect()
 }
 
-/// The parts of the library's message about a primary that a seed has named.
-struct Announced<'a> {
-    primary: &'a str,
-    seed: &'a str,
-    error: &'a str,
-}
-
-impl<'a> Announced<'a> {
-    fn parse(message: &'a str) -> Option<Self> {
-        let (primary, rest) = message.strip_prefix("primary ")?.split_once(", announced by ")?;
-        let (seed, error) = rest.split_once(": ")?;
-        Some(Self { primary, seed, error })
-    }
+fn uncapitalise(sentence: &str) -> String {
+    let mut characters = sentence.chars();
+    characters.next().into_iter().flat_map(char::to_lowercase).chain(characters).collect()
 }
 
 pub fn unconfirmed(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |_, group| {
-        let (diagnosis, advice) = diagnosis_and_advice(
-            group.unconfirmed.as_ref()?,
-            "check the replicas and their links to this primary, and run doctor again",
-        );
+        let why = group.unconfirmed.as_ref()?;
+        let advice = why
+            .cure()
+            .unwrap_or("check the replicas and their links to this primary, and run doctor again");
 
         let fix = if !group.replicas.is_empty() {
             Fix::advise(advice)
@@ -92,7 +75,7 @@ pub fn unconfirmed(survey: &Survey) -> Vec<Finding> {
                  this server never has replicas, remove confirm from its address",
             )
         };
-        Some(Finding::new(format!("grants no locks: {diagnosis}"), fix))
+        Some(Finding::new(format!("grants no locks: {}", why.observed()), fix))
     })
 }
 
@@ -198,11 +181,13 @@ fn unexamined_replicas(survey: &Survey, is_discovered: bool, advice: &str) -> Ve
         .flat_map(|(index, members)| members.replicas.iter().map(move |replica| (index, replica)));
 
     let found = replicas.filter_map(|(index, (endpoint, server))| {
-        let (ProbeError::Unreachable(why)
-        | ProbeError::Rejected(why, _)
-        | ProbeError::Stalled(why)
-        | ProbeError::Denied(why)
-        | ProbeError::NoPrimary(why)) = server.error.as_ref()?;
+        let why: &str = match server.error.as_ref()? {
+            ProbeError::Unreachable(why)
+            | ProbeError::Rejected(why, _)
+            | ProbeError::Stalled(why)
+            | ProbeError::Denied(why) => why,
+            ProbeError::NoPrimary(why) => why,
+        };
         let what = format!("could not be checked: {}", strip_errno(why));
         Some(Finding::new(what, Fix::advise(advice)).on(index).of_member("replica", &endpoint.name))
     });

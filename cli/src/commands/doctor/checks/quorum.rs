@@ -11,7 +11,7 @@ use crate::commands::doctor::change::Change;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::survey::{Delay, NodeView, Survey};
-use crate::output::format::{count, time, with_flag_names};
+use crate::output::format::{count, time};
 
 pub fn same_server(survey: &Survey) -> Vec<Finding> {
     let duplicates = survey.reachable().filter_map(|(index, ..)| {
@@ -84,11 +84,11 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
             return Some(Finding::new(what, Fix::advise(advice)).on(index));
         }
 
-        // The client's refusal has its own cure, after the first sentence.
+        // The client's refusal has its own cure.
         if node.is_refused() {
-            let (seen, cure) = why.split_once(". ").unwrap_or((why, "correct that"));
-            let what = format!("is refused by clients: {seen}");
-            return Some(Finding::new(what, Fix::advise(with_flag_names(cure))).on(index));
+            let what = format!("is refused by clients: {}", why.observed());
+            let fix = Fix::advise(why.cure().unwrap_or("correct that"));
+            return Some(Finding::new(what, fix).on(index));
         }
 
         let fix = match node.fault.unwrap_or(NodeFault::Other) {

@@ -19,7 +19,7 @@ pub const WHY: &str = "this is normal on first use and after a server's start. A
 /// The finding `what`, about a delay of these `nodes` that ends after `left`.
 pub fn waiting(survey: &Survey, nodes: &[usize], what: String, left: Duration) -> Finding {
     let wait = Fix::advise(format!("wait, and run doctor again in {} s", left.as_secs() + 1));
-    if nodes.iter().any(|index| survey.probes[*index].has_evicted) {
+    if nodes.iter().any(|index| survey.probes[*index].is_delayed_by_eviction) {
         let why = "a node that has evicted keys may have lost a held lock. Clients wait until it has \
                    evicted none for a whole restart delay";
         let fix = wait.and("each eviction starts the wait again, so free memory if it goes on");

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redquorum::{Denial, NodeFault, NodeList, SeedReport, ServerMessage};
+use redquorum::{Denial, Explanation, NodeFault, NodeList, SeedReport, ServerMessage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -189,6 +189,32 @@ impl Recorded for ServerMessage {
 
     fn restore((fault, text): Self::Form) -> Self {
         Self::new(NodeFault::restore(fault), text)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum RecordedExplanation {
+    Observed(String),
+    WithCure(String, String),
+}
+
+impl Recorded for Explanation {
+    type Form = RecordedExplanation;
+
+    fn record(&self) -> RecordedExplanation {
+        let observed = self.observed().to_owned();
+        match self.cure() {
+            Some(cure) => RecordedExplanation::WithCure(observed, cure.to_owned()),
+            None => RecordedExplanation::Observed(observed),
+        }
+    }
+
+    fn restore(form: RecordedExplanation) -> Self {
+        match form {
+            RecordedExplanation::Observed(observed) => observed.into(),
+            RecordedExplanation::WithCure(observed, cure) => Self::sentences(observed, cure),
+        }
     }
 }
 

@@ -52,7 +52,11 @@ fn outage(redlock: &Redlock) -> Option<String> {
     for (index, node) in redlock.nodes().iter().enumerate() {
         if let Some(why) = NodeProbe::of(node).outage() {
             let unconfirmed = node.group.as_ref().and_then(|group| group.unconfirmed.as_deref());
-            let why = if node.health == Health::Up { unconfirmed.unwrap_or(&why) } else { &why };
+            let why = if node.health == Health::Up {
+                unconfirmed.unwrap_or(why.as_str())
+            } else {
+                why.as_str()
+            };
             causes.push(format!("n{} {}: {}", index + 1, node.address, strip_errno(why)));
         }
     }

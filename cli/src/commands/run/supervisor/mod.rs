@@ -12,7 +12,7 @@ use crate::output::json::Event;
 use std::pin::pin;
 use std::time::Duration;
 
-use redquorum::Lost;
+use redquorum::{CauseKind, Lost};
 
 use self::leftovers::Leftovers;
 pub use self::leftovers::report_survivors;
@@ -43,9 +43,9 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 /// command.
 const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Duration::from_secs(2));
 
-/// Advice for a lock that could not be extended. `reason` has the library's account of the cause.
-fn outage_advice(reason: &str) -> String {
-    if reason.contains("have lost data, as after FLUSHALL") {
+/// Advice for a lock that could not be extended.
+fn outage_advice(is_flush: bool) -> String {
+    if is_flush {
         return "find out why those nodes have lost their data".to_owned();
     }
     format!(
@@ -281,7 +281,7 @@ impl<'a> Supervisor<'a> {
         }
         if self.job.deadlines.stop_at(self.valid_until) <= now {
             let reason = self.lock.with_cause("it cannot be extended");
-            let next = outage_advice(&reason);
+            let next = outage_advice(self.lock.has_cause(CauseKind::Flush));
             self.request_stop(StopReason::Lock { reason, next, is_already_lost: false });
         } else if self.max_hold_at <= now && !self.has_exited() {
             self.note_cut_jobs();
@@ -322,10 +322,10 @@ impl<'a> Supervisor<'a> {
                 if self.stopping.as_ref().is_none_or(|stopping| stopping.cause.keeps_lock()) {
                     let cause = self.lock.with_cause(&reason.to_string());
                     let next = match reason {
-                        _ if self.lock.is_lost_in_failover() => FAILOVER_ADVICE.to_owned(),
+                        _ if self.lock.has_cause(CauseKind::Failover) => FAILOVER_ADVICE.to_owned(),
                         Lost::TakenOver => TAKEOVER_ADVICE.to_owned(),
                         Lost::Forgotten => KEY_MISSING_ADVICE.to_owned(),
-                        _ => outage_advice(&cause),
+                        _ => outage_advice(self.lock.has_cause(CauseKind::Flush)),
                     };
 
                     let is_urgent =
