@@ -30,7 +30,7 @@ pub(crate) use backlog::Backlog;
 pub(crate) use cleanups::{CleanupChannel, Notice};
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Answers, Mailbox};
-pub(crate) use node_table::{GroupInfo, KnownSetup, NodeTable, Remembered, Replica, ServerInfo};
+pub(crate) use node_table::{GroupInfo, NodeTable, Remembered, Replica, ServerInfo};
 pub use node_table::{Scripts, can_evict};
 pub(crate) use standbys::{Duty, Standbys};
 pub(crate) use waiter_hints::WaiterHints;

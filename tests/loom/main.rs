@@ -27,6 +27,7 @@ mod worker;
 
 mod alarms;
 mod ends;
+mod judgements;
 mod losses;
 mod mailboxes;
 mod node_handle;

@@ -168,7 +168,7 @@ impl Inbox {
 
     #[cfg(feature = "testing")]
     pub(crate) fn set_eligibility(&mut self, eligibility: Eligibility) {
-        self.shared.node_table.set_eligibility(self.shared.id, eligibility);
+        self.shared.node_table.publish(self.shared.id, eligibility.into());
     }
 
     /// The connection has ended and the next one is being opened. New calls are accepted to that

@@ -22,7 +22,7 @@ use super::connect::open_brief;
 use super::names;
 use super::probe::info::Info;
 use super::probe::reading::{MarkerValue, read_marker};
-use super::probe::{marker, stamp};
+use super::probe::{dated_field, marker};
 use super::query::{Response, command, query_some, query_some_unproven};
 use super::settings::Settings;
 use crate::config::ConnectionOptions;
@@ -64,7 +64,8 @@ pub(super) async fn run(
     if verdict == (CheckResult::Passed { is_thorough: true }) {
         let run = node_table.server_info(*node).run_id.unwrap_or_default();
         let time = node_table.time(*node, settings.clock.now());
-        let pass = time.map(|time| stamp::set(prefix, &stamp::alone(login), &run, time));
+        let pass =
+            time.map(|time| dated_field::set(prefix, &dated_field::alone(login), &run, time));
         // Without this record, the next client checks again.
         let _ = timeout(settings.stall_timeout(), query_some(established, [pass])).await;
     }

@@ -58,16 +58,6 @@ impl Eligibility {
             .map(|from| from.since(now))
     }
 
-    /// Downgrades the eligibility to [`Eligibility::UNSEEN`] if the node's last probe is too old.
-    /// That probe was sent at `probed` and is valid for `lasts`. After that, the node may have lost
-    /// data unnoticed, for example while the client was paused.
-    pub fn as_seen(self, probed: Instant, lasts: Duration, now: Instant) -> Self {
-        match self {
-            Self::CountsFrom(_) if now.since(probed) > lasts => Self::UNSEEN,
-            eligibility => eligibility,
-        }
-    }
-
     /// Why a grant does not count in a round that began at `started`, or `None` if it counts. The
     /// round's start is used because the node may have executed the request that early.
     pub fn objection(self, started: Instant) -> Option<Uncounted> {

@@ -3,6 +3,7 @@
 pub mod address_check;
 pub mod attempt;
 pub mod group;
+pub mod judge;
 pub mod last_address;
 pub mod lists_in_use;
 pub mod rank;

@@ -23,14 +23,12 @@ pub enum Confirm {
 /// The replicas that a primary lists. Tools that can never be promoted are not among them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Replicas {
-    /// The primary's process, if it tells its run ID.
-    pub run: Option<Id>,
     /// Whether there may be replicas that it does not list.
     pub are_hidden: bool,
-    pub listed: usize,
+    pub listed: u8,
     /// Those that have acknowledged nothing for some seconds.
-    pub silent: usize,
-    pub in_sync: usize,
+    pub silent: u8,
+    pub in_sync: u8,
 }
 
 /// Whether a primary's replicas allow it to vote.
@@ -38,8 +36,10 @@ pub struct Replicas {
 pub enum ReplicaState {
     #[default]
     Safe,
-    /// Refused: it has this many replicas, which its address does not provide for.
-    Unconfirmed(usize),
+    /// Refused: it has this many replicas, and its address has no `confirm`.
+    Unconfirmed(u8),
+    /// Refused: it has this many replicas, which is too many for a Sentinel address's default.
+    TooMany(u8),
     /// Refused: it does not tell whether it has replicas.
     Hidden,
     /// Refused: the replicas for which it was refused have left.
@@ -58,28 +58,39 @@ pub fn safe_confirm(replicas: usize) -> usize {
 pub struct ReplicaCheck {
     /// Whether the node has been found safe once. It is never refused after that.
     is_accepted: bool,
-    /// The latest reading that showed a replica which could have been promoted since.
-    followed: Option<Replicas>,
+    followed: Option<Followed>,
     needs_watching: bool,
 }
 
+/// A server that has had a replica, which could have been promoted since.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Followed {
+    /// Its process, if it tells its run ID.
+    run: Option<Id>,
+}
+
 impl ReplicaCheck {
-    /// Applies a reading of a server that is no replica itself.
-    pub fn handle_primary(&mut self, confirm: Confirm, replicas: Replicas) -> ReplicaState {
-        let verdict = match confirm {
-            Confirm::Absent if self.is_accepted => self.judge_in_use(replicas),
-            Confirm::Absent => self.judge_new(replicas),
+    /// Applies a reading of a server that is no replica itself. `run` is its process.
+    pub fn handle_primary(
+        &mut self,
+        confirm: Confirm,
+        run: Option<Id>,
+        replicas: Replicas,
+    ) -> ReplicaState {
+        let state = match confirm {
+            Confirm::Absent if self.is_accepted => self.judge_in_use(run, replicas),
+            Confirm::Absent => self.judge_new(run, replicas),
             Confirm::Implied(acks) if !self.is_accepted => judge_sentinel(acks, replicas),
             Confirm::Implied(_) | Confirm::Written => {
                 self.followed = None;
                 ReplicaState::Safe
             }
         };
-        self.is_accepted |= verdict == ReplicaState::Safe;
+        self.is_accepted |= state == ReplicaState::Safe;
         self.needs_watching = confirm == Confirm::Absent
             && self.is_accepted
-            && (replicas.listed > 0 || self.was_followed(replicas));
-        verdict
+            && (replicas.listed > 0 || self.was_followed(run));
+        state
     }
 
     /// Records that the server is a replica, whose replies do not count anyway.
@@ -93,40 +104,40 @@ impl ReplicaCheck {
     }
 
     /// A silent replica counts, because a primary that is cut off lists its successor so.
-    fn judge_new(&mut self, replicas: Replicas) -> ReplicaState {
+    fn judge_new(&mut self, run: Option<Id>, replicas: Replicas) -> ReplicaState {
         if replicas.listed > 0 {
-            self.followed = Some(replicas);
+            self.followed = Some(Followed { run });
             ReplicaState::Unconfirmed(replicas.listed)
         } else if replicas.are_hidden {
             ReplicaState::Hidden
-        } else if self.was_followed(replicas) {
+        } else if self.was_followed(run) {
             ReplicaState::LeftBeforeUse
         } else {
             ReplicaState::Safe
         }
     }
 
-    fn judge_in_use(&mut self, replicas: Replicas) -> ReplicaState {
+    fn judge_in_use(&mut self, run: Option<Id>, replicas: Replicas) -> ReplicaState {
         if replicas.in_sync > 0 {
-            self.followed = Some(replicas);
+            self.followed = Some(Followed { run });
             ReplicaState::Safe
-        } else if self.was_followed(replicas) {
+        } else if self.was_followed(run) {
             ReplicaState::Deserted
         } else {
             ReplicaState::Safe
         }
     }
 
-    fn was_followed(&self, replicas: Replicas) -> bool {
-        self.followed.is_some_and(|earlier| earlier.run == replicas.run)
+    fn was_followed(&self, run: Option<Id>) -> bool {
+        self.followed.is_some_and(|earlier| earlier.run == run)
     }
 }
 
 /// A silent replica does not count, because its replacement may be listed beside it.
 fn judge_sentinel(acks: u8, replicas: Replicas) -> ReplicaState {
     let alive = replicas.listed.saturating_sub(replicas.silent);
-    if safe_confirm(alive) > usize::from(acks) {
-        ReplicaState::Unconfirmed(alive)
+    if safe_confirm(alive.into()) > usize::from(acks) {
+        ReplicaState::TooMany(alive)
     } else {
         ReplicaState::Safe
     }
@@ -136,14 +147,13 @@ fn judge_sentinel(acks: u8, replicas: Replicas) -> ReplicaState {
 mod tests {
     use super::*;
 
-    fn replicas(in_sync: usize, silent: usize) -> Replicas {
-        let run = Some(Id::of(b"run"));
-        Replicas { run, are_hidden: false, listed: in_sync + silent, silent, in_sync }
+    fn replicas(in_sync: u8, silent: u8) -> Replicas {
+        Replicas { are_hidden: false, listed: in_sync + silent, silent, in_sync }
     }
 
-    fn verdicts<const N: usize>(confirm: Confirm, readings: [Replicas; N]) -> [ReplicaState; N] {
+    fn states<const N: usize>(confirm: Confirm, readings: [Replicas; N]) -> [ReplicaState; N] {
         let mut check = ReplicaCheck::default();
-        readings.map(|reading| check.handle_primary(confirm, reading))
+        readings.map(|reading| check.handle_primary(confirm, Some(Id::of(b"run")), reading))
     }
 
     #[test]
@@ -155,18 +165,18 @@ mod tests {
             (Confirm::Absent, replicas(0, 1), ReplicaState::Unconfirmed(1)),
             (Confirm::Absent, hidden, ReplicaState::Hidden),
             (Confirm::Implied(1), replicas(2, 1), ReplicaState::Safe),
-            (Confirm::Implied(1), replicas(3, 0), ReplicaState::Unconfirmed(3)),
+            (Confirm::Implied(1), replicas(3, 0), ReplicaState::TooMany(3)),
             (Confirm::Written, replicas(5, 0), ReplicaState::Safe),
             (Confirm::Written, hidden, ReplicaState::Safe),
         ] {
-            assert_eq!(verdicts(confirm, [found]), [expected], "{confirm:?}, {found:?}");
+            assert_eq!(states(confirm, [found]), [expected], "{confirm:?}, {found:?}");
         }
     }
 
     #[test]
     fn a_refused_primary_stays_refused_when_its_replica_leaves() {
         assert_eq!(
-            verdicts(Confirm::Absent, [replicas(1, 0), replicas(0, 0)]),
+            states(Confirm::Absent, [replicas(1, 0), replicas(0, 0)]),
             [ReplicaState::Unconfirmed(1), ReplicaState::LeftBeforeUse]
         );
     }
@@ -175,20 +185,28 @@ mod tests {
     fn a_primary_that_has_gained_a_replica_counts_only_while_one_follows_it() {
         use ReplicaState::{Deserted, Safe};
         let syncing = Replicas { listed: 1, ..replicas(0, 0) };
-        let restarted = Replicas { run: Some(Id::of(b"next")), ..replicas(0, 0) };
         let [none, one, silent] = [replicas(0, 0), replicas(1, 0), replicas(0, 1)];
 
         assert_eq!(
-            verdicts(Confirm::Absent, [none, syncing, none, one, silent, one, none, restarted]),
-            [Safe, Safe, Safe, Safe, Deserted, Safe, Deserted, Safe]
+            states(Confirm::Absent, [none, syncing, none, one, silent, one, none]),
+            [Safe, Safe, Safe, Safe, Deserted, Safe, Deserted]
         );
+    }
+
+    #[test]
+    fn a_restarted_primary_is_not_deserted() {
+        let mut check = ReplicaCheck::default();
+        let states = [(b"a", 0), (b"a", 1), (b"b", 0)].map(|(run, count)| {
+            check.handle_primary(Confirm::Absent, Some(Id::of(run)), replicas(count, 0))
+        });
+        assert_eq!(states, [ReplicaState::Safe; 3]);
     }
 
     #[test]
     fn a_sentinel_group_in_use_may_grow() {
         assert_eq!(
-            verdicts(Confirm::Implied(1), [replicas(3, 0), replicas(2, 0), replicas(3, 0)]),
-            [ReplicaState::Unconfirmed(3), ReplicaState::Safe, ReplicaState::Safe]
+            states(Confirm::Implied(1), [replicas(3, 0), replicas(2, 0), replicas(3, 0)]),
+            [ReplicaState::TooMany(3), ReplicaState::Safe, ReplicaState::Safe]
         );
     }
 }

@@ -1,33 +1,27 @@
-//! Each node's vote eligibility, and the requests to probe a node. The eligibility is stored in
-//! atomics, because it is read for every reply.
+//! Each node's [`Verdict`], from its judgement, its duplicates and its confirmation; and the
+//! requests to probe a node.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::task::Waker;
 
 use futures::task::AtomicWaker;
 
+use super::judgement::JudgementCell;
 use super::{NodeEntry, NodeTable};
 use crate::protocol::lock::message::Operation;
-use crate::protocol::lock::verdict::Verdict;
+use crate::protocol::lock::verdict::{Refusal, Verdict};
 use crate::protocol::lock::{Instant, NodeId};
-use crate::protocol::nodes::restart::{Double, Eligibility, PROBE_VALIDITY};
+use crate::protocol::nodes::judge::Judgement;
+use crate::protocol::nodes::restart::{Double, Eligibility};
 
 /// The value of `same_as` for a node that duplicates no other.
 const NO_DUPLICATE: u8 = u8::MAX;
 
-/// The atomic form of one node's [`Eligibility`].
+/// What the probes of all nodes have shown about one of them.
 #[derive(Debug)]
 pub(super) struct EligibilityCell {
-    votes_from: AtomicU64,
-    is_replica: AtomicBool,
-    is_alternating: AtomicBool,
-    evicts_until: AtomicU64,
-    /// When the last probe was sent; [`Instant::FAR_FUTURE`] if probes do not expire.
-    last_probe_sent: AtomicU64,
-    /// How many invalidations of the marker the node has pushed, and how many of them a later probe
-    /// has checked.
-    invalidations: AtomicU64,
-    checked_invalidations: AtomicU64,
+    judgement: JudgementCell,
+    /// The node's task, which sends its probes.
     task: AtomicWaker,
     /// The index of the node that this one duplicates.
     same_as: AtomicU8,
@@ -38,13 +32,7 @@ pub(super) struct EligibilityCell {
 impl Default for EligibilityCell {
     fn default() -> Self {
         Self {
-            votes_from: AtomicU64::new(0),
-            is_replica: AtomicBool::new(false),
-            is_alternating: AtomicBool::new(false),
-            evicts_until: AtomicU64::new(0),
-            last_probe_sent: AtomicU64::new(Instant::FAR_FUTURE.as_nanos()),
-            invalidations: AtomicU64::new(0),
-            checked_invalidations: AtomicU64::new(0),
+            judgement: JudgementCell::default(),
             task: AtomicWaker::new(),
             same_as: AtomicU8::new(NO_DUPLICATE),
             has_copied_marker: AtomicBool::new(false),
@@ -67,17 +55,13 @@ impl NodeTable {
     }
 
     /// The verdict for replies that are read at `now`.
+    #[inline]
     pub(crate) fn verdict(&self, node: NodeId, now: Instant) -> Verdict {
-        let Some(entry) = self.entry(node) else { return Eligibility::COUNTS.into() };
-        let server = self.server_eligibility(node, now);
-        Verdict {
-            eligibility: self.confirmation(node).map_or(server, |it| it.apply(server, now)),
-            refusal: entry.refusal.get(),
-            refuses_writes: entry.write_error.is_set(),
-            evicts_until: Instant::from_nanos(
-                entry.eligibility.evicts_until.load(Ordering::Relaxed),
-            ),
+        let mut verdict = self.server_verdict(node, now);
+        if let Some(confirmation) = self.confirmation(node) {
+            verdict.eligibility = confirmation.apply(verdict.eligibility, now);
         }
+        verdict
     }
 
     /// The verdict as of the last probe and confirmation, however old. For status and scheduling:
@@ -100,34 +84,24 @@ impl NodeTable {
         self.cover_long_lock(operation.key(), eligibility, now)
     }
 
-    /// The eligibility according to the server's probes alone. For a replicated group, this ignores
-    /// whether the primary is confirmed.
-    pub(crate) fn server_eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
-        let Some(cell) = self.cell(node) else { return Eligibility::COUNTS };
-        // Writers store `votes_from` before `checked_invalidations`, and this reads them in the
-        // opposite order. So a reader that sees an invalidation as checked also sees the delay that
-        // it caused.
-        if cell.is_replica.load(Ordering::Acquire) {
-            return Eligibility::Replica;
+    /// The verdict by the probes alone. For a replicated group, this ignores whether the primary is
+    /// confirmed.
+    #[inline]
+    pub(crate) fn server_verdict(&self, node: NodeId, now: Instant) -> Verdict {
+        let Some(entry) = self.entry(node) else { return Eligibility::COUNTS.into() };
+        let mut verdict = entry.eligibility.judgement.verdict(now);
+        verdict.refuses_writes = entry.write_error.is_set();
+        if let (Eligibility::CountsFrom(_), Some(earlier)) =
+            (verdict.eligibility, self.double_of(node))
+        {
+            verdict.eligibility = Eligibility::SameAs(earlier);
         }
-        if cell.is_alternating.load(Ordering::Acquire) {
-            return Eligibility::Several;
-        }
+        verdict
+    }
 
-        match cell.same_as.load(Ordering::Acquire) {
-            NO_DUPLICATE
-                if cell.checked_invalidations.load(Ordering::Acquire)
-                    != cell.invalidations.load(Ordering::Acquire) =>
-            {
-                Eligibility::UNSEEN
-            }
-            NO_DUPLICATE => {
-                let probed = Instant::from_nanos(cell.last_probe_sent.load(Ordering::Acquire));
-                let from = Instant::from_nanos(cell.votes_from.load(Ordering::Acquire));
-                Eligibility::CountsFrom(from).as_seen(probed, PROBE_VALIDITY, now)
-            }
-            earlier => Eligibility::SameAs(NodeId::new(usize::from(earlier))),
-        }
+    /// The verdict's refusal alone, which is read before each request for a lock.
+    pub(crate) fn refusal(&self, node: NodeId) -> Option<Refusal> {
+        self.cell(node)?.judgement.refusal()
     }
 
     /// Resolves when a node may have started a restart delay or a term. Only one task may wait for
@@ -136,21 +110,11 @@ impl NodeTable {
         self.eligibility_changed.notified().await;
     }
 
-    /// Publishes the result of the node's own probes.
-    pub(crate) fn set_eligibility(&self, node: NodeId, eligibility: Eligibility) {
-        let Some(cell) = self.cell(node) else { return };
-        if let Eligibility::CountsFrom(from) = eligibility
-            && cell.votes_from.swap(from.as_nanos(), Ordering::AcqRel) != from.as_nanos()
-        {
+    /// Publishes the result of the node's own probes. That can let a suspended node vote again, so
+    /// [`note`](Self::note) comes first.
+    pub(crate) fn publish(&self, node: NodeId, judgement: Judgement) {
+        if self.cell(node).is_some_and(|cell| cell.judgement.publish(judgement)) {
             self.eligibility_changed.notify_one();
-        }
-        cell.is_alternating.store(eligibility == Eligibility::Several, Ordering::Release);
-        cell.is_replica.store(eligibility == Eligibility::Replica, Ordering::Release);
-    }
-
-    pub(crate) fn set_evicts_until(&self, node: NodeId, until: Instant) {
-        if let Some(cell) = self.cell(node) {
-            cell.evicts_until.store(until.as_nanos(), Ordering::Relaxed);
         }
     }
 
@@ -158,31 +122,18 @@ impl NodeTable {
     /// called before any reply that followed the invalidation is counted.
     pub(crate) fn doubt(&self, node: NodeId) {
         let Some(cell) = self.cell(node) else { return };
-        cell.invalidations.fetch_add(1, Ordering::AcqRel);
+        cell.judgement.doubt();
         cell.task.wake();
     }
 
-    /// The number of invalidations so far. A probe that is sent now checks all of them.
+    /// The number of doubts so far. A probe that is sent now checks all of them.
     pub(crate) fn doubts(&self, node: NodeId) -> u64 {
-        self.cell(node).map_or(0, |cell| cell.invalidations.load(Ordering::Acquire))
+        self.cell(node).map_or(0, |cell| cell.judgement.doubts())
     }
 
-    /// Whether an invalidation has not been checked yet.
+    /// Whether a doubt has not been checked yet.
     pub(crate) fn is_doubted(&self, node: NodeId) -> bool {
-        let cell = self.cell(node);
-        cell.is_some_and(|cell| {
-            cell.checked_invalidations.load(Ordering::Acquire)
-                != cell.invalidations.load(Ordering::Acquire)
-        })
-    }
-
-    /// Records a finished probe that was sent at `began`. `doubts` is the number of invalidations
-    /// at that time, which now count as checked.
-    pub(crate) fn probed(&self, node: NodeId, doubts: u64, began: Instant) {
-        let Some(cell) = self.cell(node) else { return };
-        cell.last_probe_sent.store(began.as_nanos(), Ordering::Release);
-        cell.checked_invalidations.fetch_max(doubts, Ordering::AcqRel);
-        self.eligibility_changed.notify_one();
+        self.cell(node).is_some_and(|cell| cell.judgement.is_doubted())
     }
 
     /// Registers the task to wake when the node needs a probe.

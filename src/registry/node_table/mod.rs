@@ -3,9 +3,9 @@
 //!
 //! | file | holds |
 //! | --- | --- |
-//! | `eligibility` | whether a node's grants count, and requests for probes |
+//! | `eligibility` | each node's verdict, and requests for probes |
+//! | `judgement` | what a node's own probes have shown, as part of that verdict |
 //! | `server_info` | what each server reported, and which nodes are duplicates |
-//! | `refusals` | which nodes refuse all writes or are unsafe, and why |
 //! | `long_locks` | the locks that outlast the restart delay |
 //! | `clocks` | the nodes' clocks, and pauses of the client's own |
 //! | `groups` | the primary, replicas and confirmation of a replicated group |
@@ -16,8 +16,9 @@ mod clocks;
 mod eligibility;
 mod first_use;
 mod groups;
+mod judgement;
 mod long_locks;
-mod refusals;
+mod rare;
 mod server_info;
 mod stalls;
 #[cfg(test)]
@@ -35,13 +36,12 @@ use self::eligibility::EligibilityCell;
 use self::groups::ConfirmationCell;
 pub(crate) use self::groups::{GroupInfo, Replica};
 use self::long_locks::SharedLongLocks;
-use self::refusals::Rare;
+use self::rare::Rare;
 use self::server_info::NodeRecord;
-pub(crate) use self::server_info::{KnownSetup, Remembered, ServerInfo};
+pub(crate) use self::server_info::{Remembered, ServerInfo};
 pub use self::server_info::{Scripts, can_evict};
 use self::stalls::Stalls;
 use crate::protocol::lock::message::ServerMessage;
-use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::restart::FirstUse;
 use crate::sync::Mutex;
@@ -66,7 +66,6 @@ pub(crate) struct NodeTable {
 struct NodeEntry {
     eligibility: EligibilityCell,
     confirmation: ConfirmationCell,
-    refusal: Rare<Refusal>,
     write_error: Rare<ServerMessage>,
     is_erratic: AtomicBool,
     /// The bits of a [`RoundTrip`].
@@ -113,6 +112,18 @@ impl NodeTable {
 
     pub(crate) fn quorum(&self) -> Quorum {
         self.quorum
+    }
+
+    /// Publishes the error with which the server refuses all writes, or that it accepts them.
+    pub(crate) fn set_write_error(&self, node: NodeId, error: Option<ServerMessage>) {
+        if let Some(entry) = self.entry(node) {
+            entry.write_error.set(error);
+        }
+    }
+
+    /// The server's error, if it refuses all writes.
+    pub(crate) fn write_error(&self, node: NodeId) -> Option<ServerMessage> {
+        self.entry(node)?.write_error.get()
     }
 
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {

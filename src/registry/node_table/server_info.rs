@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use super::NodeTable;
 use crate::protocol::lock::{Instant, NodeId};
-use crate::protocol::nodes::replicas::ReplicaCheck;
-use crate::protocol::nodes::restart::{
-    Double, Evictions, Evidence, Id, Identity, Memory, Role, double,
-};
+use crate::protocol::nodes::judge::Judge;
+use crate::protocol::nodes::restart::{Double, Evictions, Evidence, Id, Identity, Role, double};
 
 /// What a server reported. A field is `None` if it was not reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,23 +88,13 @@ pub enum Scripts {
 }
 
 /// The evidence about a node that carries over to the table that `change_nodes` creates.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Remembered {
-    pub(crate) memory: Memory,
-    /// The run ID that `memory` refers to.
+    pub(crate) judge: Judge,
+    /// The run ID that `judge` has seen last.
     pub(crate) run_id: Option<Arc<str>>,
-    pub(crate) setup: KnownSetup,
-}
-
-/// What earlier checks of a node's set-up have found.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct KnownSetup {
-    pub(crate) replicas: ReplicaCheck,
     /// The address of the replica that was last seen to follow the server.
     pub(crate) follower: Option<Arc<str>>,
-    /// The run ID of the server that has last passed the address check. It is empty if the server
-    /// tells none.
-    pub(crate) passed_run: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -2,8 +2,10 @@ use std::task::Wake;
 
 use super::*;
 use crate::protocol::fixtures::at;
+use crate::protocol::lock::Instant;
+use crate::protocol::nodes::judge::{Judge, Judgement, Rules};
 use crate::protocol::nodes::restart::{
-    Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, Memory, Role,
+    Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, PROBE_VALIDITY, Role,
 };
 
 fn found() -> MarkerSeen {
@@ -78,6 +80,11 @@ fn a_promoted_replica_does_not_vote_until_it_has_its_own_marker() {
     );
 }
 
+fn probed(checked_doubts: u64, sent: Instant) -> Judgement {
+    let valid_until = sent.after(PROBE_VALIDITY);
+    Judgement { valid_until, checked_doubts, ..Eligibility::COUNTS.into() }
+}
+
 /// A probe that was already in flight does not clear an invalidation.
 #[test]
 fn a_probe_already_in_flight_does_not_clear_a_marker_invalidation() {
@@ -87,9 +94,9 @@ fn a_probe_already_in_flight_does_not_clear_a_marker_invalidation() {
     assert_eq!(node_table.verdict(node(0), at(0)).eligibility, Eligibility::UNSEEN);
     assert_eq!(node_table.verdict(node(1), at(0)).eligibility, Eligibility::COUNTS);
 
-    node_table.probed(node(0), before, at(0));
+    node_table.publish(node(0), probed(before, at(0)));
     assert!(node_table.is_doubted(node(0)), "that probe began before");
-    node_table.probed(node(0), node_table.doubts(node(0)), at(1));
+    node_table.publish(node(0), probed(node_table.doubts(node(0)), at(1)));
     assert_eq!(node_table.verdict(node(0), at(1)).eligibility, Eligibility::COUNTS);
     assert!(!node_table.is_doubted(node(0)));
 }
@@ -144,7 +151,7 @@ fn evidence_of_data_loss_survives_a_change_of_nodes() {
     let run_id = Some(Arc::from("a"));
     earlier.remember(
         node(2),
-        Remembered { memory: Memory::new(None), run_id: run_id.clone(), ..Default::default() },
+        Remembered { judge: Judge::new(Rules::new(None)), run_id: run_id.clone(), follower: None },
     );
     let next = earlier.next(Quorum::of(2).unwrap(), &[Some(node(2)), None]);
     assert_eq!(next.remembered(node(0)).and_then(|remembered| remembered.run_id), run_id);
@@ -171,11 +178,11 @@ fn the_most_advanced_node_clock_is_remembered_across_reconfigurations() {
 #[test]
 fn a_probe_result_expires() {
     let node_table = node_table();
-    node_table.probed(node(0), 0, at(0));
+    node_table.publish(node(0), probed(0, at(0)));
     assert_eq!(node_table.verdict(node(0), at(10_000)).eligibility, Eligibility::COUNTS);
     let later = at(10_000).after(Duration::from_nanos(1));
     assert_eq!(node_table.verdict(node(0), later).eligibility, Eligibility::UNSEEN);
-    node_table.probed(node(0), 0, at(10_000));
+    node_table.publish(node(0), probed(0, at(10_000)));
     assert_eq!(node_table.verdict(node(0), later).eligibility, Eligibility::COUNTS);
 }
 

@@ -78,7 +78,7 @@ pub(super) async fn run(
 ) -> Result<Negotiated, Aborted> {
     // This precedes the greeting, whose tracking would leave an entry on a replica, where the
     // client cannot rewrite the marker.
-    if findings.demotion.awaits_primary()
+    if findings.judge().demotion().awaits_primary()
         && read_info(connection, "replication", address).await?.role == Some(Role::Replica)
     {
         return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));

@@ -105,7 +105,7 @@ impl Connector {
             peer.unanswered = Some(self.resolver.clone());
         }
 
-        if settings.checks_address() && findings.needs_address_check() {
+        if settings.checks_address() && findings.judge().needs_address_check() {
             // A check that used up the attempt's time would keep a distant client from starting.
             let limit = timeout.saturating_sub(started.elapsed()) / 2;
             check_address(&mut link, settings, findings, limit).await?;

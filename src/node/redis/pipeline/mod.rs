@@ -29,7 +29,7 @@ use super::address::Address;
 use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
 use super::probe::lists;
-use super::probe::witness::Witness;
+use super::probe::readback;
 use super::probe::writes::LockReplies;
 use super::query::command;
 use super::redact;
@@ -38,6 +38,7 @@ use super::settings::Settings;
 use crate::node::Call;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
+use crate::protocol::nodes::judge::Readback;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::nodes::set_batching::SetBatching;
 
@@ -83,7 +84,7 @@ pub(super) struct Pipeline<'a> {
     /// What acquires have shown since the session last took this.
     pub(super) lock_replies: LockReplies,
     /// What to read behind each write that may grant a lock.
-    pub(super) witness: Witness,
+    pub(super) readback: Readback,
     /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to
     /// that command is then no proof of a grant.
     distrusts_set_get: bool,
@@ -110,7 +111,7 @@ impl<'a> Pipeline<'a> {
             late,
             wants_probe: false,
             lock_replies: LockReplies::default(),
-            witness: Witness::default(),
+            readback: Readback::default(),
             distrusts_set_get: false,
             wire,
             pending,
@@ -135,34 +136,24 @@ impl<'a> Pipeline<'a> {
 
     /// Ends the current write with its `PING`, and sends it, even if it has no other command.
     pub(super) fn end_write(&mut self) {
-        let witness = self.witness_of_write();
-        for command in witness.commands(&self.settings.prefix) {
+        let readback = self.readback_of_write();
+        for command in readback::commands(readback, &self.settings.prefix) {
             self.wire.next.add_command(command);
         }
         self.pending.push_back(Pending::EndOfWrite);
-        self.wire.flush(witness);
+        self.wire.flush(readback);
     }
 
-    /// The part of the witness that the current write needs.
-    fn witness_of_write(&self) -> Witness {
-        let mut needed = Witness::default();
-        if !self.witness.is_needed() {
-            return needed;
+    /// The part of the readback that the current write needs.
+    fn readback_of_write(&self) -> Readback {
+        if !self.readback.is_needed() {
+            return self.readback;
         }
-        for pending in self.pending.iter().rev() {
-            let operation = match pending {
-                Pending::EndOfWrite => break,
-                Pending::Call(call, _) => call.operation(),
-                _ => None,
-            };
-            if operation.is_some_and(Operation::creates) {
-                return self.witness;
-            }
-            if operation.is_some_and(Operation::extends) {
-                needed = self.witness.of_extensions();
-            }
-        }
-        needed
+        let write = self.pending.iter().rev().take_while(|it| !matches!(it, Pending::EndOfWrite));
+        self.readback.behind(write.filter_map(|pending| match pending {
+            Pending::Call(call, _) => call.operation(),
+            _ => None,
+        }))
     }
 
     /// Adds a housekeeping command, whose integer reply is ignored.

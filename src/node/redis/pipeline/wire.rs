@@ -18,13 +18,13 @@ use redis::{Pipeline, RedisResult, Value};
 use tokio::time::Instant as TokioInstant;
 
 use crate::node::redis::numbered_ping::{NumberedPing, Unproven};
-use crate::node::redis::probe::witness::Witness;
+use crate::protocol::nodes::judge::Readback;
 
 /// Commands that were sent together. Their replies are read when the last one has arrived.
 struct Write {
     replies: BoxFuture<'static, RedisResult<Vec<Value>>>,
     ping: NumberedPing,
-    witness: Witness,
+    readback: Readback,
     sent: TokioInstant,
 }
 
@@ -32,7 +32,7 @@ struct Write {
 pub(in crate::node::redis) struct Replies {
     pub(in crate::node::redis) values: Result<Vec<Value>, Unproven>,
     /// What the last of the values reply to.
-    pub(in crate::node::redis) witness: Witness,
+    pub(in crate::node::redis) readback: Readback,
     pub(in crate::node::redis) sent: TokioInstant,
 }
 
@@ -58,22 +58,22 @@ impl Wire {
     }
 
     /// Queues the collected commands on the connection, followed by a numbered `PING`. Their last
-    /// ones are those of `witness`.
-    pub(super) fn flush(&mut self, witness: Witness) {
+    /// ones are those of `readback`.
+    pub(super) fn flush(&mut self, readback: Readback) {
         self.ping = self.ping.next();
         self.next.add_command(self.ping.command());
-        self.write(witness);
+        self.write(readback);
     }
 
     /// Queues the collected commands as the connection's last ones. Their replies are never read,
     /// so they need no `PING`.
     pub(super) fn flush_last(&mut self) {
         if !self.next.is_empty() {
-            self.write(Witness::default());
+            self.write(Readback::default());
         }
     }
 
-    fn write(&mut self, witness: Witness) {
+    fn write(&mut self, readback: Readback) {
         let next = Pipeline::with_capacity(self.next.len());
         let commands = std::mem::replace(&mut self.next, next);
         let mut connection = self.connection.clone();
@@ -90,7 +90,7 @@ impl Wire {
         self.writes.push_back(Write {
             replies,
             ping: self.ping,
-            witness,
+            readback,
             sent: TokioInstant::now(),
         });
     }
@@ -102,13 +102,13 @@ impl Wire {
 
     /// The replies to the oldest write.
     pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<RedisResult<Replies>> {
-        let Some(Write { replies, ping, witness, sent }) = self.writes.front_mut() else {
+        let Some(Write { replies, ping, readback, sent }) = self.writes.front_mut() else {
             return Poll::Pending;
         };
         let result = ready!(replies.as_mut().poll(cx));
         let result = result.map(|values| Replies {
             values: ping.verify(values),
-            witness: *witness,
+            readback: *readback,
             sent: *sent,
         });
         self.writes.pop_front();

@@ -5,6 +5,7 @@
 
 pub(super) mod canary;
 pub(super) mod counter;
+pub(super) mod dated_field;
 pub(super) mod findings;
 mod hazards;
 pub(super) mod info;
@@ -12,8 +13,7 @@ pub(super) mod lists;
 mod log;
 pub(super) mod marker;
 pub(super) mod old_connections;
+pub(super) mod readback;
 pub(super) mod reading;
 pub(super) mod schedule;
-pub(super) mod stamp;
-pub(super) mod witness;
 pub(super) mod writes;

@@ -7,8 +7,8 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisResult, Value};
 
 use super::canary::{self, Canary};
+use super::dated_field::{self, DatedField};
 use super::info::Info;
-use super::stamp::{self, Stamp};
 use super::writes::{self, Writes};
 use super::{counter, lists};
 use crate::clock::Clock;
@@ -83,9 +83,9 @@ pub(crate) struct Probe {
     pub(crate) doubts: u64,
     pub(crate) writes: Writes,
     /// Since when the server has had its count of evictions.
-    pub(crate) evicted: Stamp,
+    pub(crate) evicted: DatedField,
     /// When the server last passed the check of this address.
-    pub(crate) pass: Stamp,
+    pub(crate) pass: DatedField,
     /// The commands that the server refused to this user.
     pub(crate) forbidden: Vec<&'static str>,
 }
@@ -124,7 +124,9 @@ pub(crate) async fn read(
         prefix.map(lists::get),
         // Ask on every probe, because a proxy may have switched the connection to another server.
         Some(command!("INFO", "replication")),
-        prefix.filter(|_| plan.reads_evictions).map(|prefix| stamp::get(prefix, stamp::EVICTED)),
+        prefix
+            .filter(|_| plan.reads_evictions)
+            .map(|prefix| dated_field::get(prefix, dated_field::EVICTED)),
         plan.reads_pass.clone(),
         // Read the settings before the count, which then includes all that earlier ones have
         // evicted.
@@ -161,8 +163,8 @@ pub(crate) async fn read(
     let mut probe = Probe::received(plan, sent, clock);
     probe.has_settings = reads_settings;
     probe.writes = Writes::of_trial(trial.as_ref());
-    probe.evicted = Stamp::of(evicted);
-    probe.pass = Stamp::of(pass);
+    probe.evicted = DatedField::of(evicted);
+    probe.pass = DatedField::of(pass);
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
     probe.probe_count = probe_count
         .and_then(|probe_count| counter::parse(probe_count, READ_COUNTER, &mut probe.forbidden));
@@ -214,7 +216,7 @@ impl Probe {
         if self.info.evicted_keys? == 0 || self.evictions_unchanged_for().is_some() {
             return None;
         }
-        Some(stamp::set(prefix, stamp::EVICTED, &self.evictions_fact()?, self.time?))
+        Some(dated_field::set(prefix, dated_field::EVICTED, &self.evictions_fact()?, self.time?))
     }
 
     fn evictions_fact(&self) -> Option<String> {

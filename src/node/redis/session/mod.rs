@@ -33,6 +33,7 @@ use super::pipeline::{OutOfSync, Pipeline};
 use super::probe::findings::Findings;
 use super::probe::lists;
 use super::probe::old_connections::OldConnections;
+use super::probe::readback::Readings;
 use super::probe::schedule::Reconnection::Elsewhere;
 use super::probe::schedule::{ProbeEvent, Prober};
 use super::server_error;
@@ -141,7 +142,7 @@ impl<'a> Session<'a> {
             connection.clone(),
             negotiated.tracked,
         );
-        pipeline.witness = prober.witness();
+        pipeline.readback = prober.readback();
         if negotiated.defers_checks {
             pipeline.push_checks();
             prober.count_first();
@@ -295,9 +296,9 @@ impl<'a> Session<'a> {
 
             match replies.values {
                 Ok(mut values) => {
-                    if replies.witness.is_needed() {
-                        let testimony = replies.witness.take_replies(&mut values);
-                        self.prober.handle_testimony(testimony, &self.link.address)?;
+                    if replies.readback.is_needed() {
+                        let readings = Readings::take(replies.readback, &mut values);
+                        self.prober.handle_readings(readings, &self.link.address)?;
                     }
                     self.pipeline.handle_replies(values, &self.link.address)?
                 }
@@ -374,7 +375,7 @@ impl<'a> Session<'a> {
                 ProbeEvent::Reconnect(reconnection) => return Err(reconnection.into()),
             }
         }
-        self.pipeline.witness = self.prober.witness();
+        self.pipeline.readback = self.prober.readback();
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
     }
 

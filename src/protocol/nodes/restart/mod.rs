@@ -121,6 +121,12 @@ pub enum MarkerSeen {
     Found(Marker),
 }
 
+impl MarkerSeen {
+    pub fn found(self) -> Option<Marker> {
+        if let Self::Found(marker) = self { Some(marker) } else { None }
+    }
+}
+
 /// The result of one probe. A field is `None` if the node did not report it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reading {
@@ -134,8 +140,8 @@ pub struct Reading {
     pub replication: Option<Id>,
     pub role: Option<Role>,
     pub marker: MarkerSeen,
-    /// The server process. It is read on a new connection, and on an existing one if the server may
-    /// have been replaced behind a proxy.
+    /// The server process. [`Memory`] gets it on a new connection, and on an existing one if the
+    /// server may have been replaced behind a proxy.
     pub run: Option<Run>,
     /// The node's previous replication ID (`master_replid2`), which a promoted replica reports.
     pub former: Option<Id>,
@@ -146,8 +152,8 @@ pub struct Reading {
     /// Whether the canary, a no-op script, is loaded. If so, clients have already used this server
     /// process as a primary.
     pub has_served: Option<bool>,
-    /// Whether the server's settings let it evict keys. This and `evictions` are `None` if the
-    /// address allows that.
+    /// Whether the server's settings let it evict keys. [`Memory`] gets neither this nor
+    /// `evictions` if the address allows that.
     pub can_evict: Option<bool>,
     pub evictions: Option<EvictionCount>,
 }

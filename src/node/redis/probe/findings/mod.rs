@@ -1,37 +1,33 @@
-//! Feeds probe results to the protocol's [`Memory`], and publishes the resulting vote eligibility
-//! in the [`NodeTable`].
+//! Drives one node's [`Judge`]: passes it the server's replies, publishes its judgement in the
+//! [`NodeTable`], and logs what has changed. A rule about servers belongs into that judge, not here.
 
-mod evictions;
+mod observation;
 mod refusals;
 mod server;
-mod setup;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::Value;
+use redis::Cmd;
 
-use self::setup::Setup;
 use super::canary::Canary;
 use super::counter::Count;
 use super::hazards::ServerHazards;
 use super::info::Info;
 use super::log::Log;
-use super::reading::{Plan, Probe};
-use super::stamp;
-use super::witness::{Testimony, Witness};
+use super::readback::Readings;
+use super::reading::{Plan, Probe, read_marker};
+use super::{dated_field, marker};
 use crate::clock::Clock;
 use crate::node::redis::address::Address;
-use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::settings::Settings;
-use crate::node::topology::Topology;
-use crate::protocol::lock::{Instant, NodeId};
+use crate::node::refusal;
+use crate::protocol::lock::NodeId;
+use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::nodes::group::Confirmation;
+use crate::protocol::nodes::judge::{Demand, Judge, Rules};
 use crate::protocol::nodes::rank::NodeName;
-use crate::protocol::nodes::reconnect::Demotion;
-use crate::protocol::nodes::restart::{
-    Eligibility, Evidence, MarkerPolicy, Memory, RestartDelay, Role,
-};
+use crate::protocol::nodes::restart::{Eligibility, Evidence, RestartDelay};
 use crate::registry::{ListsInUse, NodeTable, Remembered, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
@@ -39,25 +35,18 @@ pub(crate) struct Findings {
     node: NodeId,
     node_table: Arc<NodeTable>,
     clock: Clock,
-    /// Whether the client has a restart delay.
-    has_delay: bool,
-    allows_eviction: bool,
-    /// Whether the server reports a change of the marker on this connection.
-    is_tracked: bool,
-    memory: Memory,
-    markers: MarkerPolicy,
+    judge: Judge,
     server_info: ServerInfo,
-    /// The number of pauses of the client's clock that have already been applied to `memory`.
+    /// The address of the replica that was last seen to follow the server.
+    follower: Option<Arc<str>>,
+    /// The character that appends an option to the node's address.
+    option_separator: char,
+    /// The number of pauses of the client's clock that have already been applied to `judge`.
     pauses: u64,
     /// Whether the node's clock jumped ahead. Logging waits for the next probe, because the cause
     /// may turn out to be a pause of the client's clock.
     unlogged_jump: bool,
-    pub(crate) demotion: Demotion,
-    /// Whether the node has been a replica for long enough to reconnect, in case its host name now
-    /// points to the new primary.
-    is_demoted: bool,
     refusals: refusals::Refusals,
-    setup: Setup,
     hazards: ServerHazards,
     pub(crate) log: Log,
 }
@@ -70,25 +59,21 @@ impl Findings {
         delay: Option<RestartDelay>,
         clock: Clock,
     ) -> Self {
-        let Remembered { memory, run_id, setup } = node_table
+        let rules = Rules::new(delay);
+        let Remembered { judge, run_id, follower } = node_table
             .remembered(node)
-            .unwrap_or(Remembered { memory: Memory::new(delay), ..Remembered::default() });
+            .unwrap_or(Remembered { judge: Judge::new(rules), run_id: None, follower: None });
         Self {
             node,
             node_table,
             clock,
-            has_delay: delay.is_some(),
-            allows_eviction: false,
-            is_tracked: false,
-            memory: memory.with_delay(delay),
-            markers: MarkerPolicy::default(),
+            judge: judge.with_rules(rules),
             server_info: ServerInfo { run_id, ..ServerInfo::default() },
+            follower,
+            option_separator: '?',
             pauses: 0,
             unlogged_jump: false,
-            demotion: Demotion::default(),
-            is_demoted: false,
             refusals: Default::default(),
-            setup: Setup::new(setup),
             hazards: ServerHazards::new(node, address.clone()),
             log: Log::new(node, address),
         }
@@ -97,97 +82,93 @@ impl Findings {
     /// Applies the address's options. Called once, before the first probe.
     pub(crate) fn set_address(&mut self, address: &Address) {
         let topology = address.topology();
-        self.setup.set_address(address);
-        self.allows_eviction = topology.allows_eviction;
+        let rules = Rules {
+            confirm: topology.confirm_choice(),
+            is_group: topology.is_group(),
+            allows_eviction: topology.allows_eviction,
+            ..*self.judge.rules()
+        };
+        self.judge = self.judge.with_rules(rules);
+        self.option_separator = address.option_separator();
+        self.server_info.allows_eviction = rules.allows_eviction;
 
-        let is_group = topology.is_group();
         self.node_table.update_group(self.node, |group| {
-            (group.is_group, group.confirm) = (is_group, topology.confirm);
+            (group.is_group, group.confirm) = (rules.is_group, topology.confirm);
         });
-        if is_group {
-            self.memory.expect_failovers();
-        } else if topology.confirm.is_some() {
-            // `confirm=0` on a plain address. The other groups never stay connected to a replica.
-            self.demotion.expect_failovers();
-        }
         if topology.required_acks().is_some() {
             self.node_table.set_confirmation(self.node, Confirmation::default());
         }
-        self.server_info.allows_eviction = topology.allows_eviction;
+    }
+
+    /// For the questions that need nothing else.
+    pub(crate) fn judge(&self) -> &Judge {
+        &self.judge
+    }
+
+    fn has_delay(&self) -> bool {
+        self.judge.rules().delay.is_some()
     }
 
     /// Chooses the commands for the next probe.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
-        let needs_trial = !self.is_replica() && self.refusals.needs_trial_write();
+        let needs_trial = !self.judge.is_replica() && self.refusals.needs_trial_write();
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
             rereads_settings: false,
-            tracked: tracked && self.has_delay,
-            run: self.server_info.run_id.clone().filter(|_| self.has_delay),
+            tracked: tracked && self.has_delay(),
+            run: self.server_info.run_id.clone().filter(|_| self.has_delay()),
             doubts: self.node_table.doubts(self.node),
             replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
             canary: Canary::of(settings),
             // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH`
             // may have removed it.
-            checks_canary: whole || (self.has_delay && self.may_leave_canary()),
-            reads_memory: self.counts_evictions(),
-            reads_evictions: self.counts_evictions()
-                && (whole || self.memory.evictions().are_possible()),
-            reads_pass: (whole && settings.checks_address())
-                .then(|| stamp::get(&settings.prefix, &stamp::alone(&settings.address))),
+            checks_canary: whole || (self.has_delay() && self.may_leave_canary()),
+            reads_memory: self.judge.rules().count_evictions(),
+            reads_evictions: self.judge.rules().count_evictions()
+                && (whole || self.judge.memory().evictions().are_possible()),
+            reads_pass: (whole && settings.checks_address()).then(|| {
+                dated_field::get(&settings.prefix, &dated_field::alone(&settings.address))
+            }),
             tries_write: (whole || needs_trial).then(|| settings.prefix.clone()),
         }
     }
 
-    /// Applies a probe. The order of the steps matters, as each one's comment says.
-    pub(crate) fn handle_probe(&mut self, probe: &Probe) {
-        // These two compare the probe with `server_info`, so they precede its update.
-        let cause = self.judge_memory(probe);
-        self.note_takeover(probe, cause);
-
-        // The set-up and the demotion depend on the new run ID and role.
-        self.update_server_info(probe);
-        self.update_replicas(probe);
-        self.update_setup(probe);
-        self.is_tracked = probe.tracked.unwrap_or(self.is_tracked && !probe.whole);
-        self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
-
-        // `probed` lets a suspended node vote again, so all findings are published before it.
-        self.publish(cause);
-        let began = if self.has_delay { probe.sent } else { Instant::FAR_FUTURE };
-        self.node_table.probed(self.node, probe.doubts, began);
-
-        self.log_probe(probe, cause);
+    /// The command that tells later clients of the probe's count of evictions, if they need that.
+    pub(crate) fn record_evictions(&self, probe: &Probe, prefix: &[u8]) -> Option<Cmd> {
+        let is_needed = self.judge.rules().count_evictions() && !self.judge.is_replica();
+        probe.record_evictions(prefix).filter(|_| is_needed)
     }
 
-    /// Decides from when the node may vote. Returns the reason if the probe has postponed that.
-    fn judge_memory(&mut self, probe: &Probe) -> Option<Evidence> {
-        let reading = self.reading(probe);
+    pub(crate) fn handle_probe(&mut self, probe: &Probe) {
+        let observation = observation::of(probe);
         let has_canary = probe.has_canary == Some(true);
-        self.node_table.saw_marker(self.node, reading.marker, has_canary);
+        self.node_table.saw_marker(self.node, observation.reading.marker, has_canary);
         if let Some(time) = probe.time {
             self.node_table.note_time(self.node, time, probe.received);
         }
 
-        // The probe's timestamps must match the clock that `memory` uses. If the client's clock was
-        // corrected for a pause after they were taken, apply the probe first and the correction
+        // The probe's timestamps must match the clock that the judge uses. If the client's clock
+        // was corrected for a pause after they were taken, apply the probe first and the correction
         // second.
         if probe.put_forward == self.clock.times_put_forward() {
-            self.sync_clock();
+            self.apply_pause();
         }
-        let cause = self.memory.handle_reading(&reading);
-        self.markers.handle_reading(&reading, probe.whole, probe.forbidden.contains(&SET_MARKER));
+        let cause = self.judge.handle_probe(&observation);
         self.report_jump();
+        self.apply_pause();
 
-        self.node_table.set_eligibility(self.node, self.memory.eligibility());
-        self.sync_clock();
-        cause
+        // This compares the probe with `server_info`, so it precedes the update.
+        self.note_takeover(probe, cause);
+        self.update_server_info(probe);
+        self.update_replicas(probe);
+        self.publish(cause);
+        self.log_probe(probe, cause);
     }
 
     /// Reports a jump of the node's clock, which may prove that the client's own has paused.
     fn report_jump(&self) {
-        let Some(jump) = self.memory.jump() else { return };
+        let Some(jump) = self.judge.memory().jump() else { return };
         self.node_table.jumped(self.node, jump, |by| {
             self.clock.put_forward(by);
             tracing::warn!(
@@ -209,79 +190,99 @@ impl Findings {
     }
 
     fn log_probe(&mut self, probe: &Probe, cause: Option<Evidence>) {
-        let has_jumped = cause == Some(Evidence::ClockSet) && self.memory.jump().is_some();
+        let has_jumped = cause == Some(Evidence::ClockSet) && self.judge.memory().jump().is_some();
         let earlier =
             std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
-        if self.has_delay && !self.is_replica() {
+        if self.has_delay() && !self.judge.is_replica() {
             self.log.marker(probe);
         }
         self.hazards.version(&probe.info);
-        self.hazards.eviction(self.server_info.active_eviction().filter(|_| !self.allows_eviction));
+        self.hazards.eviction(
+            self.server_info.active_eviction().filter(|_| !self.server_info.allows_eviction),
+        );
         self.log.vote(
-            self.memory.eligibility(),
+            self.judge.judgement().eligibility,
             cause.filter(|_| !has_jumped).or(earlier),
             probe.received,
         );
     }
 
-    /// What to read behind each write that may grant a lock.
-    pub(crate) fn witness(&self) -> Witness {
-        Witness {
-            evictions: self.memory.evictions().need_watching(),
-            marker: self.has_delay && !self.is_tracked,
-            replicas: self.setup.known.replicas.needs_watching(),
+    /// Applies what was read behind a write. Call it before that write's replies are counted.
+    pub(crate) fn handle_readings(&mut self, readings: Readings, address: &Address) {
+        if let Some(stats) = &readings.stats {
+            let now = self.clock.now();
+            let cause = self.judge.handle_evicted_keys(Info::evicted_keys_in(stats), now);
+            if self.server_info.evictions != self.judge.memory().evictions() {
+                self.publish(cause);
+                self.log.vote(self.judge.judgement().eligibility, cause, now);
+            }
+        }
+        if let Some(reply) = readings.marker {
+            let found = read_marker(Ok(reply)).unwrap_or_default();
+            self.meet(self.judge.handle_marker(marker::seen(&found)));
+        }
+        if let Some(replication) = &readings.replication {
+            let info = Info::of([replication], address);
+            let demand = self.judge.handle_replication(info.role, observation::replicas(&info));
+            self.meet(demand);
+            if self.note_follower(&info) {
+                self.publish(None);
+            }
         }
     }
 
-    /// Applies what was read behind a write. Call it before that write's replies are counted.
-    pub(crate) fn handle_testimony(&mut self, testimony: Testimony, address: &Address) {
-        if let Some(stats) = &testimony.stats {
-            self.handle_stats(stats);
-        }
-        if let Some(reply) = &testimony.marker {
-            let found =
-                if let Value::BulkString(marker) = reply { Some(&marker[..]) } else { None };
-            if found != self.server_info.marker.as_deref() {
-                self.node_table.doubt(self.node);
-            }
-        }
-        if let Some(replication) = &testimony.replication {
-            let info = Info::of([replication], address);
-            if info.role == Some(Role::Replica) {
-                // Only a probe handles a change of role.
-                self.node_table.doubt(self.node);
-            } else {
-                self.handle_replication(&info);
-            }
+    fn meet(&self, demand: Demand) {
+        if demand == Demand::Probe {
+            self.node_table.doubt(self.node);
         }
     }
 
     pub(crate) fn handle_count(&mut self, count: &Count) {
-        let cause = count.count.and_then(|number| self.memory.handle_count(number, count.received));
+        let cause = self.judge.handle_count(count.count, count.received);
         self.refusals.handle_count(count.count.is_some());
-        if count.count.is_none() {
-            self.memory.handle_refused_count();
-        }
         self.publish(cause);
         self.log.note_missing(&count.forbidden);
-        self.log.vote(self.memory.eligibility(), cause, count.received);
+        self.log.vote(self.judge.judgement().eligibility, cause, count.received);
     }
 
+    /// Records whether the server has the commands that `confirm` needs.
+    pub(crate) fn note_confirm_support(&mut self, is_supported: bool) {
+        self.judge.handle_confirm_support(is_supported);
+    }
+
+    /// Records that the handshake has only the address check left.
+    pub(crate) fn begin_address_check(&mut self) {
+        self.server_info.is_checking_address = true;
+        self.publish(None);
+    }
+
+    pub(crate) fn handle_address_check(&mut self, has_passed: bool) {
+        self.judge.handle_address_check(has_passed);
+        self.publish(None);
+    }
+
+    /// Why the client must not use the server at present, if its replica has left it.
+    pub(crate) fn lost_replica(&self) -> Option<ServerMessage> {
+        let follower = self.follower.as_deref().unwrap_or_default();
+        let is_deserted = self.judge.is_deserted();
+        is_deserted.then(|| refusal::describe_desertion(follower, self.option_separator))
+    }
+
+    /// Publishes all that is known. `cause` is why the judge has just postponed the node's vote.
     fn publish(&mut self, cause: Option<Evidence>) {
-        self.server_info.evictions = self.memory.evictions();
+        self.server_info.evictions = self.judge.memory().evictions();
         self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
-        self.node_table.set_eligibility(self.node, self.memory.eligibility());
-        self.node_table.set_evicts_until(self.node, self.memory.evictions().persist_until());
         self.node_table.note(self.node, self.server_info.clone());
-        self.node_table.remember(
-            self.node,
-            Remembered {
-                memory: self.memory,
-                run_id: self.server_info.run_id.clone(),
-                setup: self.setup.known.clone(),
-            },
-        );
+        let (run_id, follower) = (self.server_info.run_id.clone(), self.follower.clone());
+        self.node_table.remember(self.node, Remembered { judge: self.judge, run_id, follower });
+
+        let judgement = self.judge.judgement();
+        if judgement.refusal != self.node_table.refusal(self.node) {
+            let why = judgement.refusal.map(|it| refusal::describe(it, self.option_separator));
+            self.log.refused(why.as_ref());
+        }
+        self.node_table.publish(self.node, judgement);
     }
 
     /// Passes the node lists that clients have recorded on this node, and the node's name, to
@@ -291,30 +292,37 @@ impl Findings {
         lists_in_use.saw(self.node, name, probe.lists.take(), probe.received);
     }
 
-    /// Informs `memory` of any new pause of the client's clock, and updates the vote eligibility.
+    /// Applies any new pause of the client's clock, and publishes the result.
     pub(crate) fn sync_clock(&mut self) {
+        if self.apply_pause() {
+            self.publish(None);
+        }
+    }
+
+    /// Returns whether there was a pause to apply.
+    fn apply_pause(&mut self) -> bool {
         let pauses = self.node_table.pause_count();
-        if self.pauses == pauses && !self.memory.has_unexplained_jump() {
-            return;
+        if self.pauses == pauses && !self.judge.memory().has_unexplained_jump() {
+            return false;
         }
         self.pauses = pauses;
-        let Some(pause) = self.node_table.paused() else { return };
-        if self.memory.handle_pause(pause) {
+        let Some(pause) = self.node_table.paused() else { return false };
+        if self.judge.handle_pause(pause) {
             self.unlogged_jump = false;
         }
-        self.node_table.set_eligibility(self.node, self.memory.eligibility());
+        true
     }
 
     /// Whether the node's votes are suspended until it is probed again.
     pub(crate) fn is_out_of_date(&self) -> bool {
-        self.has_delay
-            && self.node_table.server_eligibility(self.node, self.clock.now())
+        self.has_delay()
+            && self.node_table.server_verdict(self.node, self.clock.now()).eligibility
                 == Eligibility::UNSEEN
     }
 
     /// Whether the next probe should come early, to get another reading of the node's clock.
     pub(crate) fn awaits_clock(&self) -> bool {
-        self.memory.awaits_clock()
+        self.judge.memory().awaits_clock()
     }
 
     /// The server's uptime at the last probe, by which a first marker is backdated.
@@ -329,17 +337,7 @@ impl Findings {
     /// The run ID under which the probe counter is incremented. `None` if no counter is kept, which
     /// is the case on a replica or without a restart delay.
     pub(crate) fn run_to_count(&self) -> Option<Arc<str>> {
-        self.server_info.run_id.clone().filter(|_| self.has_delay && !self.is_replica())
-    }
-
-    pub(crate) fn is_replica(&self) -> bool {
-        self.server_info.role == Some(Role::Replica)
-    }
-
-    /// Whether to reconnect in search of a primary. A group's address never stays connected to a
-    /// replica.
-    pub(super) fn must_leave_replica(&self, topology: &Topology) -> bool {
-        self.is_demoted || (self.is_replica() && topology.is_group())
+        self.server_info.run_id.clone().filter(|_| self.has_delay() && !self.judge.is_replica())
     }
 
     /// Whether the node has a marker, usable or not.
@@ -348,11 +346,11 @@ impl Findings {
     }
 
     pub(crate) fn needs_marker(&self) -> bool {
-        self.markers.needs_marker(&self.memory, self.node_table.shares_server(self.node))
+        self.judge.needs_marker(self.node_table.shares_server(self.node))
     }
 
     pub(crate) fn may_leave_canary(&self) -> bool {
-        self.markers.may_leave_canary(&self.memory, self.node_table.shares_server(self.node))
+        self.judge.may_leave_canary(self.node_table.shares_server(self.node))
     }
 
     /// The marker, if it was copied from another node and must be replaced.

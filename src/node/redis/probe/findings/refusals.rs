@@ -61,7 +61,7 @@ impl Findings {
             }
         };
         // A replica's role says it all.
-        self.refusals.writes = refusal.filter(|_| !self.is_replica());
+        self.refusals.writes = refusal.filter(|_| !self.judge.is_replica());
         self.log.writes(self.refusals.writes.as_ref(), now);
         self.publish_refusal();
     }

@@ -1,11 +1,11 @@
-//! What a probe shows of the server: its process, its settings and its replicas.
+//! Keeps what the probes show of the server for status reports and messages: its process, its
+//! settings and its replicas.
 
-use std::sync::Arc;
-
-use super::Findings;
+use super::{Findings, observation};
+use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::marker;
 use crate::node::redis::probe::reading::{MarkerValue, Probe};
-use crate::protocol::nodes::restart::{Id, Reading, Run, UPTIME_ROUNDING};
+use crate::protocol::nodes::restart::{Role, UPTIME_ROUNDING};
 
 impl Findings {
     pub(super) fn update_replicas(&mut self, probe: &Probe) {
@@ -13,6 +13,20 @@ impl Findings {
             let replicas = &probe.info.replicas;
             self.node_table.update_group(self.node, |group| group.replicas.clone_from(replicas));
         }
+        self.note_follower(&probe.info);
+    }
+
+    /// Remembers a replica that is in sync. Returns whether it is another one than before.
+    pub(super) fn note_follower(&mut self, info: &Info) -> bool {
+        let Some(follower) = observation::servers(info).find(|replica| replica.is_in_sync()) else {
+            return false;
+        };
+        let is_new =
+            info.role != Some(Role::Replica) && self.follower.as_ref() != Some(&follower.address);
+        if is_new {
+            self.follower = Some(follower.address.clone());
+        }
+        is_new
     }
 
     /// A whole probe replaces what is known. A periodic one keeps what it has not read.
@@ -71,36 +85,5 @@ impl Findings {
             (&self.server_info.run_id, &probe.info.run_id),
             (Some(known), Some(found)) if known != found
         )
-    }
-
-    /// The probe in the protocol's terms.
-    pub(super) fn reading(&self, probe: &Probe) -> Reading {
-        let id = |text: &Arc<str>| Id::of(text.as_bytes());
-        let info = &probe.info;
-        // A periodic probe does not read the persistence settings. So if it finds a new server
-        // process, that process is not known to be durable. Without a run ID, only the uptime can
-        // reveal a restart.
-        let run = Run {
-            id: info.run_id.as_ref().map(id),
-            uptime: info.uptime,
-            durable: info.is_durable(),
-        };
-
-        Reading {
-            time: probe.time,
-            replication: info.replication.as_ref().map(id),
-            role: info.role,
-            marker: marker::seen(&probe.marker),
-            run: (probe.whole
-                || self.is_another_run(probe)
-                || (run.id.is_none() && run.uptime.is_some()))
-            .then_some(run),
-            former: info.former.as_ref().map(id),
-            probe_count: probe.probe_count,
-            has_served: probe.has_served,
-            can_evict: self.can_evict(probe),
-            evictions: self.eviction_count(probe),
-            ..Reading::nothing(probe.sent, probe.received)
-        }
     }
 }

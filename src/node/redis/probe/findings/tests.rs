@@ -3,10 +3,11 @@
 use super::*;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::Capabilities;
+use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::reading::MarkerValue;
 use crate::protocol::fixtures::{at, ms};
-use crate::protocol::lock::Quorum;
+use crate::protocol::lock::{Instant, Quorum};
 use crate::protocol::nodes::restart::Id;
 use crate::registry::Scripts;
 use crate::registry::warnings::Warnings;
@@ -327,23 +328,6 @@ fn a_full_probe_replaces_the_servers_settings_and_keeps_what_the_client_has_lear
 }
 
 #[test]
-fn a_periodic_probe_describes_the_server_process_only_if_it_may_have_changed() {
-    for (known, found, whole, expected) in [
-        ("a", "a", true, true),
-        ("a", "a", false, false),
-        ("a", "b", false, true),
-        ("a", "", false, true),
-        ("", "a", false, false),
-    ] {
-        let mut findings = delayed();
-        findings.handle_probe(&probe(known, "master", "x:0"));
-        let probe =
-            Probe { whole, ..with_info(probe(found, "master", "x:0"), "uptime_in_seconds:9") };
-        assert_eq!(findings.reading(&probe).run.is_some(), expected, "{known} {found} {whole}");
-    }
-}
-
-#[test]
 fn the_counted_run_is_the_last_that_a_primary_reported() {
     let mut findings = delayed();
     for (run, role, whole, expected) in [
@@ -361,7 +345,7 @@ fn a_reading_has_all_evidence_of_a_rollback_or_promotion() {
     let probe = with_info(probe("a", "master", "x:0"), "master_replid:new\nmaster_replid2:old");
 
     let reading =
-        delayed().reading(&Probe { probe_count: Some(4), has_served: Some(false), ..probe });
+        observation::of(&Probe { probe_count: Some(4), has_served: Some(false), ..probe }).reading;
 
     assert_eq!([reading.replication, reading.former], [b"new", b"old"].map(|id| Some(Id::of(id))));
     assert_eq!((reading.probe_count, reading.has_served), (Some(4), Some(false)));
@@ -430,8 +414,9 @@ fn a_pause_of_the_client_costs_no_node_its_vote_whenever_it_reports_the_jump() {
     };
     let mut nodes = [(other(0), "a"), (other(1), "b"), (other(2), "c")];
     nodes.iter_mut().for_each(|(findings, run)| findings.handle_probe(&timed(run, 0, 1_000)));
-    let votes =
-        |findings: &Findings| findings.memory.eligibility().objection(at(1_066_000)).is_none();
+    let votes = |findings: &Findings| {
+        findings.judge.judgement().eligibility.objection(at(1_066_000)).is_none()
+    };
 
     for (findings, run) in &mut nodes {
         findings.handle_probe(&timed(run, 5, 1_065));
@@ -456,11 +441,16 @@ fn a_pause_postpones_the_vote_of_a_node_that_has_not_reported_it_by_its_uncertai
         findings.handle_probe(&timed(run, 0, 1_000));
         findings.handle_probe(&timed(run, 5, 1_065));
     }
-    let Eligibility::CountsFrom(before) = silent.memory.eligibility() else { panic!("no vote") };
+    let Eligibility::CountsFrom(before) = silent.judge.judgement().eligibility else {
+        panic!("no vote")
+    };
 
     silent.sync_clock();
 
-    assert_eq!(silent.memory.eligibility(), Eligibility::CountsFrom(before.after(ms(200))));
+    assert_eq!(
+        silent.judge.judgement().eligibility,
+        Eligibility::CountsFrom(before.after(ms(200)))
+    );
 }
 
 #[test]

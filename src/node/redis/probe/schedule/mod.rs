@@ -15,8 +15,8 @@ use super::canary::Canary;
 use super::counter::{self, Count};
 use super::findings::Findings;
 use super::old_connections::{self, OldConnections};
+use super::readback::Readings;
 use super::reading::{self, Probe};
-use super::witness::{Testimony, Witness};
 use super::writes::LockReplies;
 use super::{lists, marker};
 use crate::node::redis::address::Address;
@@ -27,7 +27,9 @@ use crate::node::redis::query::{query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
+use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::nodes::address_check::CheckResult;
+use crate::protocol::nodes::judge::{Departure, Readback};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::DEMOTED_PRIMARY_TIMEOUT;
 use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
@@ -48,6 +50,8 @@ const MAX_CLOCK_DIVERGENCE: Duration = Duration::from_secs(1);
 /// An address that has led to several servers is checked again after this many probe intervals.
 const PROBES_PER_ADDRESS_CHECK: u32 = 6;
 
+const DEMOTED: Reconnection =
+    Elsewhere("the node is a replica, and its address may lead to the primary by now");
 const REPLICA_LOST: Reconnection = Elsewhere("the primary has lost its replica");
 
 /// A probe result that the session must act on.
@@ -180,24 +184,25 @@ impl<'a> Prober<'a> {
     }
 
     /// What to read behind each write that may grant a lock.
-    pub(crate) fn witness(&self) -> Witness {
-        self.findings.witness()
+    pub(crate) fn readback(&self) -> Readback {
+        self.findings.judge().readback()
     }
 
     /// Applies what was read behind a write. After an error, that write's replies must not count.
-    pub(crate) fn handle_testimony(
+    pub(crate) fn handle_readings(
         &mut self,
-        testimony: Testimony,
+        readings: Readings,
         address: &Address,
     ) -> Result<(), Reconnection> {
-        self.findings.handle_testimony(testimony, address);
-        if self.findings.lost_replica().is_some() { Err(REPLICA_LOST) } else { Ok(()) }
+        self.findings.handle_readings(readings, address);
+        if self.findings.judge().is_deserted() { Err(REPLICA_LOST) } else { Ok(()) }
     }
 
     /// Repeats the check of an address that has led to several servers, to notice a cure. `login`
     /// has the credentials that the server has accepted.
     pub(crate) fn recheck_address(&mut self, login: &Address, now: TokioInstant) {
-        let is_due = self.findings.has_several_servers() && self.due.address_check <= now;
+        let refusal = self.findings.judge().judgement().refusal;
+        let is_due = refusal == Some(Refusal::SeveralServers) && self.due.address_check <= now;
         if !is_due || self.job.is_some() {
             return;
         }
@@ -330,13 +335,11 @@ impl<'a> Prober<'a> {
                 self.findings.handle_probe(&probe);
                 self.findings.handle_writes(&probe.writes, address);
                 self.findings.share_lists(&mut probe, &self.settings.lists_in_use);
-                if self.findings.must_leave_replica(self.settings.address.topology()) {
-                    return Some(ProbeEvent::Reconnect(Elsewhere(
-                        "the node is a replica, and its address may lead to the primary by now",
-                    )));
-                }
-                if self.findings.lost_replica().is_some() {
-                    return Some(ProbeEvent::Reconnect(REPLICA_LOST));
+                if let Some(departure) = self.findings.judge().departure() {
+                    return Some(ProbeEvent::Reconnect(match departure {
+                        Departure::Demoted => DEMOTED,
+                        Departure::Deserted => REPLICA_LOST,
+                    }));
                 }
 
                 self.follow_up(&probe, now);
@@ -415,7 +418,7 @@ impl<'a> Prober<'a> {
             self.is_idle = true;
             let mut plan = self.findings.plan(settings, false, self.tracked);
             plan.rereads_settings = std::mem::take(&mut self.wants_settings);
-            if std::mem::take(&mut self.wants_trial) && !self.findings.is_replica() {
+            if std::mem::take(&mut self.wants_trial) && !self.findings.judge().is_replica() {
                 plan.tries_write = Some(settings.prefix.clone());
             }
             self.begin(|connection| async move {
@@ -452,7 +455,7 @@ impl<'a> Prober<'a> {
 
 /// When to probe next: as `planned`, or earlier if the last probe needs a second reading.
 fn next_probe(findings: &Findings, planned: TokioInstant, now: TokioInstant) -> TokioInstant {
-    if findings.demotion.needs_early_probe() {
+    if findings.judge().demotion().needs_early_probe() {
         planned.min(now + DEMOTED_PRIMARY_TIMEOUT)
     } else if findings.awaits_clock() {
         planned.min(now + CLOCK_SETTLES)

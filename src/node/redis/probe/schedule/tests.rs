@@ -55,7 +55,10 @@ impl Node {
 
 fn findings(settings: &Settings, node: usize) -> Findings {
     let Settings { node_table, delay, clock, .. } = settings;
-    Findings::new(NodeId::new(node), "node".into(), node_table.clone(), *delay, clock.clone())
+    let mut findings =
+        Findings::new(NodeId::new(node), "node".into(), node_table.clone(), *delay, clock.clone());
+    findings.set_address(&settings.address);
+    findings
 }
 
 fn probe(run: &str, role: &str, marker: MarkerValue) -> Probe {

@@ -89,7 +89,7 @@ async fn a_clock_correction_does_not_shorten_the_wait_for_a_new_primary() {
     let mut settings = Fixture::new().settings;
     settings.clock = Clock::system(tokio::runtime::Handle::current());
     let Settings { node, node_table, clock, .. } = &settings;
-    node_table.set_eligibility(*node, Eligibility::COUNTS);
+    node_table.publish(*node, Eligibility::COUNTS.into());
     let read = clock.now();
     let after = |seconds| read.after(Duration::from_secs(seconds));
     let confirmation =
@@ -199,7 +199,7 @@ async fn a_refused_ping_does_not_hide_a_demotion() {
 
 /// A link to a [`primary`] that was confirmed just now.
 async fn confirmed(settings: &Settings, errors: &[(&'static str, &'static str)]) -> Link {
-    settings.node_table.set_eligibility(settings.node, Eligibility::COUNTS);
+    settings.node_table.publish(settings.node, Eligibility::COUNTS.into());
     let (mut link, _) = link().await;
     let until = settings.clock.now().after(CONFIRMATION_VALIDITY);
     let confirming = Confirming::new(&primary(errors).await.0, settings, 1);

@@ -275,7 +275,7 @@ async fn a_reply_that_suggests_a_change_of_role_or_a_full_server_asks_for_a_prob
         (Eligibility::Replica, "+OK", true),
     ] {
         let mut fixture = Fixture::new();
-        fixture.settings.node_table.set_eligibility(NodeId::new(0), eligibility);
+        fixture.settings.node_table.publish(NodeId::new(0), eligibility.into());
         let mut run = Run::new(&mut fixture, Capabilities::default()).await;
         run.send([set('a')]).await;
         run.reply(&[reply]);

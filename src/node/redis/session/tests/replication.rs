@@ -10,7 +10,7 @@ use crate::protocol::nodes::restart::Eligibility;
 async fn awaited(value: &str, replicas: usize, is_confirmed: bool) -> Reply {
     let Fixture { node, inbox, settings, mailbox, .. } = &mut Fixture::new();
     settings.address = Address::parse("redis://192.0.2.1?confirm=1").unwrap();
-    settings.node_table.set_eligibility(settings.node, Eligibility::COUNTS);
+    settings.node_table.publish(settings.node, Eligibility::COUNTS.into());
     if !is_confirmed {
         settings.node_table.set_confirmation(settings.node, Default::default());
     }

@@ -547,15 +547,9 @@ fn repeated_evidence_of_data_loss_is_reported_once() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
-/// A node's grants count for two probe intervals after its last probe. A replica stays excluded
-/// however old the probe is.
 #[test]
-fn a_node_stops_voting_when_its_last_probe_is_too_old() {
-    let late = at(10_000).after(Duration::from_nanos(1));
-    assert_eq!(Eligibility::COUNTS.as_seen(at(0), PROBE_VALIDITY, at(10_000)), Eligibility::COUNTS);
-    assert_eq!(Eligibility::COUNTS.as_seen(at(0), PROBE_VALIDITY, late), Eligibility::UNSEEN);
-    assert_eq!(Eligibility::Replica.as_seen(at(0), PROBE_VALIDITY, late), Eligibility::Replica);
-    assert_eq!(Eligibility::UNSEEN.objection(late), young(Instant::FAR_FUTURE));
+fn an_unprobed_node_counts_as_too_young() {
+    assert_eq!(Eligibility::UNSEEN.objection(at(10_000)), young(Instant::FAR_FUTURE));
 }
 
 /// The marker is flagged for replacement after a data loss that new clients cannot detect, unless

@@ -22,9 +22,9 @@ pub(crate) fn alone(address: &Address) -> String {
 
 /// The stored value of a field.
 #[derive(Debug, Default)]
-pub(crate) struct Stamp(Option<String>);
+pub(crate) struct DatedField(Option<String>);
 
-impl Stamp {
+impl DatedField {
     /// Reads the reply to [`get`]. An error counts as a missing field.
     pub(super) fn of(response: Option<Response>) -> Self {
         Self(response.and_then(|response| redis::from_redis_value(response.ok()?).ok()))
@@ -52,11 +52,11 @@ mod tests {
 
     #[test]
     fn only_the_same_fact_from_the_past_has_an_age() {
-        let stamp = Stamp(Some("run:7:1000".into()));
-        assert_eq!(stamp.age_of("run:7", Some(1_500)), Some(Duration::from_micros(500)));
+        let field = DatedField(Some("run:7:1000".into()));
+        assert_eq!(field.age_of("run:7", Some(1_500)), Some(Duration::from_micros(500)));
 
         for (fact, now) in [("run:8", Some(1_500)), ("run:7", Some(999)), ("run:7", None)] {
-            assert_eq!(stamp.age_of(fact, now), None, "{fact} at {now:?}");
+            assert_eq!(field.age_of(fact, now), None, "{fact} at {now:?}");
         }
     }
 }

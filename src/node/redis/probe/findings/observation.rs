@@ -1,0 +1,70 @@
+//! Translates a server's replies into the protocol's terms. It leaves nothing out and decides
+//! nothing.
+
+use std::sync::Arc;
+
+use crate::node::redis::permissions::SET_MARKER;
+use crate::node::redis::probe::info::Info;
+use crate::node::redis::probe::marker;
+use crate::node::redis::probe::reading::Probe;
+use crate::protocol::nodes::judge::{Forbidden, Observation};
+use crate::protocol::nodes::replicas::Replicas;
+use crate::protocol::nodes::restart::{EvictionCount, Id, Reading, Run};
+use crate::registry::{Replica, can_evict};
+
+pub(super) fn of(probe: &Probe) -> Observation {
+    let run_id = probe.info.run_id.as_deref().unwrap_or_default();
+    Observation {
+        reading: reading(probe),
+        is_first: probe.whole,
+        doubts: probe.doubts,
+        is_tracked: probe.tracked,
+        replicas: replicas(&probe.info),
+        forbidden: Forbidden {
+            info: probe.forbidden.contains(&"INFO"),
+            time: probe.forbidden.contains(&"TIME"),
+            marker_write: probe.forbidden.contains(&SET_MARKER),
+        },
+        pass_age: probe.pass.age_of(run_id, probe.time),
+    }
+}
+
+fn reading(probe: &Probe) -> Reading {
+    let id = |text: &Arc<str>| Id::of(text.as_bytes());
+    let info = &probe.info;
+    let has_read_settings = probe.whole || info.eviction.is_some();
+    let unchanged_for = probe.evictions_unchanged_for().unwrap_or_default();
+
+    Reading {
+        time: probe.time,
+        replication: info.replication.as_ref().map(id),
+        role: info.role,
+        marker: marker::seen(&probe.marker),
+        run: Some(Run { id: info.run(), uptime: info.uptime, durable: info.is_durable() }),
+        former: info.former.as_ref().map(id),
+        probe_count: probe.probe_count,
+        has_served: probe.has_served,
+        can_evict: has_read_settings.then(|| can_evict(info.eviction.as_deref(), info.max_memory)),
+        evictions: info
+            .evicted_keys
+            .map(|count| EvictionCount { count: Some(count), unchanged_for }),
+        ..Reading::nothing(probe.sent, probe.received)
+    }
+}
+
+pub(super) fn replicas(info: &Info) -> Replicas {
+    let count = |test: fn(&Replica) -> bool| {
+        u8::try_from(servers(info).filter(|replica| test(replica)).count()).unwrap_or(u8::MAX)
+    };
+    Replicas {
+        are_hidden: info.may_hide_replicas(),
+        listed: count(|_| true),
+        silent: count(|replica| replica.is_silent),
+        in_sync: count(Replica::is_in_sync),
+    }
+}
+
+/// The listed replicas that could be promoted.
+pub(super) fn servers(info: &Info) -> impl Iterator<Item = &Replica> {
+    info.replicas.iter().filter(|replica| !replica.is_tool())
+}

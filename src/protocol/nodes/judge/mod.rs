@@ -1,0 +1,311 @@
+//! Judges the server behind one address: what its replies may count for, and what to read behind a
+//! write to keep that true.
+//!
+//! Every rule about a single server belongs here. Whoever drives a [`Judge`] reads the server,
+//! passes each result to a `handle_*` method, and then publishes [`Judge::judgement`], before it
+//! counts any later reply. It decides nothing itself.
+//!
+//! | File | Has |
+//! | --- | --- |
+//! | `observation` | What a probe has found |
+//! | `readback` | What to read behind a write |
+//! | `setup` | The set-ups that are refused |
+//! | `judgement` | The result |
+
+mod judgement;
+mod observation;
+mod readback;
+mod setup;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use self::judgement::Judgement;
+pub use self::observation::{Forbidden, Observation};
+pub use self::readback::Readback;
+use self::setup::Setup;
+use super::reconnect::Demotion;
+use super::replicas::{Confirm, Replicas};
+use super::restart::{
+    EvictionCount, Evidence, Id, MarkerPolicy, MarkerSeen, Memory, PROBE_VALIDITY, Paused, Reading,
+    RestartDelay, Role, Run,
+};
+use crate::protocol::lock::Instant;
+
+/// The settings of a client, and of one address, by which that address's server is judged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rules {
+    /// Without one, a loss of data never suspends the node's vote.
+    pub delay: Option<RestartDelay>,
+    /// For how long a probe vouches for the server.
+    pub probe_validity: Duration,
+    pub confirm: Confirm,
+    /// Whether the address names a replicated group, so that its server is expected to change.
+    pub is_group: bool,
+    pub allows_eviction: bool,
+}
+
+impl Rules {
+    /// The rules for an address without options.
+    pub fn new(delay: Option<RestartDelay>) -> Self {
+        Self {
+            delay,
+            probe_validity: PROBE_VALIDITY,
+            confirm: Confirm::Absent,
+            is_group: false,
+            allows_eviction: false,
+        }
+    }
+
+    /// Whether an eviction starts the restart delay.
+    pub fn count_evictions(&self) -> bool {
+        self.delay.is_some() && !self.allows_eviction
+    }
+}
+
+/// Why a client must end its connection, so that its address can lead to another server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Departure {
+    /// The server is a replica, and the address may lead to the primary by now.
+    Demoted,
+    /// The replica that the server had gained has left it, and may have replaced it. No reply on
+    /// this connection may count.
+    Deserted,
+}
+
+/// What a reading behind a write demands.
+#[must_use]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Demand {
+    Nothing,
+    /// The driver must count a doubt, which suspends the node's vote, and send a probe.
+    Probe,
+}
+
+/// All that a client knows about the server behind one address. It outlasts connections.
+///
+/// The count of *doubts* is the driver's, because a server's notice of a flush can arrive on another
+/// task. The judge learns only how many of them each probe has checked.
+#[derive(Clone, Copy, Debug)]
+pub struct Judge {
+    rules: Rules,
+    memory: Memory,
+    markers: MarkerPolicy,
+    setup: Setup,
+    demotion: Demotion,
+    /// Whether the server has been a replica for long enough to look for the primary.
+    is_demoted: bool,
+    /// The server's process, role and marker, as last read.
+    run: Option<Id>,
+    role: Option<Role>,
+    marker: MarkerSeen,
+    /// Whether the server reports a change of the marker on this connection.
+    is_tracked: bool,
+    valid_until: Instant,
+    checked_doubts: u64,
+}
+
+impl Judge {
+    /// A judge that knows nothing of its server.
+    pub fn new(rules: Rules) -> Self {
+        Self::knowing(rules, Memory::new(rules.delay), Setup::default(), None)
+    }
+
+    /// The judge of the same address in a new list of nodes, or with a new password. It keeps the
+    /// evidence, so that such a change ends no delay or refusal.
+    pub fn with_rules(&self, rules: Rules) -> Self {
+        Self::knowing(rules, self.memory.with_delay(rules.delay), self.setup.lasting(), self.run)
+    }
+
+    fn knowing(rules: Rules, mut memory: Memory, setup: Setup, run: Option<Id>) -> Self {
+        let mut demotion = Demotion::default();
+        if rules.is_group {
+            memory.expect_failovers();
+        } else if rules.confirm != Confirm::Absent {
+            // `confirm=0` on a plain address. The other groups never stay connected to a replica.
+            demotion.expect_failovers();
+        }
+
+        Self {
+            rules,
+            memory,
+            markers: MarkerPolicy::default(),
+            setup,
+            demotion,
+            is_demoted: false,
+            run,
+            role: None,
+            marker: MarkerSeen::Unread,
+            is_tracked: false,
+            valid_until: Instant::FAR_FUTURE,
+            checked_doubts: 0,
+        }
+    }
+
+    /// Applies a probe. If it postpones the node's vote, returns the reason.
+    pub fn handle_probe(&mut self, probe: &Observation) -> Option<Evidence> {
+        // This compares the probe with the earlier ones.
+        let reading = self.reading_of(probe);
+        let cause = self.memory.handle_reading(&reading);
+        self.markers.handle_reading(&reading, probe.is_first, probe.forbidden.marker_write);
+
+        // The set-up and the demotion depend on the new process and role.
+        self.note_server(&reading, probe);
+        self.setup.handle_probe(probe, &self.rules, self.run, self.role);
+        self.is_demoted =
+            self.demotion.handle_role(self.is_replica(), probe.is_first, reading.received);
+
+        if self.rules.delay.is_some() {
+            self.valid_until = reading.sent.after(self.rules.probe_validity);
+        }
+        self.checked_doubts = self.checked_doubts.max(probe.doubts);
+        cause
+    }
+
+    /// The part of a probe that is evidence of data loss.
+    fn reading_of(&self, probe: &Observation) -> Reading {
+        let mut reading = probe.reading;
+        // A periodic probe does not read the persistence settings, so it must not replace what is
+        // known of the same process.
+        reading.run = reading.run.filter(|run| probe.is_first || self.may_be_another(run));
+        if !self.rules.count_evictions() {
+            reading.can_evict = None;
+            reading.evictions = None;
+        }
+        reading
+    }
+
+    /// Behind a proxy, the server can change without a reconnection. Without a run ID, only the
+    /// uptime can reveal that.
+    fn may_be_another(&self, run: &Run) -> bool {
+        match run.id {
+            Some(id) => self.run.is_some_and(|known| known != id),
+            None => run.uptime.is_some(),
+        }
+    }
+
+    /// A connection's first probe replaces what is known. A later one keeps what it has not read.
+    fn note_server(&mut self, reading: &Reading, probe: &Observation) {
+        if probe.is_first {
+            self.run = None;
+            self.role = None;
+            self.is_tracked = false;
+        }
+        self.run = reading.run.and_then(|run| run.id).or(self.run);
+        self.role = reading.role.or(self.role);
+        self.is_tracked = probe.is_tracked.unwrap_or(self.is_tracked);
+        self.marker = reading.marker;
+    }
+
+    /// Applies the result of incrementing the probe counter: its new value, or `None` if the server
+    /// has refused that. If this postpones the node's vote, returns the reason.
+    pub fn handle_count(&mut self, count: Option<u64>, now: Instant) -> Option<Evidence> {
+        let Some(count) = count else {
+            self.memory.handle_refused_count();
+            return None;
+        };
+        self.memory.handle_count(count, now)
+    }
+
+    /// Applies a pause of the client's clock. See [`Memory::handle_pause`].
+    pub fn handle_pause(&mut self, pause: Paused) -> bool {
+        self.memory.handle_pause(pause)
+    }
+
+    /// Records whether the server has the commands that `confirm` needs.
+    pub fn handle_confirm_support(&mut self, is_supported: bool) {
+        self.setup.handle_confirm_support(is_supported);
+    }
+
+    /// Applies the result of a [check for several servers](super::address_check).
+    pub fn handle_address_check(&mut self, has_passed: bool) {
+        self.setup.handle_address_check(has_passed, self.run);
+    }
+
+    /// What to read behind each write that may grant a lock.
+    pub fn readback(&self) -> Readback {
+        Readback {
+            evictions: self.memory.evictions().need_watching(),
+            marker: self.rules.delay.is_some() && !self.is_tracked,
+            replicas: self.setup.needs_watching(),
+        }
+    }
+
+    /// Applies [`Readback::evictions`]. If this postpones the node's vote, returns the reason.
+    pub fn handle_evicted_keys(&mut self, count: Option<u64>, now: Instant) -> Option<Evidence> {
+        self.memory.handle_evictions(EvictionCount::undated(count), now)
+    }
+
+    /// Applies [`Readback::marker`].
+    pub fn handle_marker(&self, marker: MarkerSeen) -> Demand {
+        if marker.found() == self.marker.found() { Demand::Nothing } else { Demand::Probe }
+    }
+
+    /// Applies [`Readback::replicas`]. Check [`Judge::is_deserted`] afterwards.
+    pub fn handle_replication(&mut self, role: Option<Role>, replicas: Replicas) -> Demand {
+        if role == Some(Role::Replica) {
+            // Only a probe handles a change of role.
+            return Demand::Probe;
+        }
+        self.setup.handle_primary(replicas, &self.rules, self.run);
+        Demand::Nothing
+    }
+
+    /// What the server's replies count for.
+    pub fn judgement(&self) -> Judgement {
+        Judgement {
+            eligibility: self.memory.eligibility(),
+            refusal: self.setup.refusal(),
+            evicts_until: self.memory.evictions().persist_until(),
+            valid_until: self.valid_until,
+            checked_doubts: self.checked_doubts,
+        }
+    }
+
+    /// Why the connection must end after the last probe, if it must.
+    pub fn departure(&self) -> Option<Departure> {
+        if self.is_demoted || (self.is_replica() && self.rules.is_group) {
+            return Some(Departure::Demoted);
+        }
+        self.is_deserted().then_some(Departure::Deserted)
+    }
+
+    /// See [`Departure::Deserted`].
+    pub fn is_deserted(&self) -> bool {
+        self.setup.is_deserted()
+    }
+
+    /// Whether the server is a primary that has not passed the address check. A holder that
+    /// reconnects to the same server must not wait for another one.
+    pub fn needs_address_check(&self) -> bool {
+        !self.is_replica() && !self.setup.has_passed(self.run)
+    }
+
+    pub fn is_replica(&self) -> bool {
+        self.role == Some(Role::Replica)
+    }
+
+    /// See [`MarkerPolicy::needs_marker`].
+    pub fn needs_marker(&self, shares_server: bool) -> bool {
+        self.markers.needs_marker(&self.memory, shares_server)
+    }
+
+    /// See [`MarkerPolicy::may_leave_canary`].
+    pub fn may_leave_canary(&self, shares_server: bool) -> bool {
+        self.markers.may_leave_canary(&self.memory, shares_server)
+    }
+
+    pub fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    /// The evidence of data loss and of clock jumps.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    pub fn demotion(&self) -> &Demotion {
+        &self.demotion
+    }
+}

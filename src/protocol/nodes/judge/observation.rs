@@ -1,0 +1,45 @@
+//! What one probe has found, in the protocol's terms and before any judgement.
+
+use std::time::Duration;
+
+use crate::protocol::nodes::replicas::Replicas;
+use crate::protocol::nodes::restart::Reading;
+
+/// The input of [`Judge::handle_probe`](super::Judge::handle_probe).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Observation {
+    pub reading: Reading,
+    /// Whether this is the first probe of its connection, which reads everything.
+    pub is_first: bool,
+    /// How many doubts the driver had counted when it sent the probe, which checks only those.
+    pub doubts: u64,
+    /// Whether the server has agreed to report a change of the marker; `None` if it was not asked.
+    pub is_tracked: Option<bool>,
+    pub replicas: Replicas,
+    pub forbidden: Forbidden,
+    /// How long ago this server process passed the check of this address, by its own record.
+    pub pass_age: Option<Duration>,
+}
+
+/// The commands of a probe that the server has refused to this user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Forbidden {
+    pub info: bool,
+    pub time: bool,
+    pub marker_write: bool,
+}
+
+/// A periodic probe of a server that lists no replicas and forbids nothing.
+impl From<Reading> for Observation {
+    fn from(reading: Reading) -> Self {
+        Self {
+            reading,
+            is_first: false,
+            doubts: 0,
+            is_tracked: None,
+            replicas: Replicas::default(),
+            forbidden: Forbidden::default(),
+            pass_age: None,
+        }
+    }
+}

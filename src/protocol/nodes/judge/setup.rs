@@ -1,0 +1,127 @@
+//! The set-ups for which a client refuses a server: replicas that its address does not provide for,
+//! a marker that the client may not use, and several servers behind one address.
+
+use super::{Observation, Rules};
+use crate::protocol::lock::verdict::Refusal;
+use crate::protocol::nodes::address_check::PASS_VALIDITY;
+use crate::protocol::nodes::replicas::{ReplicaCheck, ReplicaState, Replicas};
+use crate::protocol::nodes::restart::{Id, MarkerSeen, Role};
+
+/// The evidence on one server's set-up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Setup {
+    replica_check: ReplicaCheck,
+    replicas: ReplicaState,
+    /// Whether the server is known to lack a command that the `confirm` option needs.
+    lacks_confirm: bool,
+    has_replication_id: bool,
+    is_info_forbidden: bool,
+    marker_refusal: Option<Refusal>,
+    /// The server that has last passed the address check.
+    passed: Option<Passed>,
+    has_several_servers: bool,
+}
+
+/// A server process. All servers that tell no run ID look alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Passed {
+    run: Option<Id>,
+}
+
+impl Setup {
+    /// The part that no new probe could find again.
+    pub(super) fn lasting(&self) -> Self {
+        Self { replica_check: self.replica_check, passed: self.passed, ..Self::default() }
+    }
+
+    /// `run` and `role` are the server's after this probe.
+    pub(super) fn handle_probe(
+        &mut self,
+        probe: &Observation,
+        rules: &Rules,
+        run: Option<Id>,
+        role: Option<Role>,
+    ) {
+        if probe.is_first || probe.reading.role.is_some() {
+            self.judge_replicas(probe, rules, run);
+        }
+        if rules.delay.is_some() {
+            self.judge_marker(probe, role);
+        }
+
+        if probe.pass_age.is_some_and(|age| age < PASS_VALIDITY) {
+            self.passed = Some(Passed { run });
+        }
+        if role == Some(Role::Replica) || self.has_passed(run) {
+            self.has_several_servers = false;
+        }
+    }
+
+    fn judge_replicas(&mut self, probe: &Observation, rules: &Rules, run: Option<Id>) {
+        self.is_info_forbidden = probe.forbidden.info;
+        self.has_replication_id = probe.reading.replication.is_some();
+        if probe.reading.role == Some(Role::Replica) {
+            self.replica_check.handle_replica();
+            self.replicas = ReplicaState::Safe;
+        } else {
+            self.handle_primary(probe.replicas, rules, run);
+        }
+    }
+
+    fn judge_marker(&mut self, probe: &Observation, role: Option<Role>) {
+        self.marker_refusal = match probe.reading.marker {
+            // A client that may read the marker but not write it finds it absent and unusable in
+            // turn.
+            MarkerSeen::Absent => self.marker_refusal,
+            MarkerSeen::Found(_) => None,
+            MarkerSeen::Unread if role == Some(Role::Replica) => None,
+            MarkerSeen::Unread if probe.forbidden.time => Some(Refusal::NoTime),
+            MarkerSeen::Unread => Some(Refusal::NoMarker),
+        };
+    }
+
+    pub(super) fn handle_primary(&mut self, replicas: Replicas, rules: &Rules, run: Option<Id>) {
+        self.replicas = self.replica_check.handle_primary(rules.confirm, run, replicas);
+    }
+
+    pub(super) fn handle_confirm_support(&mut self, is_supported: bool) {
+        self.lacks_confirm = !is_supported;
+    }
+
+    pub(super) fn handle_address_check(&mut self, has_passed: bool, run: Option<Id>) {
+        self.has_several_servers = !has_passed;
+        if has_passed {
+            self.passed = Some(Passed { run });
+        }
+    }
+
+    pub(super) fn has_passed(&self, run: Option<Id>) -> bool {
+        self.passed == Some(Passed { run })
+    }
+
+    pub(super) fn needs_watching(&self) -> bool {
+        self.replica_check.needs_watching()
+    }
+
+    pub(super) fn is_deserted(&self) -> bool {
+        self.replicas == ReplicaState::Deserted
+    }
+
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        if self.has_several_servers {
+            return Some(Refusal::SeveralServers);
+        }
+        match self.replicas {
+            ReplicaState::Safe | ReplicaState::Deserted => self.marker_refusal,
+            ReplicaState::Unconfirmed(count) => Some(Refusal::Replicas {
+                count,
+                supports_confirm: self.has_replication_id && !self.lacks_confirm,
+            }),
+            ReplicaState::TooMany(count) => Some(Refusal::TooManyReplicas { count }),
+            ReplicaState::Hidden => {
+                Some(Refusal::HiddenReplicas { is_info_forbidden: self.is_info_forbidden })
+            }
+            ReplicaState::LeftBeforeUse => Some(Refusal::ReplicaLeft),
+        }
+    }
+}

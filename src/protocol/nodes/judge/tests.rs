@@ -1,0 +1,104 @@
+//! What a sequence of readings makes of one server. The simulation tries whole histories.
+
+use super::*;
+use crate::protocol::fixtures::{at, ms, ttl};
+use crate::protocol::lock::Drift;
+use crate::protocol::lock::eligibility::Eligibility;
+use crate::protocol::lock::verdict::Refusal;
+use crate::protocol::nodes::restart::Marker;
+
+fn judge() -> Judge {
+    Judge::new(Rules::new(Some(RestartDelay::new(ttl(10_000), Drift::default()))))
+}
+
+fn run(id: Option<&str>, uptime: Option<u64>) -> Run {
+    Run { id: id.map(|id| Id::of(id.as_bytes())), uptime: uptime.map(ms), durable: false }
+}
+
+fn marker(id: &str) -> MarkerSeen {
+    MarkerSeen::Found(Marker { id: Id::of(id.as_bytes()), since: 0 })
+}
+
+/// A periodic probe of a primary that has been running for a day.
+fn probe(run_id: &str, millis: u64) -> Observation {
+    let day = 86_400_000;
+    Observation::from(Reading {
+        time: Some((day + millis) * 1_000),
+        role: Some(Role::Primary),
+        marker: marker("x"),
+        run: Some(run(Some(run_id), Some(day + millis))),
+        ..Reading::nothing(at(millis), at(millis))
+    })
+}
+
+fn first_probe(run_id: &str, millis: u64) -> Observation {
+    Observation { is_first: true, ..probe(run_id, millis) }
+}
+
+#[test]
+fn a_periodic_probe_describes_the_server_process_only_if_it_may_have_changed() {
+    for (known, found, uptime, is_first, expected) in [
+        (Some("a"), Some("a"), Some(5), false, false),
+        (Some("a"), Some("a"), Some(5), true, true),
+        (Some("a"), Some("b"), Some(5), false, true),
+        (None, None, Some(5), false, true),
+        (None, None, None, false, false),
+    ] {
+        let mut judge = judge();
+        let mut probe = first_probe("", 0);
+        probe.reading.run = Some(run(known, uptime));
+        judge.handle_probe(&probe);
+
+        probe.reading.run = Some(run(found, uptime));
+        let reading = judge.reading_of(&Observation { is_first, ..probe });
+        assert_eq!(reading.run.is_some(), expected, "{known:?} {found:?} {is_first}");
+    }
+}
+
+#[test]
+fn no_grant_counts_once_the_last_probe_is_old_or_doubted() {
+    let mut judge = judge();
+    judge.handle_probe(&Observation { doubts: 1, ..first_probe("a", 1_000) });
+    let counts = |doubts, now| judge.judgement().verdict(doubts, at(now)).counts_grant(at(now));
+
+    assert_eq!([counts(1, 11_000), counts(1, 11_001), counts(2, 1_000)], [true, false, false]);
+    let replica = Judgement { eligibility: Eligibility::Replica, ..judge.judgement() };
+    assert_eq!(replica.verdict(2, at(11_001)).eligibility, Eligibility::Replica);
+}
+
+#[test]
+fn the_marker_is_read_behind_a_write_unless_this_connection_tracks_it() {
+    let mut judge = judge();
+    judge.handle_probe(&Observation { is_tracked: Some(true), ..first_probe("a", 0) });
+    judge.handle_probe(&probe("a", 1));
+    assert!(!judge.readback().is_needed());
+
+    judge.handle_probe(&first_probe("a", 2));
+    assert!(judge.readback().marker);
+    let demands = [marker("x"), marker("y"), MarkerSeen::Absent].map(|it| judge.handle_marker(it));
+    assert_eq!(demands, [Demand::Nothing, Demand::Probe, Demand::Probe]);
+}
+
+#[test]
+fn a_marker_that_cannot_be_written_is_refused_until_it_is_found() {
+    let mut judge = judge();
+    let refusals =
+        [MarkerSeen::Absent, MarkerSeen::Unread, MarkerSeen::Absent, marker("x")].map(|marker| {
+            let mut probe = probe("a", 0);
+            probe.reading.marker = marker;
+            judge.handle_probe(&probe);
+            judge.judgement().refusal
+        });
+    assert_eq!(refusals, [None, Some(Refusal::NoMarker), Some(Refusal::NoMarker), None]);
+}
+
+#[test]
+fn new_rules_end_no_delay() {
+    let mut judge = judge();
+    judge.handle_probe(&first_probe("a", 0));
+    judge.handle_probe(&probe("b", 1_000));
+
+    let mut next = judge.with_rules(*judge.rules());
+    next.handle_probe(&first_probe("b", 2_000));
+    assert_eq!(next.judgement().eligibility, Eligibility::CountsFrom(at(11_102)));
+}
