@@ -9,6 +9,8 @@
 //! and every delay and fault. Messages are lost or delayed, processes pause or crash, nodes lose
 //! data, clocks go wrong, and callers cancel. A tenth of the histories have groups as nodes.
 //!
+//! `setups/` has a smaller world, on a scale of minutes, for the set-ups that a client refuses.
+//!
 //! A run of at least 10,000 seeds, the default, also fails if a situation never occurred, such as a
 //! split vote.
 //!
@@ -50,6 +52,7 @@ pub mod engine;
 pub mod injection;
 mod nodes;
 mod rare_histories;
+mod setups;
 pub mod workload;
 
 use std::io::Write;

@@ -549,7 +549,7 @@ impl World {
             && quorum.is_reached_by(back | lease.round().granted())
             && !self.drivers[driver].raises;
         let queues = self.clients[client].in_queue;
-        let may_be_stale = |node: NodeId| match self.eligibility(client, node.index()) {
+        let may_be_stale = |node: NodeId| match self.verdict(client, node.index()).for_held_keys() {
             Eligibility::Confirmed { from, .. } => lease.round().started() < from,
             other => other == Eligibility::Unconfirmed,
         };
@@ -562,7 +562,7 @@ impl World {
             _ => None,
         };
         let voters = quorum.all().filter(|node| {
-            self.eligibility(client, node.index()).objection(lease.round().started()).is_none()
+            self.verdict(client, node.index()).counts_grant(lease.round().started())
         });
         let voters: NodeSet = voters.collect();
         let has_one_holder = voters.filter_map(value).any(|held| {

@@ -103,7 +103,7 @@ impl World {
         let reply = self.weigh_acks(call, reply);
         let reply = match self.calls[call].operation {
             Operation::Inspect { .. } => reply,
-            _ => self.eligibility(client, node).weigh_auxiliary(reply),
+            _ => self.verdict(client, node).for_held_keys().weigh_auxiliary(reply),
         };
         let broadcast = &mut self.broadcasts[number];
         let Some(topic) = broadcast.topic else { return };

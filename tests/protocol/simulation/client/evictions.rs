@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::NodeId;
+use redquorum::protocol::nodes::judge::{Demand, Readback};
 use redquorum::protocol::nodes::restart::{EvictionCount, MarkerSeen};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
-use crate::simulation::nodes::network::Connection;
+use crate::simulation::nodes::network::{Call, Connection};
 
 /// A server's count of evictions, and the record of it that clients keep there.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,7 +23,7 @@ pub struct Evicted {
 
 /// What a client has read behind a command that may grant.
 #[derive(Clone, Copy, Debug)]
-pub struct Testimony {
+pub struct Readings {
     evicted: u64,
     marker: MarkerSeen,
 }
@@ -57,32 +58,40 @@ impl World {
         }
     }
 
-    /// The server executes the readings that follow a call, if it needs any.
-    pub fn testify(&mut self, call: usize) {
-        if self.plan.evictions && self.calls[call].operation.creates() {
-            let server = &self.servers[self.connections[self.calls[call].connection].server];
-            self.calls[call].testimony =
-                Some(Testimony { evicted: server.evicted.count, marker: server.marker() });
+    /// What the client reads behind a call that it writes now. In histories without evictions it
+    /// reads nothing, so that they show that probes and invalidations suffice there.
+    pub fn readback(&self, call: usize) -> Readback {
+        if !self.plan.evictions {
+            return Readback::default();
         }
+        let Connection { client, node, .. } = self.connections[self.calls[call].connection];
+        let mut readback = self.links[self.link_of(client, node)].judge.readback();
+        readback.evictions &= self.injected_bug != Some(Bug::OnlyProbesSeeEvictions);
+        readback.marker &= self.injected_bug != Some(Bug::OnlyProbesSeeFlushes);
+        readback.behind([&self.calls[call].operation])
     }
 
-    /// The client applies those readings, before it counts the call's reply.
-    pub fn take_testimony(&mut self, call: usize) {
-        let Some(Testimony { evicted, marker }) = self.calls[call].testimony else { return };
-        let Connection { client, node, .. } = self.connections[self.calls[call].connection];
+    /// The server executes the readings that follow a call.
+    pub fn read_back(&mut self, call: usize) {
+        let server = &self.servers[self.connections[self.calls[call].connection].server];
+        self.calls[call].readings =
+            Some(Readings { evicted: server.evicted.count, marker: server.marker() });
+    }
+
+    /// The client passes those readings to its judge, before it counts the call's reply.
+    pub fn judge_readings(&mut self, call: usize) {
+        let Call { connection, readback, readings: Some(readings), .. } = self.calls[call] else {
+            return;
+        };
+        let Connection { client, node, .. } = self.connections[connection];
         let (link, now) = (self.link_of(client, node), self.client_now(client));
 
-        let memory = &mut self.links[link].memory;
-        if memory.evictions().need_watching()
-            && self.injected_bug != Some(Bug::OnlyProbesSeeEvictions)
-            && memory.handle_evictions(EvictionCount::undated(Some(evicted)), now).is_some()
-        {
+        let judge = &mut self.links[link].judge;
+        if readback.evictions && judge.handle_evicted_keys(Some(readings.evicted), now).is_some() {
             self.counters.add(Seen::EvictionSeenBehindGrant);
             note!(self, "c{client}: {} has evicted a key", NodeId::new(node));
         }
-
-        let has_changed = Some(marker) != self.links[link].probed.marker;
-        if has_changed && !self.probes.told && self.injected_bug != Some(Bug::OnlyProbesSeeFlushes)
+        if readback.marker && self.links[link].judge.handle_marker(readings.marker) == Demand::Probe
         {
             self.doubt(link);
         }

@@ -72,7 +72,7 @@ impl World {
     /// Checks that a quorum has executed a release that its repetition confirms.
     pub fn repetition_answered(&mut self, driver: usize, was_valid: bool, replies: &[Reply]) {
         let Driver { client, owner, ref lease, .. } = self.drivers[driver];
-        let eligibility = |node: NodeId| self.eligibility(client, node.index());
+        let eligibility = |node: NodeId| self.verdict(client, node.index()).for_held_keys();
         if is_repetition_confirmed(
             lease.round(),
             replies,

@@ -304,7 +304,7 @@ impl Host for Actor<'_> {
 
     fn verdict(&self, node: NodeId) -> Option<Verdict> {
         let link = &self.world.links[self.world.link_of(self.client, node.index())];
-        link.connection.map(|_| self.world.eligibility(self.client, node.index()).into())
+        link.connection.map(|_| self.world.verdict(self.client, node.index()))
     }
 
     fn slowest(&self) -> RoundTrip {

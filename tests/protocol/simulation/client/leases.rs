@@ -491,13 +491,13 @@ impl World {
             .set_batching
             .handle_reply(&self.calls[call].operation, &reply);
         if let Some(cleanup) = self.calls[call].cleanup.take() {
-            let weighed = cleanup.weighed(&reply, self.eligibility(client, node));
+            let weighed = cleanup.weighed(&reply, self.verdict(client, node).for_held_keys());
             self.release_answered(client, call, cleanup, &weighed);
         }
         self.note_queue(client, node, call, &reply);
         match self.calls[call].purpose {
             Purpose::Settlement { cleanup } => {
-                let eligibility = self.eligibility(client, node);
+                let eligibility = self.verdict(client, node).for_held_keys();
                 let weighed =
                     self.clients[client].cleanup_queue.weighed(cleanup, reply, eligibility);
                 self.settlement_answered(client, cleanup, connection, weighed)
@@ -525,7 +525,7 @@ impl World {
             connection: connection_id(self.calls[call].connection),
             creates: self.calls[call].operation.creates(),
             reply,
-            eligibility: self.eligibility(client, node),
+            eligibility: self.verdict(client, node).for_reply_to(&self.calls[call].operation),
             read: self.client_now(client),
         };
         let weighed = self.drivers[driver].lease.weighed(&answer);

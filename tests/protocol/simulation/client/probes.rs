@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::{Instant, NodeId, NodeSet};
-use redquorum::protocol::nodes::restart::{Eligibility, MarkerSeen, Reading};
+use redquorum::protocol::lock::{Drift, Instant, NodeId, NodeSet};
+use redquorum::protocol::nodes::judge::{Judge, Observation, Rules};
+use redquorum::protocol::nodes::restart::{Eligibility, MarkerSeen, Reading, RestartDelay};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
@@ -45,31 +46,29 @@ struct Probe {
     told: Option<([Reading; 2], ProbeCount)>,
 }
 
-/// What a client knows of a node from its probes.
+/// What a client keeps beside its judge, to send that the right probes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Probed {
-    /// When the last answered probe was sent. `began` is the same for the last probe, answered or
-    /// not.
-    pub at: Instant,
-    began: Instant,
-    /// How many invalidations the node has sent, and how many of them a later probe has checked.
-    doubts: u64,
-    settled: u64,
+    /// When the last probe was sent.
+    pub began: Instant,
+    /// How many invalidations the node has sent.
+    pub doubts: u64,
     /// Whether another probe is scheduled, because an invalidation is unchecked.
     again: bool,
     /// Since when the client has kept its evidence about the node's present server.
     pub known_since: TrueTime,
     /// The node's last known run, and the value of its probe counter.
     pub probe_counter: Option<ProbeCount>,
-    /// The marker at the last probe.
-    pub marker: Option<MarkerSeen>,
 }
 
-impl Probed {
-    /// Records the full probe on a new connection, which checks all earlier invalidations.
-    pub fn settle(&mut self, read: Instant) {
-        (self.at, self.began, self.settled) = (read, read, self.doubts);
-    }
+/// The replies to one probe.
+pub struct ProbeReplies {
+    /// Before and after the client has set a missing marker.
+    pub readings: [Reading; 2],
+    pub raised: ProbeCount,
+    pub is_first: bool,
+    pub doubts: u64,
+    pub sent: TrueTime,
 }
 
 /// A fault that only probes detect.
@@ -114,6 +113,23 @@ impl Probes {
         self.probes[probe].connection
     }
 
+    /// The judge of a client that has not probed a node yet.
+    pub fn new_judge(&self, plan: &Plan, node: usize, injected_bug: Option<Bug>) -> Judge {
+        let is_too_short = injected_bug == Some(Bug::RestartDelayTooShort);
+        let longest = if is_too_short { plan.ttls[0] } else { plan.longest_ttl() };
+        let expires = self.are_regular() && injected_bug != Some(Bug::EligibilityNeverExpires);
+        Judge::new(Rules {
+            probe_validity: if expires { self.lasts() } else { Duration::MAX },
+            is_group: plan.groups.contains(NodeId::new(node)),
+            ..Rules::new(Some(RestartDelay::new(longest, Drift::default())))
+        })
+    }
+
+    /// Regular probes would only slow down the histories in which they can find nothing.
+    fn are_regular(&self) -> bool {
+        !self.told && self.share > 0
+    }
+
     fn lasts(&self) -> Duration {
         Duration::from_nanos(2 * self.every)
     }
@@ -122,7 +138,7 @@ impl Probes {
 impl World {
     /// Schedules each client's first regular probe of each node.
     pub fn begin_probes(&mut self) {
-        if !self.probes.told && self.probes.share > 0 {
+        if self.probes.are_regular() {
             for link in 0..self.links.len() {
                 let first = self.probes.draw.below(self.probes.every);
                 self.schedule(first, Event::Probe(link));
@@ -143,9 +159,10 @@ impl World {
         let client = link / self.plan.nodes;
         let Some(connection) = self.links[link].connection else { return };
         let began = self.client_now(client);
+        let is_doubted = self.is_doubted(link);
         let probed = &mut self.links[link].probed;
         probed.began = began;
-        if probed.doubts != probed.settled && !std::mem::replace(&mut probed.again, true) {
+        if is_doubted && !std::mem::replace(&mut probed.again, true) {
             self.schedule(self.now + self.probes.every, Event::ProbeAgain(link));
         }
         if self.connections[connection].stalled || self.connections[connection].broken {
@@ -163,11 +180,15 @@ impl World {
 
     /// Probes again if an invalidation is still unchecked, since the last probe may have been lost.
     pub fn probe_again(&mut self, link: usize) {
-        let probed = &mut self.links[link].probed;
-        probed.again = false;
-        if probed.doubts != probed.settled {
+        self.links[link].probed.again = false;
+        if self.is_doubted(link) {
             self.probe(link);
         }
+    }
+
+    fn is_doubted(&self, link: usize) -> bool {
+        let link = &self.links[link];
+        link.probed.doubts != link.judge.judgement().checked_doubts
     }
 
     fn probes_way(&mut self, link: usize) -> u64 {
@@ -185,12 +206,10 @@ impl World {
         }
         let link = self.link_of(client, node);
         let known = self.links[link].probed.probe_counter.map(|counter| counter.run);
-        let [mut first, second] =
+        let readings =
             self.servers[server].reading(self.now, self.probes.probes[probe].began, known);
-        // On an old connection the run cannot have changed.
-        first.run = None;
         let raised = self.servers[server].raise_probe_counter();
-        self.probes.probes[probe].told = Some(([first, second], raised));
+        self.probes.probes[probe].told = Some((readings, raised));
         let way = self.probes_way(link);
         let at = self.reply_arrival(connection, way);
         self.schedule(at, Event::ProbeAnswered(probe));
@@ -207,48 +226,38 @@ impl World {
         let link = self.link_of(client, node);
         let received = self.client_now(client);
         let readings = readings.map(|reading| Reading { sent: began, received, ..reading });
-        self.take_readings(link, readings, sent);
-        self.take_probe_counter(link, raised, received);
-        let probed = &mut self.links[link].probed;
-        (probed.at, probed.settled) = (began, probed.settled.max(doubts));
-        let again = probed.settled != probed.doubts;
+        self.judge_probe(link, ProbeReplies { readings, raised, is_first: false, doubts, sent });
         self.name_node(link, client);
-        if again {
+        if self.is_doubted(link) {
             self.probe(link);
         }
     }
 
-    /// Applies the first reading of a probe, and the second if the client had to set a marker.
-    pub fn take_readings(&mut self, link: usize, [first, second]: [Reading; 2], sent: TrueTime) {
-        self.take_reading(link, &first);
+    /// Passes a probe to the client's judge.
+    pub fn judge_probe(&mut self, link: usize, replies: ProbeReplies) {
+        let ProbeReplies { readings: [first, second], raised, is_first, doubts, sent } = replies;
+        let is_tracked = Some(self.probes.told);
+        let observation = Observation { is_first, doubts, is_tracked, ..first.into() };
+        self.judge_reading(link, observation);
         self.see_clock(link / self.plan.nodes, link % self.plan.nodes, sent);
         if first.marker == MarkerSeen::Absent {
-            self.take_reading(link, &second);
+            self.judge_reading(link, second.into());
         }
-    }
 
-    fn take_reading(&mut self, link: usize, reading: &Reading) {
-        let can_evict = Some(self.plan.evictions);
-        let reading = self.falsify_reading(Reading { can_evict, ..*reading });
-        self.links[link].probed.marker = Some(reading.marker);
-        let memory = &mut self.links[link].memory;
-        if let Some(cause) = memory.handle_reading(&reading) {
-            self.counters.add(Seen::TooYoung);
-            note!(
-                self,
-                "c{}: {} is too young: {cause}",
-                link / self.plan.nodes,
-                NodeId::new(link % self.plan.nodes)
-            );
-        }
-    }
-
-    /// Applies the result of incrementing a node's probe counter.
-    pub fn take_probe_counter(&mut self, link: usize, raised: ProbeCount, now: Instant) {
-        if self.links[link].memory.handle_count(raised.count, now).is_some() {
+        if self.links[link].judge.handle_count(Some(raised.count), first.received).is_some() {
             self.counters.add(Seen::TooYoung);
         }
         self.links[link].probed.probe_counter = Some(raised);
+    }
+
+    fn judge_reading(&mut self, link: usize, mut observation: Observation) {
+        let can_evict = Some(self.plan.evictions);
+        observation.reading = self.falsify_reading(Reading { can_evict, ..observation.reading });
+        if let Some(cause) = self.links[link].judge.handle_probe(&observation) {
+            self.counters.add(Seen::TooYoung);
+            let (client, node) = (link / self.plan.nodes, NodeId::new(link % self.plan.nodes));
+            note!(self, "c{client}: {node} is too young: {cause}");
+        }
     }
 
     /// A node sends an invalidation to all connected clients.
@@ -281,27 +290,13 @@ impl World {
         self.probe(link);
     }
 
-    /// Suspends the node's vote unless the last probe is still valid: it is recent, and no
-    /// invalidation has followed it.
-    pub fn seen(&self, client: usize, node: usize, eligibility: Eligibility) -> Eligibility {
-        let probed = &self.links[self.link_of(client, node)].probed;
-        if probed.doubts != probed.settled {
-            return Eligibility::UNSEEN;
-        }
-        let regular = !self.probes.told && self.probes.share > 0;
-        if !regular || self.injected_bug == Some(Bug::EligibilityNeverExpires) {
-            return eligibility;
-        }
-        eligibility.as_seen(probed.at, self.probes.lasts(), self.client_now(client))
-    }
-
     /// Called before a command that creates a key. If the last probe is out of date, sends a new
     /// one first.
     pub fn probe_first(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
         let now = self.client_now(client);
         let late = |moment: Instant| now.since(moment) > self.probes.lasts();
-        if self.server_eligibility(client, node) == Eligibility::UNSEEN
+        if self.server_verdict(client, node).for_grants() == Eligibility::UNSEEN
             && late(self.links[link].probed.began)
         {
             self.counters.add(Seen::ProbedFirst);
@@ -317,7 +312,7 @@ impl World {
     /// Checks whether a probe that was sent at `sent` reveals a pause of the client's clock.
     fn see_clock(&mut self, client: usize, node: usize, sent: TrueTime) {
         let id = NodeId::new(node);
-        let jump = self.links[self.link_of(client, node)].memory.jump();
+        let jump = self.links[self.link_of(client, node)].judge.memory().jump();
         let pause = jump.and_then(|jump| self.clients[client].client_clock.handle_jump(id, jump));
         let goes_on = self.injected_bug != Some(Bug::StandstillUnnoticed);
         if let (Some(pause), true) = (pause, goes_on) {
@@ -330,7 +325,7 @@ impl World {
         if let (Some(pause), true) = (self.clients[client].client_clock.paused(), goes_on) {
             for node in 0..self.plan.nodes {
                 let link = self.link_of(client, node);
-                self.links[link].memory.handle_pause(pause);
+                self.links[link].judge.handle_pause(pause);
             }
         }
         if jump.is_some() && goes_on {

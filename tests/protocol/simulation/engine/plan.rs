@@ -6,7 +6,6 @@ use std::time::Duration;
 use redquorum::protocol::lock::lease::Params;
 use redquorum::protocol::lock::message::Key;
 use redquorum::protocol::lock::{Drift, NodeId, NodeSet, Quorum, Timeouts, Ttl};
-use redquorum::protocol::nodes::restart::{Memory, RestartDelay};
 
 use super::clock::{MILLI, Nanos};
 use super::draw::{Draw, PerMille};
@@ -325,21 +324,6 @@ impl Plan {
     /// The longest TTL of all tasks.
     pub fn longest_ttl(&self) -> Ttl {
         self.ttls[2]
-    }
-
-    /// The state of a client that has not probed a node yet. With one injected bug, its restart
-    /// delay covers only the shortest TTL.
-    pub fn new_memory(&self, node: usize, injected_bug: Option<Bug>) -> Memory {
-        let longest = if injected_bug == Some(Bug::RestartDelayTooShort) {
-            self.ttls[0]
-        } else {
-            self.longest_ttl()
-        };
-        let mut memory = Memory::new(Some(RestartDelay::new(longest, Drift::default())));
-        if self.groups.contains(NodeId::new(node)) {
-            memory.expect_failovers();
-        }
-        memory
     }
 
     /// The restart delay: the longest TTL × (1 + drift) + 2 ms.

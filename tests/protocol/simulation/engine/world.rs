@@ -283,7 +283,7 @@ impl World {
             name: None,
             other_marker: draw.happens(plan.other_markers),
             speed: draw.between(300, 1_200),
-            memory: plan.new_memory(node, injected_bug),
+            judge: probes.new_judge(&plan, node, injected_bug),
             probed: Probed::default(),
             left: false,
         };

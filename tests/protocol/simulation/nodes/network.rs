@@ -7,9 +7,11 @@ use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::lock::message::{
     CallId, ConnectionId, NotSent, Operation, Reply, Unknown,
 };
+use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Instant, NodeId};
+use redquorum::protocol::nodes::judge::{Judge, Readback};
 use redquorum::protocol::nodes::rank::NodeName;
-use redquorum::protocol::nodes::restart::{Eligibility, Memory};
+use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::nodes::set_batching::SetBatching;
 use redquorum::protocol::primitives::once::Acks;
 
@@ -17,8 +19,8 @@ use super::server::Presence;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::client::confirmations::Confirmations;
-use crate::simulation::client::evictions::Testimony;
-use crate::simulation::client::probes::Probed;
+use crate::simulation::client::evictions::Readings;
+use crate::simulation::client::probes::{ProbeReplies, Probed};
 use crate::simulation::engine::clock::{MILLI, TrueTime};
 use crate::simulation::engine::draw::PerMille;
 use crate::simulation::engine::trace::note;
@@ -41,9 +43,7 @@ pub struct Link {
     pub other_marker: bool,
     /// Per mille of the mean latency.
     pub speed: u64,
-    /// The client's evidence of data loss on the node.
-    pub memory: Memory,
-    /// What the client's probes of the node showed.
+    pub judge: Judge,
     pub probed: Probed,
     /// Whether an earlier connection ended with an unanswered call, and the node has not confirmed
     /// that it closed it.
@@ -133,7 +133,9 @@ pub struct Call {
     pub truly_granted: bool,
     /// What a group's primary reported about its replicas, if the call waits for them.
     pub acks: Option<Acks>,
-    pub testimony: Option<Testimony>,
+    /// What the client has asked for behind it, and what the server had then.
+    pub readback: Readback,
+    pub readings: Option<Readings>,
 }
 
 impl Connection {
@@ -213,7 +215,8 @@ impl World {
             reply,
             truly_granted: false,
             acks: None,
-            testimony: None,
+            readback: Readback::default(),
+            readings: None,
         });
         if !self.join_batch(call) {
             self.write(call);
@@ -228,6 +231,7 @@ impl World {
         line.sent += 1;
         line.outstanding.push_back(call);
         self.calls[call].place = line.sent;
+        self.calls[call].readback = self.readback(call);
         if self.calls[call].operation.creates() {
             self.ambush(connection);
         }
@@ -312,7 +316,7 @@ impl World {
     /// A node replies. The reply travels back, unless the connection has ended or loses it.
     pub fn respond(&mut self, call: usize) {
         let connection = self.calls[call].connection;
-        self.testify(call);
+        self.read_back(call);
         self.replicate_eventually(self.connections[connection].server);
         let line = &self.connections[connection];
         if line.closed || line.broken || line.mute {
@@ -336,7 +340,7 @@ impl World {
         if self.connections[connection].closed {
             return;
         }
-        self.take_testimony(call);
+        self.judge_readings(call);
         if let Some(batch) = self.batch_of(call) {
             return self.answer_batch(connection, batch);
         }
@@ -496,12 +500,12 @@ impl World {
     fn read_node(&mut self, link: usize) {
         let (client, server) = (link / self.plan.nodes, self.links[link].server);
         if self.draw.chance(100) {
-            self.links[link].memory =
-                self.plan.new_memory(link % self.plan.nodes, self.injected_bug);
+            self.links[link].judge =
+                self.probes.new_judge(&self.plan, link % self.plan.nodes, self.injected_bug);
             // As in the real client, an earlier pause is applied before any reading of the
             // corrected clock.
             if let Some(pause) = self.clients[client].client_clock.paused() {
-                self.links[link].memory.handle_pause(pause);
+                self.links[link].judge.handle_pause(pause);
             }
             self.links[link].probed.probe_counter = None;
             self.links[link].probed.known_since = self.now;
@@ -509,27 +513,29 @@ impl World {
         let read = self.client_now(client);
         let known = self.links[link].probed.probe_counter.map(|counter| counter.run);
         let readings = self.servers[server].reading(self.now, read, known);
-        self.take_readings(link, readings, self.now);
         let raised = self.servers[server].raise_probe_counter();
-        self.take_probe_counter(link, raised, read);
-        self.links[link].probed.settle(read);
+        let doubts = self.links[link].probed.doubts;
+        let sent = self.now;
+        self.judge_probe(link, ProbeReplies { readings, raised, is_first: true, doubts, sent });
+        self.links[link].probed.began = read;
     }
 
-    /// A node's vote eligibility, as a client sees it.
-    pub fn eligibility(&self, client: usize, node: usize) -> Eligibility {
-        let server = self.server_eligibility(client, node);
-        self.confirmation(client, node)
-            .map_or(server, |it| it.apply(server, self.client_now(client)))
-    }
-
-    /// The eligibility that the node would have as an independent server.
-    pub fn server_eligibility(&self, client: usize, node: usize) -> Eligibility {
-        match self.injected_bug {
-            Some(Bug::MemoryLossUnguarded) => Eligibility::COUNTS,
-            _ => {
-                self.seen(client, node, self.links[self.link_of(client, node)].memory.eligibility())
-            }
+    /// What a node's replies count for, as a client sees it.
+    pub fn verdict(&self, client: usize, node: usize) -> Verdict {
+        let mut verdict = self.server_verdict(client, node);
+        if let Some(confirmation) = self.confirmation(client, node) {
+            verdict.eligibility = confirmation.apply(verdict.eligibility, self.client_now(client));
         }
+        verdict
+    }
+
+    /// The verdict that the node would have as an independent server.
+    pub fn server_verdict(&self, client: usize, node: usize) -> Verdict {
+        if self.injected_bug == Some(Bug::MemoryLossUnguarded) {
+            return Eligibility::COUNTS.into();
+        }
+        let link = &self.links[self.link_of(client, node)];
+        link.judge.judgement().verdict(link.probed.doubts, self.client_now(client))
     }
 
     /// A connection listens for wake-ups, if the node can send them.

@@ -1,0 +1,178 @@
+//! What happens to the servers and the clients.
+
+use std::time::Duration;
+
+use redquorum::protocol::lock::Instant;
+
+use super::client::Client;
+use super::server::Server;
+use super::world::{Kind, LONG_TTL, World};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    ReplicaJoins,
+    ReplicaLeaves,
+    /// The old primary keeps running, and its clients stay connected.
+    ReplicaIsPromoted,
+    /// The address comes to lead to a second, independent server too.
+    SecondServerJoins,
+    /// Two new servers take the place of the one behind the address.
+    ReplacedByTwo,
+    Flush,
+    Restart,
+    Evict,
+    /// The client's permissions for the marker, or for `TIME`, are taken away or given back.
+    MarkerPermission,
+    TimePermission,
+    Pause,
+    Disconnect,
+    NewProcess,
+}
+
+impl Kind {
+    /// Each history has one subject, since the limits of `docs/safety.md` exclude most mixtures.
+    fn faults(self) -> &'static [Fault] {
+        use Fault::*;
+        match self {
+            Self::Replicas => &[ReplicaJoins, ReplicaJoins, ReplicaLeaves, ReplicaIsPromoted],
+            Self::HiddenReplicas => &[ReplicaJoins, ReplicaIsPromoted],
+            Self::Sentinel => &[ReplicaIsPromoted],
+            Self::Balancer => &[SecondServerJoins, ReplacedByTwo, Restart],
+            Self::Permissions => &[MarkerPermission, TimePermission, Flush, Flush],
+            Self::LongLocks => &[Flush, Restart],
+            Self::Jobs | Self::Cache => &[Evict, Evict, Restart],
+        }
+    }
+}
+
+impl World {
+    pub fn strike(&mut self) {
+        let fault = if self.draw.chance(400) {
+            self.draw.pick(&[Fault::Pause, Fault::Disconnect, Fault::NewProcess])
+        } else {
+            self.draw.pick(self.kind.faults())
+        };
+        if !self.is_detectable(fault) {
+            return;
+        }
+
+        let index = self.draw.below(self.clients.len() as u64) as usize;
+        let primary = self.route[0];
+        self.note(format!("fault: {fault:?}, c{index}, s{primary}"));
+        match fault {
+            Fault::ReplicaJoins => self.servers[primary].replicas = 1,
+            Fault::ReplicaLeaves => self.servers[primary].replicas = 0,
+            Fault::ReplicaIsPromoted => self.promote(primary),
+            Fault::SecondServerJoins => self.add_server(),
+            Fault::ReplacedByTwo => {
+                std::mem::take(&mut self.route).into_iter().for_each(|server| self.stop(server));
+                self.add_server();
+                self.add_server();
+            }
+            Fault::Flush => {
+                self.note_loss();
+                self.servers[primary].flush();
+                self.tell_of_marker(primary);
+            }
+            Fault::Restart => self.restart(primary),
+            Fault::Evict => self.evict(primary),
+            Fault::MarkerPermission => {
+                // The server still reports the next change of a key that was tracked.
+                self.tell_of_marker(primary);
+                self.settings.forbids_marker ^= true;
+            }
+            Fault::TimePermission => self.settings.forbids_time ^= true,
+            Fault::Pause => {
+                let pause = Duration::from_millis(self.draw.spread(500, 200_000));
+                let client = &mut self.clients[index];
+                client.paused_until = client.paused_until.max(self.now.after(pause));
+            }
+            Fault::Disconnect => self.clients[index].disconnect(),
+            Fault::NewProcess => {
+                self.clients[index] = Client::new(self.clients[index].ttl, self.is_group);
+            }
+        }
+    }
+
+    /// Whether `docs/safety.md` promises that clients notice this fault now.
+    fn is_detectable(&self, fault: Fault) -> bool {
+        let primary = &self.servers[self.route[0]];
+        let is_moving = self.moves.is_some();
+        match fault {
+            // A new replica, or a new process, cannot tell that the old primary has a successor.
+            Fault::ReplicaJoins => !is_moving,
+            Fault::NewProcess => !is_moving && self.now > self.long_lock_lost_until,
+            // Nor can a client that was paused or cut off while the replica was there.
+            Fault::ReplicaIsPromoted => {
+                let knows = |client: &Client| {
+                    client.saw_replicas > 0 && client.server == Some(self.route[0])
+                };
+                !is_moving && primary.replicas > 0 && self.clients.iter().all(knows)
+            }
+            // A server without a run ID keeps the pass of its predecessor.
+            Fault::ReplacedByTwo => !self.settings.hides_run_id,
+            Fault::SecondServerJoins => self.route.len() == 1,
+            // A client allows for a longer lock only once it has waited for it.
+            Fault::Flush | Fault::Restart if self.kind == Kind::LongLocks => {
+                let knows =
+                    |client: &Client| self.now.since(client.met_long_lock) < Duration::from_secs(5);
+                self.clients[0].holds(self.now) && self.clients[1..].iter().all(knows)
+            }
+            Fault::Evict => self.settings.can_evict,
+            _ => true,
+        }
+    }
+
+    fn promote(&mut self, primary: usize) {
+        let id = self.new_id();
+        let mut successor = self.servers[primary].promote_replica(id);
+        if self.is_group {
+            // A partition: a second replica follows the successor, and any others stay.
+            self.servers[primary].replicas -= 1;
+            successor.replicas = 1;
+            self.route = vec![self.servers.len()];
+            // During it, no client can count the replicas. Those that were refused have not started.
+            for index in 0..self.clients.len() {
+                if self.verdict(index).refusal.is_some() {
+                    self.clients[index].paused_until = Instant::FAR_FUTURE;
+                }
+            }
+        }
+        self.servers.push(successor);
+
+        let lag = if self.is_group { 1_000_000 } else { self.draw.spread(100, 110_000) };
+        self.moves = Some((self.now.after(Duration::from_millis(lag)), self.servers.len() - 1));
+    }
+
+    fn add_server(&mut self) {
+        let id = self.new_id();
+        self.route.push(self.servers.len());
+        self.servers.push(Server::new(id, self.now));
+    }
+
+    fn restart(&mut self, server: usize) {
+        self.note_loss();
+        self.stop(server);
+        let has_job_record =
+            self.servers[server].has_job_record && self.settings.has_append_only_file;
+        self.servers[server] = Server { has_job_record, ..Server::new(self.new_id(), self.now) };
+    }
+
+    fn note_loss(&mut self) {
+        if self.kind == Kind::LongLocks {
+            self.long_lock_lost_until = self.now.after(LONG_TTL);
+        }
+    }
+
+    pub fn stop(&mut self, server: usize) {
+        let clients = self.clients.iter_mut();
+        clients.filter(|client| client.server == Some(server)).for_each(Client::disconnect);
+    }
+
+    fn evict(&mut self, server: usize) {
+        let server = &mut self.servers[server];
+        server.evicted_keys += 1;
+        server.store.remove(&self.key);
+        server.has_job_record = false;
+    }
+}

@@ -1,0 +1,128 @@
+//! The servers: the real `Store`, and what a probe can read beside it.
+
+use std::time::Duration;
+
+use redquorum::node::store::Store;
+use redquorum::protocol::lock::Instant;
+use redquorum::protocol::nodes::address_check::Sample;
+use redquorum::protocol::nodes::judge::{Forbidden, Observation};
+use redquorum::protocol::nodes::replicas::Replicas;
+use redquorum::protocol::nodes::restart::{
+    EvictionCount, Id, Marker, MarkerSeen, Reading, Role, Run,
+};
+
+/// The settings and permissions that all servers of a history share.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    pub hides_replicas: bool,
+    pub hides_run_id: bool,
+    pub tracks_marker: bool,
+    pub forbids_marker: bool,
+    pub forbids_time: bool,
+    pub can_evict: bool,
+    pub has_append_only_file: bool,
+}
+
+#[derive(Debug)]
+pub struct Server {
+    pub run: Id,
+    pub started: Instant,
+    pub replication: Id,
+    pub former: Option<Id>,
+    /// The replicas that are in sync. One gets a `Server` only when it is promoted.
+    pub replicas: u8,
+    pub store: Store,
+    pub marker: Option<Marker>,
+    pub has_canary: bool,
+    /// When this process last passed the address check.
+    pub passed: Option<Instant>,
+    pub has_job_record: bool,
+    pub evicted_keys: u64,
+}
+
+pub fn micros(now: Instant) -> u64 {
+    now.as_nanos() / 1_000
+}
+
+impl Server {
+    pub fn new(id: Id, started: Instant) -> Self {
+        Self {
+            run: id,
+            started,
+            replication: id,
+            former: None,
+            replicas: 0,
+            store: Store::default(),
+            marker: None,
+            has_canary: false,
+            passed: None,
+            has_job_record: false,
+            evicted_keys: 0,
+        }
+    }
+
+    /// One of its replicas, as a primary with the same data.
+    pub fn promote_replica(&mut self, id: Id) -> Self {
+        self.replicas -= 1;
+        let mut successor = Self {
+            former: Some(self.replication),
+            marker: self.marker,
+            has_job_record: self.has_job_record,
+            ..Self::new(id, self.started)
+        };
+        successor.store.copy_data_from(&self.store);
+        successor
+    }
+
+    pub fn flush(&mut self) {
+        self.store.wipe();
+        self.marker = None;
+        self.passed = None;
+    }
+
+    /// Without `TIME` a client cannot write a marker, but can read another client's.
+    pub fn marker(&self, settings: Settings) -> MarkerSeen {
+        if settings.forbids_marker || (settings.forbids_time && self.marker.is_none()) {
+            return MarkerSeen::Unread;
+        }
+        self.marker.map_or(MarkerSeen::Absent, MarkerSeen::Found)
+    }
+
+    pub fn replicas(&self, settings: Settings) -> Replicas {
+        let listed = if settings.hides_replicas { 0 } else { self.replicas };
+        Replicas { are_hidden: settings.hides_replicas, listed, silent: 0, in_sync: listed }
+    }
+
+    pub fn sample(&self, settings: Settings) -> Sample {
+        Sample {
+            marker: self.marker(settings),
+            role: Some(Role::Primary),
+            replication: Some(self.replication),
+        }
+    }
+
+    pub fn observe(&self, settings: Settings, is_first: bool, now: Instant) -> Observation {
+        let uptime = Some(Duration::from_secs(now.since(self.started).as_secs()));
+        let id = (!settings.hides_run_id).then_some(self.run);
+        let reading = Reading {
+            time: (!settings.forbids_time).then(|| micros(now)),
+            replication: Some(self.replication),
+            role: Some(Role::Primary),
+            marker: self.marker(settings),
+            run: Some(Run { id, uptime, durable: false }),
+            former: self.former,
+            has_served: is_first.then_some(self.has_canary),
+            can_evict: Some(settings.can_evict),
+            evictions: Some(EvictionCount::undated(Some(self.evicted_keys))),
+            ..Reading::nothing(now, now)
+        };
+        Observation {
+            is_first,
+            is_tracked: Some(settings.tracks_marker),
+            replicas: self.replicas(settings),
+            forbidden: Forbidden { time: settings.forbids_time, ..Forbidden::default() },
+            pass_age: self.passed.filter(|_| is_first).map(|passed| now.since(passed)),
+            ..reading.into()
+        }
+    }
+}

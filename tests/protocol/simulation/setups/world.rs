@@ -1,0 +1,238 @@
+//! One history: faults, their end, and the demand for recovery.
+
+use std::time::Duration;
+
+use redquorum::protocol::lock::message::{Key, Owner};
+use redquorum::protocol::lock::verdict::Refusal;
+use redquorum::protocol::lock::{Instant, Ttl};
+use redquorum::protocol::nodes::restart::Id;
+
+use super::bugs::Bug;
+use super::client::Client;
+use super::server::{Server, Settings};
+use crate::simulation::engine::draw::Draw;
+
+const TTL: Duration = Duration::from_secs(10);
+pub const LONG_TTL: Duration = Duration::from_secs(30);
+
+const FAULTY_TIME: Duration = Duration::from_secs(400);
+
+/// By then every wait of a client has ended. The longest is that for a replica which has left.
+const RECOVERY_TIME: Duration = Duration::from_secs(135);
+
+/// A client that has the lock to itself gets it in this time.
+const TURN: Duration = Duration::from_secs(24);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Violation {
+    TwoHolders,
+    JobRepeated,
+    NoRecovery,
+}
+
+/// The subject of a history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    Replicas,
+    HiddenReplicas,
+    Sentinel,
+    Balancer,
+    Permissions,
+    /// The first client has a longer TTL than the others' restart delay.
+    LongLocks,
+    Jobs,
+    Cache,
+}
+
+pub struct World {
+    pub kind: Kind,
+    pub draw: Draw,
+    pub now: Instant,
+    pub key: Key,
+    pub settings: Settings,
+    /// Whether the address is a Sentinel's. A primary is then confirmed while a replica follows it.
+    pub is_group: bool,
+    pub servers: Vec<Server>,
+    /// The servers to which a new connection may lead.
+    pub route: Vec<usize>,
+    /// When the address will come to lead to a promoted replica, and to which.
+    pub moves: Option<(Instant, usize)>,
+    pub clients: Vec<Client>,
+    /// Per mille of a holder's steps that release the lock.
+    pub release_chance: u64,
+    /// The only client that asks for the lock, during the demand for recovery.
+    turn: Option<usize>,
+    pub has_job: bool,
+    pub has_run_job: bool,
+    pub long_lock_lost_until: Instant,
+    bug: Option<Bug>,
+    has_excuses: bool,
+    ids: u64,
+    story: Vec<String>,
+}
+
+impl World {
+    pub fn new(seed: u64, bug: Option<Bug>) -> Self {
+        use Kind::*;
+        let mut draw = Draw::new(seed);
+        let kind = draw.pick(&[
+            Replicas,
+            Replicas,
+            HiddenReplicas,
+            Sentinel,
+            Balancer,
+            Permissions,
+            LongLocks,
+            Jobs,
+            Cache,
+            Cache,
+        ]);
+        let settings = Settings {
+            hides_replicas: kind == HiddenReplicas,
+            hides_run_id: kind != Sentinel && draw.chance(200),
+            tracks_marker: draw.chance(700),
+            can_evict: kind == Cache || (kind == Jobs && draw.chance(300)),
+            has_append_only_file: draw.chance(700),
+            ..Settings::default()
+        };
+
+        let mut server = Server::new(Id::of(b"first"), Instant::default());
+        server.replicas = match kind {
+            Sentinel => draw.pick(&[2, 3]),
+            Replicas => draw.pick(&[0, 0, 1]),
+            _ => 0,
+        };
+        let client = |index| {
+            let ttl = if kind == LongLocks && index == 0 { LONG_TTL } else { TTL };
+            Client::new(Ttl::unchecked(ttl), kind == Sentinel)
+        };
+        Self {
+            kind,
+            now: Instant::default().after(Duration::from_secs(86_400)),
+            key: Key::new(*b"k"),
+            settings,
+            is_group: kind == Sentinel,
+            servers: vec![server],
+            route: vec![0],
+            moves: None,
+            clients: (0..3).map(client).collect(),
+            release_chance: draw.pick(&[5, 30, 200]),
+            turn: None,
+            has_job: kind == Jobs,
+            has_run_job: false,
+            long_lock_lost_until: Instant::default(),
+            bug,
+            has_excuses: true,
+            ids: 0,
+            story: vec![format!("{kind:?}, {settings:?}")],
+            draw,
+        }
+    }
+
+    pub fn without_excuses(self) -> Self {
+        Self { has_excuses: false, ..self }
+    }
+
+    pub fn run(&mut self) -> Result<(), Violation> {
+        let fault_chance = self.draw.pick(&[5, 20, 60]);
+        self.pass(FAULTY_TIME, fault_chance)?;
+        self.heal();
+        self.pass(RECOVERY_TIME, 0)?;
+        self.demand_recovery()
+    }
+
+    /// Lets the clients take steps in a random order, and checks the lock after each.
+    fn pass(&mut self, time: Duration, fault_chance: u64) -> Result<(), Violation> {
+        let end = self.now.after(time);
+        while self.now < end {
+            self.now = self.now.after(Duration::from_millis(self.draw.below(300)));
+            if let Some((_, server)) = self.moves.take_if(|(at, _)| *at <= self.now) {
+                self.note(format!("the address leads to s{server}"));
+                self.route = vec![server];
+            }
+            if self.draw.chance(fault_chance) {
+                self.strike();
+            }
+
+            let index = self.draw.below(self.clients.len() as u64) as usize;
+            self.step(index)?;
+            if self.clients.iter().filter(|client| client.holds(self.now)).count() > 1 {
+                return Err(Violation::TwoHolders);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends every cause for which a new process would be refused. The clients keep running.
+    fn heal(&mut self) {
+        self.note("everything heals".to_owned());
+        let primary = self.moves.take().map_or(self.route[0], |(_, successor)| successor);
+        // A former primary may keep running, unless it has hidden from its clients that it is one.
+        for server in (0..self.servers.len()).filter(|server| *server != primary) {
+            if self.kind != Kind::Replicas {
+                self.stop(server);
+            }
+        }
+        self.route = vec![primary];
+        self.servers[primary].replicas = if self.is_group { 2 } else { 0 };
+
+        self.settings.hides_replicas = false;
+        self.settings.forbids_marker = false;
+        self.settings.forbids_time = false;
+        self.clients.iter_mut().for_each(|client| client.paused_until = self.now);
+    }
+
+    /// Each running client gets the lock, and so does a new one.
+    fn demand_recovery(&mut self) -> Result<(), Violation> {
+        self.release_chance = 1_000;
+        self.clients.push(Client::new(Ttl::unchecked(TTL), self.is_group));
+        // Nobody has the turn, so that all locks end.
+        self.turn = Some(self.clients.len());
+        self.pass(LONG_TTL, 0)?;
+
+        for index in 0..self.clients.len() {
+            self.turn = Some(index);
+            let before = self.clients[index].grants;
+            self.pass(TURN, 0)?;
+            if self.clients[index].grants == before && !self.is_excused(index) {
+                self.note(format!("c{index} is not served: {:?}", self.clients[index].judge));
+                return Err(Violation::NoRecovery);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_excused(&self, index: usize) -> bool {
+        let judge = &self.clients[index].judge;
+        self.has_excuses
+            && (judge.is_deserted() || judge.judgement().refusal == Some(Refusal::ReplicaLeft))
+    }
+
+    pub fn wants_lock(&self, index: usize) -> bool {
+        self.turn.is_none_or(|turn| turn == index)
+    }
+
+    pub fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    pub fn new_id(&mut self) -> Id {
+        self.ids += 1;
+        Id::of(&self.ids.to_le_bytes())
+    }
+
+    pub fn new_owner(&mut self) -> Owner {
+        self.ids += 1;
+        Owner::from_bytes(u128::from(self.ids).to_le_bytes())
+    }
+
+    pub fn note(&mut self, step: String) {
+        self.story.push(format!("{:>9} ms  {step}", self.now.as_nanos() / 1_000_000 - 86_400_000));
+    }
+
+    /// The settings, and the last steps.
+    pub fn story(&self) -> String {
+        let first = self.story.len().saturating_sub(40).max(1);
+        format!("{}\n{}", self.story[0], self.story[first..].join("\n"))
+    }
+}
