@@ -41,7 +41,10 @@ pub(crate) fn describe(refusal: Refusal, separator: char) -> ServerMessage {
         Refusal::ReplicaLeft => Explanation::sentences(
             "its replica has left it, and may be the primary now, which would give a lock two \
              holders",
-            format_args!("If the replica was removed on purpose, restart this client. {accept}"),
+            format_args!(
+                "If the replica was removed on purpose, \
+             locks resume 2 minutes after it left. {accept}"
+            ),
         ),
     };
     ServerMessage::new(NodeFault::Unsafe, explanation)
@@ -99,8 +102,8 @@ pub(crate) fn describe_desertion(follower: &str, separator: char) -> ServerMessa
         format!("its replica {follower} no longer follows it, and may be the primary now"),
         format_args!(
             "Bring that replica back, or point the address at the new primary; if it was removed \
-             on purpose, restart this client. To accept two holders after a failover, add \
-             {separator}confirm=0 to the address"
+             on purpose, locks resume 2 minutes after it left. To accept two holders after a \
+             failover, add {separator}confirm=0 to the address"
         ),
     );
     ServerMessage::new(NodeFault::ReplicaLost, explanation)

@@ -6,8 +6,19 @@
 //!
 //! A replica that joins later must not stop a running service. The client goes on, but only while a
 //! replica follows the server: one that has left may have replaced it.
+//!
+//! No client can tell a successor from a copy that was made for testing. But an address follows a
+//! successor soon. So if a new connection still finds the same server [`REPLICA_MEMORY`] later, the
+//! client forgets the replica, as a new process would not know of it either.
+
+use std::time::Duration;
 
 use super::restart::Id;
+use crate::protocol::lock::Instant;
+
+/// For how long a server must list no replica before the client forgets that it had one. Hosted
+/// services move their address within a minute of a failover, and DNS caches add some more.
+pub const REPLICA_MEMORY: Duration = Duration::from_secs(120);
 
 /// What an address says about `confirm`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,7 +67,8 @@ pub fn safe_confirm(replicas: usize) -> usize {
 /// Judges the replicas of one node, across connections and changes of the node list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReplicaCheck {
-    /// Whether the node has been found safe once. It is never refused after that.
+    /// Whether the node has been found safe once. A further replica then gets it watched, not
+    /// refused.
     is_accepted: bool,
     followed: Option<Followed>,
     needs_watching: bool,
@@ -67,6 +79,8 @@ pub struct ReplicaCheck {
 struct Followed {
     /// Its process, if it tells its run ID.
     run: Option<Id>,
+    /// Since when it has listed no replica at all.
+    alone_since: Option<Instant>,
 }
 
 impl ReplicaCheck {
@@ -76,7 +90,13 @@ impl ReplicaCheck {
         confirm: Confirm,
         run: Option<Id>,
         replicas: Replicas,
+        now: Instant,
     ) -> ReplicaState {
+        if let Some(followed) = &mut self.followed {
+            let since = followed.alone_since.unwrap_or(now);
+            followed.alone_since = (replicas.listed == 0).then_some(since);
+        }
+
         let state = match confirm {
             Confirm::Absent if self.is_accepted => self.judge_in_use(run, replicas),
             Confirm::Absent => self.judge_new(run, replicas),
@@ -93,6 +113,13 @@ impl ReplicaCheck {
         state
     }
 
+    /// Whether the server with this process has listed no replica for [`REPLICA_MEMORY`].
+    pub fn may_forget(&self, run: Option<Id>, now: Instant) -> bool {
+        let alone_since = self.followed.and_then(|followed| followed.alone_since);
+        self.was_followed(run)
+            && alone_since.is_some_and(|since| now.since(since) >= REPLICA_MEMORY)
+    }
+
     /// Records that the server is a replica, whose replies do not count anyway.
     pub fn handle_replica(&mut self) {
         self.needs_watching = false;
@@ -106,7 +133,7 @@ impl ReplicaCheck {
     /// A silent replica counts, because a primary that is cut off lists its successor so.
     fn judge_new(&mut self, run: Option<Id>, replicas: Replicas) -> ReplicaState {
         if replicas.listed > 0 {
-            self.followed = Some(Followed { run });
+            self.followed = Some(Followed { run, alone_since: None });
             ReplicaState::Unconfirmed(replicas.listed)
         } else if replicas.are_hidden {
             ReplicaState::Hidden
@@ -119,7 +146,7 @@ impl ReplicaCheck {
 
     fn judge_in_use(&mut self, run: Option<Id>, replicas: Replicas) -> ReplicaState {
         if replicas.in_sync > 0 {
-            self.followed = Some(Followed { run });
+            self.followed = Some(Followed { run, alone_since: None });
             ReplicaState::Safe
         } else if self.was_followed(run) {
             ReplicaState::Deserted
@@ -146,6 +173,7 @@ fn judge_sentinel(acks: u8, replicas: Replicas) -> ReplicaState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::fixtures::at;
 
     fn replicas(in_sync: u8, silent: u8) -> Replicas {
         Replicas { are_hidden: false, listed: in_sync + silent, silent, in_sync }
@@ -153,7 +181,7 @@ mod tests {
 
     fn states<const N: usize>(confirm: Confirm, readings: [Replicas; N]) -> [ReplicaState; N] {
         let mut check = ReplicaCheck::default();
-        readings.map(|reading| check.handle_primary(confirm, Some(Id::of(b"run")), reading))
+        readings.map(|reading| check.handle_primary(confirm, Some(Id::of(b"run")), reading, at(0)))
     }
 
     #[test]
@@ -197,7 +225,7 @@ mod tests {
     fn a_restarted_primary_is_not_deserted() {
         let mut check = ReplicaCheck::default();
         let states = [(b"a", 0), (b"a", 1), (b"b", 0)].map(|(run, count)| {
-            check.handle_primary(Confirm::Absent, Some(Id::of(run)), replicas(count, 0))
+            check.handle_primary(Confirm::Absent, Some(Id::of(run)), replicas(count, 0), at(0))
         });
         assert_eq!(states, [ReplicaState::Safe; 3]);
     }

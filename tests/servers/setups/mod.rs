@@ -5,6 +5,7 @@
 //! names it. Each refusal is followed by the cure that its message gives.
 
 mod common_node;
+mod departed_replicas;
 mod evictions;
 mod group_delay;
 mod healthy;

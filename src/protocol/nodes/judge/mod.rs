@@ -72,6 +72,9 @@ pub enum Departure {
     /// The replica that the server had gained has left it, and may have replaced it. No reply on
     /// this connection may count.
     Deserted,
+    /// The server is refused for a replica that has long been gone. Only a new connection can show
+    /// that the address still leads to it.
+    Outdated,
 }
 
 /// What a reading behind a write demands.
@@ -243,12 +246,17 @@ impl Judge {
     }
 
     /// Applies [`Readback::replicas`]. Check [`Judge::is_deserted`] afterwards.
-    pub fn handle_replication(&mut self, role: Option<Role>, replicas: Replicas) -> Demand {
+    pub fn handle_replication(
+        &mut self,
+        role: Option<Role>,
+        replicas: Replicas,
+        now: Instant,
+    ) -> Demand {
         if role == Some(Role::Replica) {
             // Only a probe handles a change of role.
             return Demand::Probe;
         }
-        self.setup.handle_primary(replicas, &self.rules, self.run);
+        self.setup.handle_primary(replicas, &self.rules, self.run, now);
         Demand::Nothing
     }
 
@@ -264,11 +272,14 @@ impl Judge {
     }
 
     /// Why the connection must end after the last probe, if it must.
-    pub fn departure(&self) -> Option<Departure> {
+    pub fn departure(&self, now: Instant) -> Option<Departure> {
         if self.is_demoted || (self.is_replica() && self.rules.is_group) {
             return Some(Departure::Demoted);
         }
-        self.is_deserted().then_some(Departure::Deserted)
+        if self.is_deserted() {
+            return Some(Departure::Deserted);
+        }
+        self.setup.may_forget_replica(self.run, now).then_some(Departure::Outdated)
     }
 
     /// See [`Departure::Deserted`].

@@ -2,6 +2,7 @@
 //! a marker that the client may not use, and several servers behind one address.
 
 use super::{Observation, Rules};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::nodes::address_check::PASS_VALIDITY;
 use crate::protocol::nodes::replicas::{ReplicaCheck, ReplicaState, Replicas};
@@ -58,13 +59,18 @@ impl Setup {
     }
 
     fn judge_replicas(&mut self, probe: &Observation, rules: &Rules, run: Option<Id>) {
+        let now = probe.reading.received;
         self.is_info_forbidden = probe.forbidden.info;
         self.has_replication_id = probe.reading.replication.is_some();
         if probe.reading.role == Some(Role::Replica) {
             self.replica_check.handle_replica();
             self.replicas = ReplicaState::Safe;
         } else {
-            self.handle_primary(probe.replicas, rules, run);
+            // Only a new connection shows where the address leads now.
+            if probe.is_first && probe.replicas.listed == 0 && self.may_forget_replica(run, now) {
+                self.replica_check = ReplicaCheck::default();
+            }
+            self.handle_primary(probe.replicas, rules, run, now);
         }
     }
 
@@ -80,8 +86,18 @@ impl Setup {
         };
     }
 
-    pub(super) fn handle_primary(&mut self, replicas: Replicas, rules: &Rules, run: Option<Id>) {
-        self.replicas = self.replica_check.handle_primary(rules.confirm, run, replicas);
+    pub(super) fn handle_primary(
+        &mut self,
+        replicas: Replicas,
+        rules: &Rules,
+        run: Option<Id>,
+        now: Instant,
+    ) {
+        self.replicas = self.replica_check.handle_primary(rules.confirm, run, replicas, now);
+    }
+
+    pub(super) fn may_forget_replica(&self, run: Option<Id>, now: Instant) -> bool {
+        self.replica_check.may_forget(run, now)
     }
 
     pub(super) fn handle_confirm_support(&mut self, is_supported: bool) {

@@ -92,6 +92,46 @@ fn a_marker_that_cannot_be_written_is_refused_until_it_is_found() {
     assert_eq!(refusals, [None, Some(Refusal::NoMarker), Some(Refusal::NoMarker), None]);
 }
 
+fn with_replicas(probe: Observation, count: u8) -> Observation {
+    Observation { replicas: Replicas { listed: count, in_sync: count, ..probe.replicas }, ..probe }
+}
+
+#[test]
+fn a_replica_is_forgotten_by_a_new_connection_after_two_minutes_without_any() {
+    let mut judge = judge();
+    judge.handle_probe(&first_probe("a", 0));
+    judge.handle_probe(&with_replicas(probe("a", 1_000), 1));
+    let syncing = Replicas { listed: 1, ..Replicas::default() };
+
+    for (probe, is_deserted) in [
+        (probe("a", 2_000), true),
+        (Observation { replicas: syncing, ..first_probe("a", 122_000) }, true),
+        (first_probe("a", 130_000), true),
+        (first_probe("a", 249_999), true),
+        (probe("a", 250_000), true),
+        (first_probe("a", 250_000), false),
+    ] {
+        judge.handle_probe(&probe);
+        assert_eq!(judge.is_deserted(), is_deserted, "{:?}", probe.reading.sent);
+    }
+    assert!(!judge.readback().replicas);
+}
+
+#[test]
+fn a_client_that_was_refused_for_a_replica_reconnects_two_minutes_after_that_has_left() {
+    let mut judge = judge();
+    judge.handle_probe(&with_replicas(first_probe("a", 0), 1));
+    judge.handle_probe(&probe("a", 1_000));
+    assert_eq!(judge.judgement().refusal, Some(Refusal::ReplicaLeft));
+    assert_eq!(
+        [120_999, 121_000].map(|now| judge.departure(at(now))),
+        [None, Some(Departure::Outdated)]
+    );
+
+    judge.handle_probe(&first_probe("a", 121_000));
+    assert_eq!((judge.judgement().refusal, judge.departure(at(121_000))), (None, None));
+}
+
 #[test]
 fn new_rules_end_no_delay() {
     let mut judge = judge();

@@ -18,6 +18,7 @@ pub enum Bug {
     ForgetsLongLocks,
     AcceptsVolatileRecords,
     ChecksAddressOnlyOnce,
+    NeverLeavesRefusedServer,
 }
 
 /// Each bug, and what it must lead to.
@@ -34,6 +35,7 @@ pub const ALL: &[(Bug, Violation)] = &[
     (Bug::ForgetsLongLocks, TwoHolders),
     (Bug::AcceptsVolatileRecords, JobRepeated),
     (Bug::ChecksAddressOnlyOnce, NoRecovery),
+    (Bug::NeverLeavesRefusedServer, NoRecovery),
 ];
 
 impl Bug {

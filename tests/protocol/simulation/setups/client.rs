@@ -6,7 +6,7 @@ use redquorum::protocol::lock::message::{Operation, Owner, Reply};
 use redquorum::protocol::lock::verdict::{Refusal, Verdict};
 use redquorum::protocol::lock::{Drift, Instant, Quorum, Ttl, Validity};
 use redquorum::protocol::nodes::address_check::CheckResult;
-use redquorum::protocol::nodes::judge::{Demand, Judge, Readback, Rules};
+use redquorum::protocol::nodes::judge::{Demand, Departure, Judge, Readback, Rules};
 use redquorum::protocol::nodes::replicas::Confirm;
 use redquorum::protocol::nodes::restart::{
     LongLocks, Marker, PROBE_INTERVAL, RestartDelay, Role, marker_date,
@@ -129,9 +129,13 @@ impl World {
 
     fn probe(&mut self, index: usize, server: usize, is_first: bool) {
         self.observe(index, server, is_first);
-        let departure = self.clients[index].judge.departure();
+        let departure = self.clients[index].judge.departure(self.now);
+        let stays = self.has(match departure {
+            Some(Departure::Outdated) => Bug::NeverLeavesRefusedServer,
+            _ => Bug::StaysWithDesertedPrimary,
+        });
         let is_unconfirmed = self.is_group && self.servers[server].replicas == 0;
-        if is_unconfirmed || (departure.is_some() && !self.has(Bug::StaysWithDesertedPrimary)) {
+        if is_unconfirmed || (departure.is_some() && !stays) {
             self.note(format!("c{index} leaves s{server}: {departure:?}"));
             return self.clients[index].disconnect();
         }
@@ -271,7 +275,7 @@ impl World {
         }
         if readback.replicas {
             let replicas = server.replicas(self.settings);
-            demands.push(client.judge.handle_replication(Some(Role::Primary), replicas));
+            demands.push(client.judge.handle_replication(Some(Role::Primary), replicas, self.now));
         }
         client.doubts += u64::from(demands.contains(&Demand::Probe));
     }

@@ -140,6 +140,7 @@ impl World {
         }
         self.servers.push(successor);
 
+        // An address that moves over 2 minutes later is an undetected case.
         let lag = if self.is_group { 1_000_000 } else { self.draw.spread(100, 110_000) };
         self.moves = Some((self.now.after(Duration::from_millis(lag)), self.servers.len() - 1));
     }

@@ -48,10 +48,3 @@ fn every_injected_bug_about_set_ups_is_caught() {
     let missed: Vec<_> = bugs::ALL.iter().filter(is_missed).collect();
     assert!(missed.is_empty(), "{missed:?}");
 }
-
-/// The demand for recovery excuses this.
-#[test]
-fn a_client_whose_server_has_lost_its_replica_does_not_recover() {
-    let violations = (0..SEEDS).map(|seed| World::new(seed, None).without_excuses().run());
-    assert!(violations.into_iter().any(|result| result == Err(Violation::NoRecovery)));
-}

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::message::{Key, Owner};
-use redquorum::protocol::lock::verdict::Refusal;
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::nodes::restart::Id;
 
@@ -66,7 +65,6 @@ pub struct World {
     pub has_run_job: bool,
     pub long_lock_lost_until: Instant,
     bug: Option<Bug>,
-    has_excuses: bool,
     ids: u64,
     story: Vec<String>,
 }
@@ -122,15 +120,10 @@ impl World {
             has_run_job: false,
             long_lock_lost_until: Instant::default(),
             bug,
-            has_excuses: true,
             ids: 0,
             story: vec![format!("{kind:?}, {settings:?}")],
             draw,
         }
-    }
-
-    pub fn without_excuses(self) -> Self {
-        Self { has_excuses: false, ..self }
     }
 
     pub fn run(&mut self) -> Result<(), Violation> {
@@ -194,18 +187,12 @@ impl World {
             self.turn = Some(index);
             let before = self.clients[index].grants;
             self.pass(TURN, 0)?;
-            if self.clients[index].grants == before && !self.is_excused(index) {
+            if self.clients[index].grants == before {
                 self.note(format!("c{index} is not served: {:?}", self.clients[index].judge));
                 return Err(Violation::NoRecovery);
             }
         }
         Ok(())
-    }
-
-    fn is_excused(&self, index: usize) -> bool {
-        let judge = &self.clients[index].judge;
-        self.has_excuses
-            && (judge.is_deserted() || judge.judgement().refusal == Some(Refusal::ReplicaLeft))
     }
 
     pub fn wants_lock(&self, index: usize) -> bool {

@@ -224,7 +224,8 @@ impl Findings {
         }
         if let Some(replication) = &readings.replication {
             let info = Info::of([replication], address);
-            let demand = self.judge.handle_replication(info.role, observation::replicas(&info));
+            let replicas = observation::replicas(&info);
+            let demand = self.judge.handle_replication(info.role, replicas, self.clock.now());
             self.meet(demand);
             if self.note_follower(&info) {
                 self.publish(None);

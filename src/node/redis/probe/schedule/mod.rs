@@ -52,6 +52,8 @@ const PROBES_PER_ADDRESS_CHECK: u32 = 6;
 
 const DEMOTED: Reconnection =
     Elsewhere("the node is a replica, and its address may lead to the primary by now");
+const REPLICA_GONE: Reconnection =
+    Elsewhere("the replica has long been gone, and the address may lead elsewhere by now");
 const REPLICA_LOST: Reconnection = Elsewhere("the primary has lost its replica");
 
 /// A probe result that the session must act on.
@@ -335,10 +337,11 @@ impl<'a> Prober<'a> {
                 self.findings.handle_probe(&probe);
                 self.findings.handle_writes(&probe.writes, address);
                 self.findings.share_lists(&mut probe, &self.settings.lists_in_use);
-                if let Some(departure) = self.findings.judge().departure() {
+                if let Some(departure) = self.findings.judge().departure(probe.received) {
                     return Some(ProbeEvent::Reconnect(match departure {
                         Departure::Demoted => DEMOTED,
                         Departure::Deserted => REPLICA_LOST,
+                        Departure::Outdated => REPLICA_GONE,
                     }));
                 }
 
