@@ -13,7 +13,13 @@ pub(crate) fn describe(refusal: Refusal, separator: char) -> ServerMessage {
     );
 
     let explanation = match refusal {
-        Refusal::SeveralServers => Explanation::sentences(
+        Refusal::SeveralServers { are_shards: true } => Explanation::sentences(
+            "its address leads to several nodes of a Redis Cluster, each of which has only some of \
+             the keys",
+            "Begin the address with redis+cluster://, and use a prefix with a hash tag, such as \
+             {locks}:",
+        ),
+        Refusal::SeveralServers { are_shards: false } => Explanation::sentences(
             "its address leads to several independent servers, and each would grant the same lock",
             format_args!(
                 "Give every server its own address, and list them all. To accept two holders, use \

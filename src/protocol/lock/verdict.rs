@@ -24,8 +24,8 @@ pub enum Refusal {
     NoMarker,
     /// The client may not run `TIME`, without which it cannot write the marker.
     NoTime,
-    /// The address leads to several independent servers.
-    SeveralServers,
+    /// The address leads to several independent servers, which may be the shards of a cluster.
+    SeveralServers { are_shards: bool },
 }
 
 /// All that a client has concluded about one node. Ask its methods, instead of combining its
@@ -86,7 +86,7 @@ impl Verdict {
 
     /// Why the node's lack of a key does not show that the lock is free.
     pub fn objection_to_absence(self, now: Instant) -> Option<Uncounted> {
-        if self.refusal == Some(Refusal::SeveralServers) {
+        if matches!(self.refusal, Some(Refusal::SeveralServers { .. })) {
             return Some(Uncounted::SeveralServers);
         }
         self.eligibility.objection(now)
@@ -126,7 +126,10 @@ mod tests {
     fn a_missing_key_proves_nothing_on_one_of_several_servers() {
         let objection = |refusal| refused(Eligibility::COUNTS, refusal).objection_to_absence(at(1));
 
-        assert_eq!(objection(Refusal::SeveralServers), Some(Uncounted::SeveralServers));
+        assert_eq!(
+            objection(Refusal::SeveralServers { are_shards: false }),
+            Some(Uncounted::SeveralServers)
+        );
         assert_eq!(objection(Refusal::NoMarker), None);
     }
 

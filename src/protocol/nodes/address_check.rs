@@ -5,6 +5,9 @@
 //!
 //! A client checks each server before its first lock there. A server that has passed keeps its vote
 //! when a second one joins it, since that one fails its own check.
+//!
+//! The check takes some 20 round trips. So a client that may hold locks makes it beside its
+//! renewals, and only its grants wait for the result.
 
 use std::time::Duration;
 
@@ -27,6 +30,8 @@ pub enum CheckResult {
     Passed { is_thorough: bool },
     /// The address also leads to another primary.
     Refused,
+    /// The address leads only to other primaries, as after the client's own has left a balancer.
+    Elsewhere,
     /// The client's own server has changed during the check, which must be repeated.
     Unclear,
 }
@@ -75,12 +80,14 @@ impl Sample {
     /// A server that accepts no further connections passes, since it may be a healthy one at its
     /// limit.
     pub fn judge(self, others: &[Self], now: Option<Self>) -> CheckResult {
+        let is_thorough = others.len() >= CONNECTIONS / 2;
         match self.compare(others) {
-            Servers::One | Servers::Several => {
-                CheckResult::Passed { is_thorough: others.len() >= CONNECTIONS / 2 }
+            Servers::One | Servers::Several => CheckResult::Passed { is_thorough },
+            Servers::Independent if now != Some(self) => CheckResult::Unclear,
+            Servers::Independent if is_thorough && !others.contains(&self) => {
+                CheckResult::Elsewhere
             }
-            Servers::Independent if now == Some(self) => CheckResult::Refused,
-            Servers::Independent => CheckResult::Unclear,
+            Servers::Independent => CheckResult::Refused,
         }
     }
 

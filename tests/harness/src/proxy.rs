@@ -240,6 +240,11 @@ impl Proxy {
         self.leads_to_after(0, server);
     }
 
+    /// Like [`leads_to`](Self::leads_to), for another proxy.
+    pub fn leads_through(&self, next: &Self) {
+        self.shared.upstream.store(next.port(), Relaxed);
+    }
+
     /// Like [`leads_to`](Self::leads_to), but this many more connections still reach the present
     /// server.
     pub fn leads_to_after(&self, connections: u64, server: &Server) {

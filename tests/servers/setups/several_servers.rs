@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 
 use clients::{SOON, all_count, ms, until_status};
 use futures::future::join_all;
-use harness::{Network, Proxy, Server, ServerSet};
-use redquorum::{NodeVote, Settings};
+use harness::{Network, Proxy, Server, ServerSet, Sharded, eventually};
+use redquorum::{Health, NodeVote, Settings};
 use serde_json::json;
 
 use super::*;
@@ -53,6 +53,82 @@ async fn a_server_that_has_passed_keeps_its_vote_when_a_second_one_joins() {
     balancer.leads_to_after(1, &first);
     let error = builder([balancer.url()]).build().await.expect_err("on the second server");
     assert!(matches!(error, BuildError::UnsafeNodes { .. }), "{error:#}");
+}
+
+#[tokio::test]
+async fn a_refused_client_leaves_a_server_that_the_balancer_has_dropped() {
+    let (first, second) = (Server::start(), Server::start());
+    let balancer = Proxy::start(&first);
+    balancer.leads_to_after(8, &second);
+    let lazy = builder([balancer.url()]).probe_interval(ms(200)).build_lazy().expect("valid");
+    until_status(&lazy, SOON, "it is refused", |votes| votes == [NodeVote::Unsafe]).await;
+
+    until_status(&lazy, 2 * SOON, "it votes", all_count).await;
+    let _guard = lazy.acquire("k").await.expect("on the server that is left");
+    assert!(second.exists("k"));
+}
+
+/// The check's connections get no reply, so it takes as long as it may.
+#[tokio::test]
+async fn a_holder_renews_during_the_check_that_follows_a_restart() {
+    let servers = ServerSet::durable(1);
+    let hung = Server::start();
+    hung.freeze();
+    let proxy = Proxy::start(&servers[0]);
+    let holder = builder([proxy.url()]).ttl(NEVER).max_ttl(NEVER).without_restart_delay();
+    let holder = holder.build().await.expect("connected");
+    let mut guard = holder.acquire("k").await.expect("free");
+
+    proxy.refuse();
+    servers[0].stop();
+    servers[0].restart();
+    let before = proxy.traffic().accepted;
+    proxy.leads_to_after(1, &hung);
+    proxy.accept();
+    eventually(SOON, "the check begins", || proxy.traffic().accepted > before + 1).await;
+
+    assert_eq!(holder.nodes()[0].health, Health::Up);
+    guard.extend(NEVER).await.expect("renewals go on");
+    until_status(&holder, SOON, "the check ends", all_count).await;
+}
+
+#[tokio::test]
+async fn a_server_that_is_replaced_by_two_is_refused_by_a_running_client() {
+    let (first, second) = (Server::start(), Server::start());
+    let balancer = Proxy::balancer(&[&first, &second]);
+    let old = Server::start();
+    let endpoint = Proxy::start(&old);
+    let running = builder([endpoint.url()]).without_restart_delay().build().await.expect("healthy");
+
+    endpoint.leads_through(&balancer);
+    endpoint.reset();
+    let is_refused = || running.nodes()[0].vote == NodeVote::Unsafe;
+    let mut poller = harness::Poller::new(SOON);
+    while !is_refused() {
+        running.try_acquire("k").await.expect_err("the check has not passed");
+        assert!(poller.again().await, "the node is not refused");
+    }
+}
+
+#[tokio::test]
+async fn the_shards_of_a_cluster_are_told_the_address_of_a_cluster() {
+    let Some(cluster) = Sharded::start() else { return };
+    let primaries: Vec<_> = cluster.iter().filter(|server| server.is_primary()).collect();
+    let balancer = Proxy::balancer(&primaries);
+    let url = format!("{}?confirm=0", balancer.url());
+
+    let mut poller = harness::Poller::new(SOON);
+    // The client gets as far as its check only on the shard that has its keys.
+    let reason = loop {
+        match builder([&url]).prefix("{locks}:").build().await {
+            Err(BuildError::UnsafeNodes { reason, .. }) => break reason,
+            other => assert!(poller.again().await, "{other:?}"),
+        }
+    };
+    assert!(reason.contains("redis+cluster://") && !reason.contains("list them"), "{reason}");
+
+    let advised = builder([url.replace("redis://", "redis+cluster://")]).prefix("{locks}:");
+    assert_serves(&advised.restart_delay(TTL).build().await.expect("connected")).await;
 }
 
 #[tokio::test]

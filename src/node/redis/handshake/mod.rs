@@ -27,6 +27,7 @@ use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
 use crate::protocol::nodes::address_check::CheckResult;
 use crate::protocol::nodes::attempt::{Attempt, Event, Past};
+use crate::protocol::nodes::judge::AddressCheck;
 use crate::protocol::nodes::reconnect::Failed;
 
 /// Opens the connections to one node. It keeps what outlasts an attempt, such as a slow lookup.
@@ -105,7 +106,7 @@ impl Connector {
             peer.unanswered = Some(self.resolver.clone());
         }
 
-        if settings.checks_address() && findings.judge().needs_address_check() {
+        if findings.judge().address_check() == AddressCheck::BeforeUse {
             // A check that used up the attempt's time would keep a distant client from starting.
             let limit = timeout.saturating_sub(started.elapsed()) / 2;
             check_address(&mut link, settings, findings, limit).await?;
@@ -124,12 +125,10 @@ async fn check_address(
     findings.begin_address_check();
     let Link { connected, address, .. } = link;
     let check = address_check::run(settings, address, &connected.connection, limit);
-    match connected.io.run(check.boxed()).await {
-        CheckResult::Passed { .. } => findings.handle_address_check(true),
-        CheckResult::Refused => findings.handle_address_check(false),
-        CheckResult::Unclear => {
-            return Err(Failed::away("the server changed during the check of its address".into()));
-        }
+    let result = connected.io.run(check.boxed()).await;
+    if result == CheckResult::Unclear {
+        return Err(Failed::away("the server changed during the check of its address".into()));
     }
+    findings.handle_address_check(result);
     Ok(())
 }

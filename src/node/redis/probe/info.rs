@@ -51,7 +51,7 @@ pub struct Info {
     /// may be a lost write.
     replay_errors: Option<u64>,
     /// Whether it is a node of a cluster, so that the keys of one command must share a slot.
-    cluster: bool,
+    pub(crate) cluster: bool,
     pub(crate) is_sentinel: bool,
     /// The groups that a Sentinel monitors.
     pub(crate) groups: Vec<Arc<str>>,

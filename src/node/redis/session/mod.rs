@@ -67,7 +67,7 @@ impl History {
         let Settings { node, address, node_table, delay, clock, .. } = settings;
         let mut findings =
             Findings::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
-        findings.set_address(address);
+        findings.set_address(address, settings.checks_address());
         let (late, old_connections, long_values) = Default::default();
         Self { findings, late, old_connections, long_values, login: None, is_name_deleted: false }
     }
@@ -405,7 +405,7 @@ impl<'a> Session<'a> {
         }
 
         self.prober.tick(now, self.pipeline.capabilities);
-        self.prober.recheck_address(&self.link.address, now);
+        self.prober.check_address(&self.link.address, now);
         self.inbox.report_vote(self.settings.clock.now());
         if let Some(monitor) = &mut self.monitor {
             monitor.tick(&self.link)?;

@@ -25,11 +25,12 @@ pub use self::judgement::Judgement;
 pub use self::observation::{Forbidden, Observation};
 pub use self::readback::Readback;
 use self::setup::Setup;
+use super::address_check::CheckResult;
 use super::reconnect::Demotion;
 use super::replicas::{Confirm, Replicas};
 use super::restart::{
-    EvictionCount, Evidence, Id, MarkerPolicy, MarkerSeen, Memory, PROBE_VALIDITY, Paused, Reading,
-    RestartDelay, Role, Run,
+    Eligibility, EvictionCount, Evidence, Id, MarkerPolicy, MarkerSeen, Memory, PROBE_VALIDITY,
+    Paused, Reading, RestartDelay, Role, Run,
 };
 use crate::protocol::lock::Instant;
 
@@ -44,6 +45,8 @@ pub struct Rules {
     /// Whether the address names a replicated group, so that its server is expected to change.
     pub is_group: bool,
     pub allows_eviction: bool,
+    /// Whether to look for several servers behind the address.
+    pub checks_address: bool,
 }
 
 impl Rules {
@@ -55,6 +58,7 @@ impl Rules {
             confirm: Confirm::Absent,
             is_group: false,
             allows_eviction: false,
+            checks_address: false,
         }
     }
 
@@ -75,6 +79,19 @@ pub enum Departure {
     /// The server is refused for a replica that has long been gone. Only a new connection can show
     /// that the address still leads to it.
     Outdated,
+}
+
+/// When the driver must [check the address](super::address_check) for several servers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AddressCheck {
+    NotNeeded,
+    /// Before the connection takes any call. The client has never been served here, so nothing is
+    /// lost by that, and its start can fail with the result.
+    BeforeUse,
+    /// At once, while the connection serves. No grant counts meanwhile.
+    BesideRenewals,
+    /// From time to time, to notice a cure. After [`CheckResult::Elsewhere`], the driver reconnects.
+    Periodic,
 }
 
 /// What a reading behind a write demands.
@@ -222,8 +239,8 @@ impl Judge {
     }
 
     /// Applies the result of a [check for several servers](super::address_check).
-    pub fn handle_address_check(&mut self, has_passed: bool) {
-        self.setup.handle_address_check(has_passed, self.run);
+    pub fn handle_address_check(&mut self, result: CheckResult) {
+        self.setup.handle_address_check(result, self.run);
     }
 
     /// What to read behind each write that may grant a lock.
@@ -262,8 +279,14 @@ impl Judge {
 
     /// What the server's replies count for.
     pub fn judgement(&self) -> Judgement {
+        let eligibility = match self.memory.eligibility() {
+            Eligibility::CountsFrom(_) if self.address_check() == AddressCheck::BesideRenewals => {
+                Eligibility::UNSEEN
+            }
+            eligibility => eligibility,
+        };
         Judgement {
-            eligibility: self.memory.eligibility(),
+            eligibility,
             refusal: self.setup.refusal(),
             evicts_until: self.memory.evictions().persist_until(),
             valid_until: self.valid_until,
@@ -287,10 +310,8 @@ impl Judge {
         self.setup.is_deserted()
     }
 
-    /// Whether the server is a primary that has not passed the address check. A holder that
-    /// reconnects to the same server must not wait for another one.
-    pub fn needs_address_check(&self) -> bool {
-        !self.is_replica() && !self.setup.has_passed(self.run)
+    pub fn address_check(&self) -> AddressCheck {
+        self.setup.address_check()
     }
 
     pub fn is_replica(&self) -> bool {

@@ -16,6 +16,7 @@ pub struct Observation {
     /// Whether the server has agreed to report a change of the marker; `None` if it was not asked.
     pub is_tracked: Option<bool>,
     pub replicas: Replicas,
+    pub is_cluster_node: bool,
     pub forbidden: Forbidden,
     /// How long ago this server process passed the check of this address, by its own record.
     pub pass_age: Option<Duration>,
@@ -38,6 +39,7 @@ impl From<Reading> for Observation {
             doubts: 0,
             is_tracked: None,
             replicas: Replicas::default(),
+            is_cluster_node: false,
             forbidden: Forbidden::default(),
             pass_age: None,
         }

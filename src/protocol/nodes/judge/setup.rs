@@ -1,10 +1,10 @@
 //! The set-ups for which a client refuses a server: replicas that its address does not provide for,
 //! a marker that the client may not use, and several servers behind one address.
 
-use super::{Observation, Rules};
+use super::{AddressCheck, Observation, Rules};
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::verdict::Refusal;
-use crate::protocol::nodes::address_check::PASS_VALIDITY;
+use crate::protocol::nodes::address_check::{CheckResult, PASS_VALIDITY};
 use crate::protocol::nodes::replicas::{ReplicaCheck, ReplicaState, Replicas};
 use crate::protocol::nodes::restart::{Id, MarkerSeen, Role};
 
@@ -20,7 +20,10 @@ pub(super) struct Setup {
     marker_refusal: Option<Refusal>,
     /// The server that has last passed the address check.
     passed: Option<Passed>,
+    /// Whether this connection, or the process behind it, has yet to be checked.
+    is_unchecked: bool,
     has_several_servers: bool,
+    is_cluster_node: bool,
 }
 
 /// A server process. All servers that tell no run ID look alike.
@@ -55,7 +58,11 @@ impl Setup {
         }
         if role == Some(Role::Replica) || self.has_passed(run) {
             self.has_several_servers = false;
+            self.is_unchecked = false;
+        } else if rules.checks_address && (probe.is_first || !self.has_several_servers) {
+            self.is_unchecked = true;
         }
+        self.is_cluster_node = probe.is_cluster_node;
     }
 
     fn judge_replicas(&mut self, probe: &Observation, rules: &Rules, run: Option<Id>) {
@@ -104,15 +111,30 @@ impl Setup {
         self.lacks_confirm = !is_supported;
     }
 
-    pub(super) fn handle_address_check(&mut self, has_passed: bool, run: Option<Id>) {
-        self.has_several_servers = !has_passed;
-        if has_passed {
+    pub(super) fn handle_address_check(&mut self, result: CheckResult, run: Option<Id>) {
+        self.has_several_servers = match result {
+            // A few samples do not outweigh an earlier finding on the same connection.
+            CheckResult::Passed { is_thorough } => !is_thorough && !self.is_unchecked,
+            CheckResult::Refused | CheckResult::Elsewhere => true,
+            CheckResult::Unclear => return,
+        };
+        self.is_unchecked = false;
+        if !self.has_several_servers {
             self.passed = Some(Passed { run });
         }
     }
 
-    pub(super) fn has_passed(&self, run: Option<Id>) -> bool {
+    fn has_passed(&self, run: Option<Id>) -> bool {
         self.passed == Some(Passed { run })
+    }
+
+    pub(super) fn address_check(&self) -> AddressCheck {
+        match (self.is_unchecked, self.passed) {
+            (true, None) => AddressCheck::BeforeUse,
+            (true, Some(_)) => AddressCheck::BesideRenewals,
+            (false, _) if self.has_several_servers => AddressCheck::Periodic,
+            (false, _) => AddressCheck::NotNeeded,
+        }
     }
 
     pub(super) fn needs_watching(&self) -> bool {
@@ -125,7 +147,7 @@ impl Setup {
 
     pub(super) fn refusal(&self) -> Option<Refusal> {
         if self.has_several_servers {
-            return Some(Refusal::SeveralServers);
+            return Some(Refusal::SeveralServers { are_shards: self.is_cluster_node });
         }
         match self.replicas {
             ReplicaState::Safe | ReplicaState::Deserted => self.marker_refusal,

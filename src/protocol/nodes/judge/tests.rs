@@ -3,7 +3,6 @@
 use super::*;
 use crate::protocol::fixtures::{at, ms, ttl};
 use crate::protocol::lock::Drift;
-use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::nodes::restart::Marker;
 
@@ -130,6 +129,30 @@ fn a_client_that_was_refused_for_a_replica_reconnects_two_minutes_after_that_has
 
     judge.handle_probe(&first_probe("a", 121_000));
     assert_eq!((judge.judgement().refusal, judge.departure(at(121_000))), (None, None));
+}
+
+#[test]
+fn only_a_client_that_was_served_before_checks_the_address_beside_its_renewals() {
+    let passed = CheckResult::Passed { is_thorough: true };
+    let mut judge = Judge::new(Rules { checks_address: true, ..Rules::new(None) });
+    judge.handle_probe(&first_probe("a", 0));
+    assert_eq!(judge.address_check(), AddressCheck::BeforeUse);
+    judge.handle_address_check(passed);
+    judge.handle_probe(&first_probe("a", 1));
+    assert_eq!(judge.address_check(), AddressCheck::NotNeeded);
+
+    judge.handle_probe(&first_probe("b", 2));
+    for (result, check, counts) in [
+        (CheckResult::Unclear, AddressCheck::BesideRenewals, false),
+        (CheckResult::Refused, AddressCheck::Periodic, false),
+        (CheckResult::Passed { is_thorough: false }, AddressCheck::Periodic, false),
+        (passed, AddressCheck::NotNeeded, true),
+    ] {
+        judge.handle_address_check(result);
+        let verdict = judge.judgement().verdict(0, at(3));
+        assert_eq!((judge.address_check(), verdict.counts_grant(at(3))), (check, counts));
+        assert!(matches!(verdict.for_held_keys(), Eligibility::CountsFrom(_)));
+    }
 }
 
 #[test]

@@ -17,6 +17,7 @@ pub enum Bug {
     ReadsNoReplicasBehindWrites,
     ForgetsLongLocks,
     AcceptsVolatileRecords,
+    GrantsDuringAddressCheck,
     ChecksAddressOnlyOnce,
     NeverLeavesRefusedServer,
 }
@@ -34,6 +35,7 @@ pub const ALL: &[(Bug, Violation)] = &[
     (Bug::ReadsNoReplicasBehindWrites, TwoHolders),
     (Bug::ForgetsLongLocks, TwoHolders),
     (Bug::AcceptsVolatileRecords, JobRepeated),
+    (Bug::GrantsDuringAddressCheck, TwoHolders),
     (Bug::ChecksAddressOnlyOnce, NoRecovery),
     (Bug::NeverLeavesRefusedServer, NoRecovery),
 ];
@@ -48,7 +50,7 @@ impl Bug {
             Refusal::ReplicaLeft => Self::AcceptsLeftReplica,
             Refusal::NoMarker => Self::AcceptsForbiddenMarker,
             Refusal::NoTime => Self::AcceptsForbiddenTime,
-            Refusal::SeveralServers => Self::AcceptsSeveralServers,
+            Refusal::SeveralServers { .. } => Self::AcceptsSeveralServers,
         }
     }
 }

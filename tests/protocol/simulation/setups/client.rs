@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::message::{Operation, Owner, Reply};
-use redquorum::protocol::lock::verdict::{Refusal, Verdict};
+use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Drift, Instant, Quorum, Ttl, Validity};
-use redquorum::protocol::nodes::address_check::CheckResult;
-use redquorum::protocol::nodes::judge::{Demand, Departure, Judge, Readback, Rules};
+use redquorum::protocol::nodes::address_check::{CONNECTIONS, CheckResult};
+use redquorum::protocol::nodes::judge::{AddressCheck, Demand, Departure, Judge, Readback, Rules};
 use redquorum::protocol::nodes::replicas::Confirm;
 use redquorum::protocol::nodes::restart::{
     LongLocks, Marker, PROBE_INTERVAL, RestartDelay, Role, marker_date,
@@ -60,7 +60,12 @@ impl Client {
         let delay = RestartDelay::new(ttl, Drift::default());
         Self {
             ttl,
-            judge: Judge::new(Rules { confirm, is_group, ..Rules::new(Some(delay)) }),
+            judge: Judge::new(Rules {
+                confirm,
+                is_group,
+                checks_address: !is_group,
+                ..Rules::new(Some(delay))
+            }),
             doubts: 0,
             server: None,
             probed: Instant::default(),
@@ -106,8 +111,8 @@ impl World {
         let is_doubted = client.doubts != client.judge.judgement().checked_doubts;
         if is_doubted || self.now.since(client.probed) >= PROBE_INTERVAL {
             self.probe(index, server, false);
-            self.recheck_address(index);
         }
+        self.recheck_address(index);
         if self.clients[index].server.is_none() {
             return Ok(());
         }
@@ -122,7 +127,7 @@ impl World {
         let server = self.draw.pick(&self.route);
         self.clients[index].server = Some(server);
         self.probe(index, server, true);
-        if self.clients[index].judge.needs_address_check() {
+        if self.clients[index].judge.address_check() == AddressCheck::BeforeUse {
             self.check_address(index);
         }
     }
@@ -170,33 +175,45 @@ impl World {
         }
     }
 
+    /// A check beside the renewals takes some steps.
     fn recheck_address(&mut self, index: usize) {
         let client = &self.clients[index];
-        let is_refused = client.judge.judgement().refusal == Some(Refusal::SeveralServers);
-        let is_due = self.now.since(client.checked_address) >= ADDRESS_CHECK_INTERVAL;
-        if is_refused && is_due && !self.has(Bug::ChecksAddressOnlyOnce) {
-            self.check_address(index);
+        let is_due = match client.judge.address_check() {
+            AddressCheck::NotNeeded | AddressCheck::BeforeUse => false,
+            AddressCheck::BesideRenewals => self.draw.chance(30),
+            AddressCheck::Periodic => {
+                self.now.since(client.checked_address) >= ADDRESS_CHECK_INTERVAL
+                    && !self.has(Bug::ChecksAddressOnlyOnce)
+            }
+        };
+        if is_due && self.check_address(index) == Some(CheckResult::Elsewhere) {
+            self.clients[index].disconnect();
         }
     }
 
-    fn check_address(&mut self, index: usize) {
+    fn check_address(&mut self, index: usize) -> Option<CheckResult> {
         let client = &mut self.clients[index];
-        let Some(server) = client.server.filter(|_| !self.is_group) else { return };
+        let server = client.server?;
         let sample = |server: &usize| self.servers[*server].sample(self.settings);
         let own = sample(&server);
-        let others: Vec<_> = self.route.iter().map(sample).collect();
-        let has_passed = own.judge(&others, Some(own)) != CheckResult::Refused;
+        let others: Vec<_> = self.route.iter().cycle().take(CONNECTIONS).map(sample).collect();
+        let result = own.judge(&others, Some(own));
 
         client.checked_address = self.now;
-        client.judge.handle_address_check(has_passed);
-        if has_passed {
+        client.judge.handle_address_check(result);
+        if matches!(result, CheckResult::Passed { .. }) {
             self.servers[server].passed = Some(self.now);
         }
+        Some(result)
     }
 
     pub fn verdict(&self, index: usize) -> Verdict {
         let client = &self.clients[index];
-        let mut verdict = client.judge.judgement().verdict(client.doubts, self.now);
+        let mut judgement = client.judge.judgement();
+        if self.has(Bug::GrantsDuringAddressCheck) {
+            judgement.eligibility = client.judge.memory().eligibility();
+        }
+        let mut verdict = judgement.verdict(client.doubts, self.now);
         verdict.refusal = verdict.refusal.filter(|refusal| !self.has(Bug::ignoring(*refusal)));
         verdict
     }

@@ -162,7 +162,7 @@ impl World {
         let primary = self.moves.take().map_or(self.route[0], |(_, successor)| successor);
         // A former primary may keep running, unless it has hidden from its clients that it is one.
         for server in (0..self.servers.len()).filter(|server| *server != primary) {
-            if self.kind != Kind::Replicas {
+            if !matches!(self.kind, Kind::Replicas | Kind::Balancer) {
                 self.stop(server);
             }
         }

@@ -24,8 +24,9 @@ use crate::node::redis::settings::Settings;
 use crate::node::refusal;
 use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::nodes::address_check::CheckResult;
 use crate::protocol::nodes::group::Confirmation;
-use crate::protocol::nodes::judge::{Demand, Judge, Rules};
+use crate::protocol::nodes::judge::{AddressCheck, Demand, Judge, Rules};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::{Eligibility, Evidence, RestartDelay};
 use crate::registry::{ListsInUse, NodeTable, Remembered, ServerInfo};
@@ -80,12 +81,13 @@ impl Findings {
     }
 
     /// Applies the address's options. Called once, before the first probe.
-    pub(crate) fn set_address(&mut self, address: &Address) {
+    pub(crate) fn set_address(&mut self, address: &Address, checks_address: bool) {
         let topology = address.topology();
         let rules = Rules {
             confirm: topology.confirm_choice(),
             is_group: topology.is_group(),
             allows_eviction: topology.allows_eviction,
+            checks_address,
             ..*self.judge.rules()
         };
         self.judge = self.judge.with_rules(rules);
@@ -202,7 +204,7 @@ impl Findings {
             self.server_info.active_eviction().filter(|_| !self.server_info.allows_eviction),
         );
         self.log.vote(
-            self.judge.judgement().eligibility,
+            self.judge.memory().eligibility(),
             cause.filter(|_| !has_jumped).or(earlier),
             probe.received,
         );
@@ -215,7 +217,7 @@ impl Findings {
             let cause = self.judge.handle_evicted_keys(Info::evicted_keys_in(stats), now);
             if self.server_info.evictions != self.judge.memory().evictions() {
                 self.publish(cause);
-                self.log.vote(self.judge.judgement().eligibility, cause, now);
+                self.log.vote(self.judge.memory().eligibility(), cause, now);
             }
         }
         if let Some(reply) = readings.marker {
@@ -244,7 +246,7 @@ impl Findings {
         self.refusals.handle_count(count.count.is_some());
         self.publish(cause);
         self.log.note_missing(&count.forbidden);
-        self.log.vote(self.judge.judgement().eligibility, cause, count.received);
+        self.log.vote(self.judge.memory().eligibility(), cause, count.received);
     }
 
     /// Records whether the server has the commands that `confirm` needs.
@@ -258,8 +260,8 @@ impl Findings {
         self.publish(None);
     }
 
-    pub(crate) fn handle_address_check(&mut self, has_passed: bool) {
-        self.judge.handle_address_check(has_passed);
+    pub(crate) fn handle_address_check(&mut self, result: CheckResult) {
+        self.judge.handle_address_check(result);
         self.publish(None);
     }
 
@@ -317,6 +319,7 @@ impl Findings {
     /// Whether the node's votes are suspended until it is probed again.
     pub(crate) fn is_out_of_date(&self) -> bool {
         self.has_delay()
+            && self.judge.address_check() != AddressCheck::BesideRenewals
             && self.node_table.server_verdict(self.node, self.clock.now()).eligibility
                 == Eligibility::UNSEEN
     }

@@ -20,6 +20,7 @@ pub(super) fn of(probe: &Probe) -> Observation {
         doubts: probe.doubts,
         is_tracked: probe.tracked,
         replicas: replicas(&probe.info),
+        is_cluster_node: probe.info.cluster,
         forbidden: Forbidden {
             info: probe.forbidden.contains(&"INFO"),
             time: probe.forbidden.contains(&"TIME"),

@@ -370,7 +370,7 @@ fn a_canary_without_a_marker_shows_that_a_server_is_not_new() {
 fn an_address_with_confirm_needs_confirmation_and_no_warning_about_replicas() {
     let (warnings, _listening) = Warnings::listen();
     let mut findings = delayed();
-    findings.set_address(&Address::parse("redis://192.0.2.1?confirm=1").unwrap());
+    findings.set_address(&Address::parse("redis://192.0.2.1?confirm=1").unwrap(), false);
 
     findings.handle_probe(&probe("a", "", "x:0"));
     findings.handle_probe(&with_info(

@@ -27,9 +27,8 @@ use crate::node::redis::query::{query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::nodes::address_check::CheckResult;
-use crate::protocol::nodes::judge::{Departure, Readback};
+use crate::protocol::nodes::judge::{AddressCheck, Departure, Readback};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::DEMOTED_PRIMARY_TIMEOUT;
 use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
@@ -49,6 +48,9 @@ const MAX_CLOCK_DIVERGENCE: Duration = Duration::from_secs(1);
 
 /// An address that has led to several servers is checked again after this many probe intervals.
 const PROBES_PER_ADDRESS_CHECK: u32 = 6;
+
+/// The pause after a check of the address that had no result.
+const ADDRESS_CHECK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 const DEMOTED: Reconnection =
     Elsewhere("the node is a replica, and its address may lead to the primary by now");
@@ -89,7 +91,6 @@ struct Due {
     probe: TokioInstant,
     marker: TokioInstant,
     permissions: TokioInstant,
-    address_check: TokioInstant,
     /// When to check next whether old connections are closed, and the delay before the check after
     /// that.
     old_connections: (TokioInstant, Duration),
@@ -107,6 +108,8 @@ pub(crate) struct Prober<'a> {
     /// When the last probe began, by tokio's clock and by the client's clock. Only the latter
     /// advances during system suspend.
     last: (TokioInstant, Instant),
+    /// When the last check of the address began, if the handshake or this session has made one.
+    checked_address: Option<TokioInstant>,
     /// Whether no request has been sent since the last probe.
     is_idle: bool,
     /// Whether the next probe must include a trial write.
@@ -134,6 +137,7 @@ impl<'a> Prober<'a> {
         // The handshake, or the previous connection, may have seen the node's clock jump, or a
         // replica.
         let probe = next_probe(findings, next, now);
+        let is_unchecked = findings.judge().address_check() == AddressCheck::BesideRenewals;
 
         Self {
             settings,
@@ -146,10 +150,10 @@ impl<'a> Prober<'a> {
                 probe,
                 marker: now,
                 permissions: next,
-                address_check: next_address_check(settings, now),
                 old_connections: (now, OLD_CONNECTION_PAUSE),
             },
             last: (now, clock.now()),
+            checked_address: (!is_unchecked).then_some(now),
             is_idle: true,
             wants_trial: false,
             wants_settings: false,
@@ -200,16 +204,21 @@ impl<'a> Prober<'a> {
         if self.findings.judge().is_deserted() { Err(REPLICA_LOST) } else { Ok(()) }
     }
 
-    /// Repeats the check of an address that has led to several servers, to notice a cure. `login`
-    /// has the credentials that the server has accepted.
-    pub(crate) fn recheck_address(&mut self, login: &Address, now: TokioInstant) {
-        let refusal = self.findings.judge().judgement().refusal;
-        let is_due = refusal == Some(Refusal::SeveralServers) && self.due.address_check <= now;
-        if !is_due || self.job.is_some() {
+    /// Checks the address for several servers, if that is due. `login` has the credentials that the
+    /// server has accepted.
+    pub(crate) fn check_address(&mut self, login: &Address, now: TokioInstant) {
+        let settings = self.settings;
+        let pause = match self.findings.judge().address_check() {
+            AddressCheck::NotNeeded | AddressCheck::BeforeUse => return,
+            AddressCheck::BesideRenewals => ADDRESS_CHECK_RETRY_INTERVAL,
+            AddressCheck::Periodic => PROBES_PER_ADDRESS_CHECK * settings.connection.probe_interval,
+        };
+        if self.job.is_some() || self.checked_address.is_some_and(|last| now < last + pause) {
             return;
         }
-        let (settings, login) = (self.settings, login.clone());
-        self.due.address_check = next_address_check(settings, now);
+
+        self.checked_address = Some(now);
+        let login = login.clone();
         self.begin(|connection| async move {
             let check = address_check::run(settings, &login, &connection, PROBE_INTERVAL);
             Ok(Done::AddressChecked(check.boxed().await))
@@ -363,9 +372,12 @@ impl<'a> Prober<'a> {
             Done::ScriptsAllowed(true) => {
                 return Some(ProbeEvent::Reconnect(Anywhere("scripts may be used again")));
             }
-            // A few samples do not outweigh the earlier finding.
-            Done::AddressChecked(CheckResult::Passed { is_thorough: true }) => {
-                self.findings.handle_address_check(true);
+            Done::AddressChecked(result) => {
+                self.findings.handle_address_check(result);
+                if result == CheckResult::Elsewhere {
+                    let why = "the address no longer leads to this server";
+                    return Some(ProbeEvent::Reconnect(Elsewhere(why)));
+                }
             }
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
@@ -379,7 +391,6 @@ impl<'a> Prober<'a> {
             }
             Done::CopiedMarkerDeleted(false)
             | Done::ScriptsAllowed(false)
-            | Done::AddressChecked(_)
             | Done::OldConnection(_, Some(false)) => {}
         }
         None
@@ -465,10 +476,6 @@ fn next_probe(findings: &Findings, planned: TokioInstant, now: TokioInstant) -> 
     } else {
         planned
     }
-}
-
-fn next_address_check(settings: &Settings, now: TokioInstant) -> TokioInstant {
-    now + PROBES_PER_ADDRESS_CHECK * settings.connection.probe_interval
 }
 
 /// Whether the wall clock went backwards, or diverged from the client's clock, between two

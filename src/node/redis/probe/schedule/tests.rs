@@ -57,7 +57,7 @@ fn findings(settings: &Settings, node: usize) -> Findings {
     let Settings { node_table, delay, clock, .. } = settings;
     let mut findings =
         Findings::new(NodeId::new(node), "node".into(), node_table.clone(), *delay, clock.clone());
-    findings.set_address(&settings.address);
+    findings.set_address(&settings.address, settings.checks_address());
     findings
 }
 
