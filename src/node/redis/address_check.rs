@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 use tokio::time::error::Elapsed;
@@ -21,6 +21,7 @@ use super::connect::dns::Resolver;
 use super::connect::open_brief;
 use super::names;
 use super::probe::info::Info;
+use super::probe::pruning::prune;
 use super::probe::reading::{MarkerValue, read_marker};
 use super::probe::{dated_field, marker};
 use super::query::{Response, command, query_some, query_some_unproven};
@@ -61,17 +62,29 @@ pub(super) async fn run(
     let now = if own.compare(&others) == Servers::One { None } else { on_established().await };
     let verdict = own.judge(&others, now);
 
-    if verdict == (CheckResult::Passed { is_thorough: true }) {
-        let run = node_table.server_info(*node).run_id.unwrap_or_default();
-        let time = node_table.time(*node, settings.clock.now());
-        let pass =
-            time.map(|time| dated_field::set(prefix, &dated_field::alone(login), &run, time));
+    if let CheckResult::Passed { is_thorough } = verdict {
+        let record = record_pass(settings, login, established, is_thorough);
         // Without this record, the next client checks again.
-        let _ = timeout(settings.stall_timeout(), query_some(established, [pass])).await;
+        let _ = timeout(settings.stall_timeout(), record).await;
     }
     let address = login.name();
     tracing::debug!(%node, %address, ?verdict, "checked this address for several servers");
     verdict
+}
+
+/// Stores a thorough check's pass for later clients, and makes room for further ones.
+async fn record_pass(
+    settings: &Settings,
+    login: &Address,
+    connection: &MultiplexedConnection,
+    is_thorough: bool,
+) {
+    let Settings { node, node_table, prefix, clock, .. } = settings;
+    let run = node_table.server_info(*node).run_id.unwrap_or_default();
+    let field = dated_field::alone(login);
+    let time = node_table.time(*node, clock.now()).filter(|_| is_thorough);
+    let pass = time.map(|time| dated_field::set(prefix, &field, &run, time));
+    let _ = join(query_some(connection, [pass]), prune(connection, settings, [&run, &field])).await;
 }
 
 /// Whether the address of an `established` connection also leads to another server of any kind.

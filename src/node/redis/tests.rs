@@ -256,11 +256,11 @@ async fn probe_counters_are_pruned_only_above_32_runs() {
         let (connection, received) =
             connected(
                 move |command| {
-                    if command.starts_with("HKEYS") { fields.clone() } else { ":1".into() }
+                    if command.contains("HKEYS") { fields.clone() } else { ":1".into() }
                 },
             )
             .await;
-        counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true)
+        counter::increment(&connection, &settings("redis://192.0.2.1?confirm=1"), "now".into())
             .await
             .unwrap();
         assert_eq!(count(&received, "HDEL"), expected);
@@ -271,7 +271,7 @@ async fn probe_counters_are_pruned_only_above_32_runs() {
 async fn only_the_probe_counters_of_earlier_runs_are_pruned() {
     let (deleted, mut deletions) = tokio::sync::mpsc::unbounded_channel();
     let (connection, _) = connected(move |command| {
-        if command.starts_with("HKEYS") {
+        if command.contains("HKEYS") {
             return format!("*34\r\n$3\r\nnow{}", "\r\n$3\r\nold".repeat(33));
         }
         if command.starts_with("HDEL") {
@@ -281,7 +281,7 @@ async fn only_the_probe_counters_of_earlier_runs_are_pruned() {
     })
     .await;
 
-    counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true)
+    counter::increment(&connection, &settings("redis://192.0.2.1?confirm=1"), "now".into())
         .await
         .unwrap();
 

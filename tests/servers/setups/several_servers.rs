@@ -170,6 +170,33 @@ async fn only_the_first_client_of_an_hour_opens_further_connections() {
     assert_eq!(proxy.traffic().accepted, 4 + 2 * 16);
 }
 
+fn beat_fields(server: &Server) -> u64 {
+    redis::from_redis_value(server.command(&["HLEN", "redquorum:beat"])).expect("a number")
+}
+
+#[tokio::test]
+async fn clients_under_ever_new_addresses_leave_few_fields_and_cost_no_restart_delay() {
+    let server = Server::start();
+    let running = builder([server.url()]).probe_interval(ms(100)).build().await.expect("healthy");
+    let tunnels: Vec<_> = (0..70).map(|_| Proxy::start(&server)).collect();
+    for tunnel in &tunnels {
+        client([tunnel.url()]).await.close(SOON).await;
+        assert!(beat_fields(&server) <= 34, "{} fields", beat_fields(&server));
+    }
+    assert_serves_at_once(&running).await;
+}
+
+#[tokio::test]
+async fn a_hash_that_has_grown_locks_nobody_out_and_is_pruned() {
+    let server = Server::start();
+    let fields = (0..5_000).flat_map(|port| [format!("alone:127.0.0.1:{port}"), "run:1".into()]);
+    let command = ["HSET".to_owned(), "redquorum:beat".to_owned()].into_iter().chain(fields);
+    server.command(&command.collect::<Vec<_>>());
+
+    assert_serves(&client([server.url()]).await).await;
+    assert!(beat_fields(&server) <= 34, "{} fields", beat_fields(&server));
+}
+
 #[tokio::test]
 async fn twenty_clients_start_on_a_server_with_room_for_just_them() {
     // The harness has a connection too.

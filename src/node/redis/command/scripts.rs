@@ -62,6 +62,13 @@ pub(super) static DONATE_TURN: LazyLock<Source> = script!("primitives/donate_tur
 pub(super) static PROBE: LazyLock<Source> = script!("primitives/probe");
 pub(super) static SCAN: LazyLock<Source> = script!("primitives/scan");
 
+static FIELDS: LazyLock<Source> = script!("fields");
+
+/// Lists at most so many of a hash's fields.
+pub(crate) fn list_fields(hash: &[u8], most: usize) -> Cmd {
+    command!("EVAL", &FIELDS.code, 1, hash, most)
+}
+
 /// A script and its digest.
 pub(super) struct Source {
     pub(super) code: String,

@@ -159,7 +159,7 @@ pub(super) async fn run(
             OptionFuture::from(
                 findings
                     .run_to_count()
-                    .map(|run| counter::increment(connection, settings, run, true).boxed()),
+                    .map(|run| counter::increment(connection, settings, run).boxed()),
             ),
             OptionFuture::from(
                 has_set_get.then(|| query(connection, holder_probe(&settings.prefix))),

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
+use super::pruning::prune;
 use super::writes::Writes;
 use crate::node::redis::names;
 use crate::node::redis::permissions::INCREMENT_COUNTER;
-use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
+use crate::node::redis::query::{Response, command, is_forbidden, query};
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
-
-/// The number of fields above which the counters of earlier runs are deleted.
-const MAX_RUNS: usize = 32;
 
 /// The result of an increment.
 #[derive(Debug, Default)]
@@ -26,38 +24,24 @@ pub(crate) struct Count {
     pub(crate) writes: Writes,
 }
 
-/// Increments the counter for the run ID `run`. With `prune`, the first increment also deletes the
-/// counters of earlier runs if there are too many.
+/// Increments the counter for the run ID `run`.
 pub(crate) async fn increment(
     connection: &MultiplexedConnection,
     settings: &Settings,
     run: Arc<str>,
-    prune: bool,
 ) -> RedisResult<Count> {
     let name = names::probe_counters(&settings.prefix);
-    let commands =
-        [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
-    let [count, runs] = query_some(connection, commands).await?;
+    let count = query(connection, command!("HINCRBY", &name, &*run, 1)).await?;
     let received = settings.clock.now();
 
-    let writes = match &count {
-        Some(Err(error)) => Writes::of_error(error),
-        _ => Writes::Unknown,
-    };
+    let writes = count.as_ref().map_or_else(Writes::of_error, |_| Writes::Unknown);
     let mut forbidden = Vec::new();
-    let count = count.and_then(|count| parse(count, INCREMENT_COUNTER, &mut forbidden));
+    let count = parse(count, INCREMENT_COUNTER, &mut forbidden);
 
-    // A count of 1 means that this run's field is new, so the hash has just grown.
-    if let (Some(1), Some(Ok(Value::Array(runs)))) = (count, runs)
-        && runs.len() > MAX_RUNS
-    {
-        let earlier = runs.iter().filter_map(|field| match field {
-            Value::BulkString(field) if field != run.as_bytes() => Some(field),
-            _ => None,
-        });
-        // A client that still tracks one of these runs falls back on the server's uptime.
-        let delete = command!("HDEL", &name, earlier.collect::<Vec<_>>());
-        let _ = query(connection, delete).await?;
+    // A count of 1 means that the hash has just grown. Where there is an address check, that follows
+    // each new run, and prunes.
+    if count == Some(1) && !settings.checks_address() {
+        prune(connection, settings, [&run, ""]).await?;
     }
     Ok(Count { count, received, forbidden, writes })
 }

@@ -15,9 +15,16 @@ use crate::node::redis::query::{Response, command};
 /// The field whose fact is a run ID and its count of evictions.
 pub(crate) const EVICTED: &str = "evicted";
 
+const ALONE: &str = "alone:";
+
 /// The field whose fact is the run ID that has passed the check of this address.
 pub(crate) fn alone(address: &Address) -> String {
-    format!("alone:{}", address.name())
+    format!("{ALONE}{}", address.name())
+}
+
+/// Whether this is the field of some address.
+pub(super) fn is_pass(field: &[u8]) -> bool {
+    field.starts_with(ALONE.as_bytes())
 }
 
 /// The stored value of a field.

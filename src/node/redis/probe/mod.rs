@@ -13,6 +13,7 @@ pub(super) mod lists;
 mod log;
 pub(super) mod marker;
 pub(super) mod old_connections;
+pub(super) mod pruning;
 pub(super) mod readback;
 pub(super) mod reading;
 pub(super) mod schedule;

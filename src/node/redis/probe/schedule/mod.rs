@@ -167,9 +167,7 @@ impl<'a> Prober<'a> {
         let settings = self.settings;
         let Some(run) = self.findings.run_to_count() else { return };
         self.begin(|connection| async move {
-            Ok(Done::Counted(Some(
-                counter::increment(&connection, settings, run, true).boxed().await?,
-            )))
+            Ok(Done::Counted(Some(counter::increment(&connection, settings, run).boxed().await?)))
         });
     }
 
@@ -415,7 +413,7 @@ impl<'a> Prober<'a> {
         }
         self.begin(|connection| async move {
             let count = OptionFuture::from(
-                run.map(|run| counter::increment(&connection, settings, run, false).boxed()),
+                run.map(|run| counter::increment(&connection, settings, run).boxed()),
             );
             join(count, query_all(&connection, writes)).await.0.transpose().map(Done::Counted)
         });

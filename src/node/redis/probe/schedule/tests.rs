@@ -100,7 +100,7 @@ async fn a_deferred_first_count_is_made_up() {
     prober.count_first();
     finish(&mut prober).await;
 
-    assert_eq!([count(&received, "HINCRBY"), count(&received, "HKEYS")], [1, 1]);
+    assert_eq!(count(&received, "HINCRBY"), 1);
 }
 
 #[tokio::test(start_paused = true)]
