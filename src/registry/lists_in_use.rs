@@ -36,6 +36,8 @@ pub(crate) struct ListsInUse {
 /// The latest readings from one node.
 #[derive(Clone, Debug, Default)]
 struct Seen {
+    /// Whether the node has replied to anything, so that its record can be expected soon.
+    has_replied: bool,
     /// The node's name, and when it was read.
     name: Option<(NodeName, Instant)>,
     record: Option<Arc<Record>>,
@@ -170,6 +172,17 @@ impl ListsInUse {
     /// The latest reading of each node's record.
     pub(crate) fn records(&self) -> Records {
         self.seen.lock().iter().map(|seen| seen.record.clone()).collect()
+    }
+
+    pub(crate) fn note_reply(&self, node: NodeId) {
+        if let Some(seen) = self.seen.lock().get_mut(node.index()) {
+            seen.has_replied = true;
+        }
+    }
+
+    /// Whether the node has replied, but not yet with its record.
+    pub(crate) fn is_awaited(&self, node: NodeId) -> bool {
+        self.seen.lock().get(node.index()).is_some_and(|it| it.has_replied && it.record.is_none())
     }
 
     /// Decides whether this client may start. `first` is the result of `records` when the check

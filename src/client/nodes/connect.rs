@@ -21,7 +21,10 @@ use crate::runtime::lease::cause::{describe_refused, why_refused, why_refused_in
 /// Poll interval for the nodes' records of which lists are in use.
 const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
 
-/// Extra time for the last of those polls.
+/// How often a start looks whether a connecting node's record has been read.
+const CHECK_UNREAD_EVERY: Duration = Duration::from_millis(10);
+
+/// Extra time for the last poll of the records.
 const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
 
 /// Waits until a new client is [`connected`]. If the default time runs out, the error explains how
@@ -49,6 +52,11 @@ pub(crate) async fn connected(epoch: &Epoch, limit: Duration) -> Result<(), Buil
     loop {
         let nodes = snapshot(epoch, &mut states);
         match startup.next(&nodes, epoch.clock.now()) {
+            // Reading a node's lists does not change its state.
+            Step::WaitUntil(until) if !nodes.unread.is_empty() => {
+                let until = until.min(epoch.clock.now().after(CHECK_UNREAD_EVERY));
+                next_change(epoch, &mut states, until).await
+            }
             Step::WaitUntil(until) => next_change(epoch, &mut states, until).await,
             Step::Ready => return Ok(()),
             Step::Unfit => return Err(unfit(epoch, &nodes)),
@@ -84,6 +92,11 @@ fn snapshot(epoch: &Epoch, states: &mut [watch::Receiver<State>]) -> Snapshot {
         quorum: epoch.quorum,
         up: whose(&|node, state| *state == State::Up && table.refusal(node).is_none()),
         connecting: whose(&|_, state| *state == State::Connecting),
+        unread: whose(&|node, state| {
+            *state == State::Connecting
+                && !epoch.config.allow_other_lists
+                && epoch.lists_in_use.is_awaited(node)
+        }),
         refused: whose(&|_, state| {
             is_login_fixed && state.fault() == Some(NodeFault::LoginRefused)
         }),

@@ -76,6 +76,11 @@ pub(super) async fn run(
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
+    // The server has replied to `HELLO` or to the login.
+    if pushes.is_some() || address.has_password() {
+        settings.lists_in_use.note_reply(settings.node);
+    }
+
     // This precedes the greeting, whose tracking would leave an entry on a replica, where the
     // client cannot rewrite the marker.
     if findings.judge().demotion().awaits_primary()

@@ -16,6 +16,10 @@ const TIME_FOR_ALL: Duration = Duration::from_millis(100);
 /// from its nodes.
 const GRACE_FOR_THE_REST: Duration = Duration::from_millis(50);
 
+/// How much longer a node gets that has already replied, to show which lists of nodes are in use. It
+/// may be the only one that this client shares with a conflicting list.
+const GRACE_FOR_LISTS: Duration = Duration::from_secs(1);
+
 /// How long the last nodes get if the list looks wrong. Without them, the error could not name the
 /// right address.
 const GRACE_FOR_ADVICE: Duration = Duration::from_secs(2);
@@ -28,6 +32,8 @@ pub struct Snapshot {
     pub up: NodeSet,
     /// The nodes whose first connection attempt is under way.
     pub connecting: NodeSet,
+    /// Those of them that have replied, but not yet with the lists of nodes that are in use.
+    pub unread: NodeSet,
     /// The nodes that have refused a login which cannot change.
     pub refused: NodeSet,
     /// The nodes whose address cannot work as written, or whose set-up is unsafe.
@@ -97,6 +103,8 @@ enum Phase {
     /// All first attempts, briefly. Without a quorum, those that time out at this moment still give
     /// their reasons.
     Rest(Instant),
+    /// The nodes that have replied, until their lists are read.
+    Lists(Instant),
     /// A node without which no lock could be granted.
     Votes,
     /// The nodes that could make the list unfit, or add to the advice for it.
@@ -132,7 +140,8 @@ impl Startup {
                 self.waited = Duration::from_secs(now.since(self.began).as_secs());
                 Phase::Rest(now.after(GRACE_FOR_THE_REST).max(self.began.after(TIME_FOR_ALL)))
             }
-            Phase::Rest(_) => Phase::Votes,
+            Phase::Rest(_) => Phase::Lists(now.after(GRACE_FOR_LISTS)),
+            Phase::Lists(_) => Phase::Votes,
             Phase::Votes => Phase::Advice(now.after(GRACE_FOR_ADVICE)),
             Phase::Advice(_) => return self.result(nodes),
         };
@@ -150,11 +159,12 @@ impl Startup {
             Phase::Quorum => after(self.limits.quorum),
             _ if nodes.connecting.is_empty() => None,
             Phase::Rest(until) => Some(until),
+            Phase::Lists(until) if self.had_quorum && !nodes.unread.is_empty() => Some(until),
             Phase::Votes if self.had_quorum && nodes.needs_connecting_node() => {
                 after(self.limits.votes)
             }
             Phase::Advice(until) if nodes.is_unfit_without(nodes.connecting) => Some(until),
-            Phase::Votes | Phase::Advice(_) => None,
+            Phase::Lists(_) | Phase::Votes | Phase::Advice(_) => None,
         }
     }
 

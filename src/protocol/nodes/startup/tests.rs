@@ -48,6 +48,7 @@ fn snapshot(nodes: [Node; 3], now: Instant) -> Snapshot {
         quorum,
         up,
         connecting: quorum.all() - ended,
+        unread: NodeSet::EMPTY,
         refused: of(Refused),
         misconfigured: of(Misconfigured),
         replicas: if up.len() > 1 { of(Replica) } else { NodeSet::EMPTY },
@@ -222,4 +223,20 @@ fn a_first_attempt_that_succeeds_just_after_the_deadline_completes_the_quorum() 
     let case = Case::run([(Voter, 1), (Voter, late), (Down, 1)]);
 
     assert_eq!((case.result, case.ended.since(at(0))), (Step::Ready, ms(late)));
+}
+
+#[test]
+fn a_node_that_has_replied_gets_a_second_more_to_show_its_lists() {
+    let silent = snapshot([(Voter, 1), (Voter, 1), (Voter, NEVER)], at(1));
+    let unread = Snapshot { unread: silent.connecting, ..silent };
+    let steps = |later: [(Snapshot, u64); 2]| {
+        let mut startup = startup();
+        assert_eq!(startup.next(&silent, at(1)), Step::WaitUntil(at(100)));
+        later.map(|(nodes, now)| startup.next(&nodes, at(now)))
+    };
+
+    let waits = Step::WaitUntil(at(1_100));
+    assert_eq!(steps([(unread, 100), (unread, 1_100)]), [waits, Step::Ready]);
+    assert_eq!(steps([(unread, 100), (silent, 300)]), [waits, Step::Ready]);
+    assert_eq!(steps([(silent, 99), (silent, 100)])[1], Step::Ready);
 }
