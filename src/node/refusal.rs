@@ -48,8 +48,8 @@ pub(crate) fn describe(refusal: Refusal, separator: char) -> ServerMessage {
             "its replica has left it, and may be the primary now, which would give a lock two \
              holders",
             format_args!(
-                "If the replica was removed on purpose, \
-             locks resume 2 minutes after it left. {accept}"
+                "If the replica was removed on purpose, locks resume 2 minutes after it left. \
+                 {accept}"
             ),
         ),
     };

@@ -41,8 +41,7 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<Explanation> {
         NodeFault::ReplicaLost => Explanation::clauses(
             "has lost its replica, which may have replaced it",
             "bring the replica back, or point the address at the new primary. If it was removed \
-             on purpose, \
-             locks resume 2 minutes after it left",
+             on purpose, locks resume 2 minutes after it left",
         ),
         NodeFault::Loading => "is still loading its data".into(),
         NodeFault::Busy => {

@@ -62,7 +62,9 @@ impl Setup {
         } else if rules.checks_address && (probe.is_first || !self.has_several_servers) {
             self.is_unchecked = true;
         }
-        self.is_cluster_node = probe.is_cluster_node;
+        if probe.is_first {
+            self.is_cluster_node = probe.is_cluster_node;
+        }
     }
 
     fn judge_replicas(&mut self, probe: &Observation, rules: &Rules, run: Option<Id>) {
