@@ -33,7 +33,10 @@ async fn a_refusal_by_data_is_no_contention() {
     for request in [redlock.lock("cache").without_waiting(), redlock.lock("cache").wait(5 * SECOND)]
     {
         let error = request.await.unwrap_err();
-        assert!(!error.is_contention() && error.to_string().matches(HINT).count() == 1, "{error}");
+        assert!(
+            !error.is_contention() && format!("{error:#}").matches(HINT).count() == 1,
+            "{error:#}"
+        );
     }
     let job = redlock.lock("cache").once_per("1", HOUR).without_waiting().allow_volatile_records();
     assert!(matches!(job.begin().await, Err(AcquireError::NotALock { .. })));
@@ -91,7 +94,7 @@ async fn holders_readers_and_revoked_locks_are_not_taken_for_data() {
 
     for key in ["cache", "held", "read", "revoked"] {
         let error = redlock.lock(key).wait(SECOND).await.unwrap_err();
-        assert!(error.is_contention() && !error.to_string().contains(HINT), "{error}");
+        assert!(error.is_contention() && !format!("{error:#}").contains(HINT), "{error}");
     }
     assert!(!logs.text().contains(HINT));
 }

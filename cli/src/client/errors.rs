@@ -122,10 +122,10 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
             format!("gave up after {}: {}", time(*waited), summarize(last, has_readers))
         }
         AcquireError::NoQuorum { report, .. } => {
-            [vec![error.to_string()], node_errors(report, false)].concat().join("; ")
+            [vec![error.with_cure()], node_errors(report, false)].concat().join("; ")
         }
         AcquireError::NodesTooYoung { report, .. } => {
-            [vec![error.to_string()], node_errors(report, true)].concat().join("; ")
+            [vec![error.with_cure()], node_errors(report, true)].concat().join("; ")
         }
         AcquireError::Held { key, report } if report.is_plain_refusal() => match report.holder() {
             Some(holder) if report.is_foreign() => {
@@ -141,7 +141,7 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
         | AcquireError::VolatileRecords { .. } => {
             format!("{error:#}")
         }
-        other => other.to_string(),
+        other => other.with_cure(),
     }
 }
 
@@ -182,15 +182,11 @@ fn classify(error: &AcquireError) -> (Kind, String) {
             "run `redquorum doctor`, then start the job again; if this attempt counted, that \
              needs --again",
         ),
-        AcquireError::VolatileRecords { lacks_append_only_file: false, .. } => (
+        AcquireError::VolatileRecords { can_evict: true, .. } => (
             Kind::Config,
             "do not set noeviction on a cache: once it is full, it would refuse all writes",
         ),
-        AcquireError::VolatileRecords { .. } => (
-            Kind::Config,
-            "run `redquorum doctor` before you change a server: a restart with appendonly \
- yes newly in its configuration loses its data",
-        ),
+        AcquireError::VolatileRecords { .. } => (Kind::Config, CHECK_NODES),
         AcquireError::AttemptsExhausted { .. } => (
             Kind::AttemptsExhausted,
             "check what that attempt did; --again runs the job once more (name a past period with \

@@ -11,7 +11,7 @@ use super::release::ReleaseError;
 use super::resume::ResumeError;
 use super::with_lock::WithLockError;
 use crate::config::InvalidRequest;
-use crate::protocol::lock::message::Key;
+use crate::protocol::lock::message::{Explanation, Key};
 use crate::runtime::epoch::watched::Lost;
 
 /// Any error of this crate. All others convert into it with `?`.
@@ -67,6 +67,9 @@ pub enum Error {
         /// Why it was not renewed, if [`LockRequest::run`](crate::LockRequest::run) knows. See
         /// [`LockGuard::extension_failure`](crate::LockGuard::extension_failure).
         cause: Option<String>,
+        /// The same in its parts.
+        #[doc(hidden)]
+        explanation: Option<Explanation>,
     },
     /// A job's history or a semaphore's permits are not known.
     #[error(transparent)]
@@ -92,21 +95,24 @@ pub enum Error {
 fn lost(
     key: &Option<Key>,
     reason: &Lost,
-    cause: &Option<String>,
+    _cause: &Option<String>,
+    explanation: &Option<Explanation>,
     f: &mut fmt::Formatter<'_>,
 ) -> fmt::Result {
     match key {
         Some(key) => write!(f, "lock \"{key}\" was lost: {reason}")?,
         None => write!(f, "lock was lost: {reason}")?,
     }
-    cause.iter().try_for_each(|cause| write!(f, " ({cause})"))
+    let Some(why) = explanation else { return Ok(()) };
+    write!(f, " ({})", if f.alternate() { why.as_str() } else { why.observed() })
 }
 
 impl Error {
     /// Adds the cause to a loss.
-    pub(crate) fn caused_by(mut self, why: Option<String>) -> Self {
-        if let Self::Lost { cause, .. } = &mut self {
-            *cause = why;
+    pub(crate) fn caused_by(mut self, why: Option<Explanation>) -> Self {
+        if let Self::Lost { cause, explanation, .. } = &mut self {
+            *cause = why.as_ref().map(Explanation::to_string);
+            *explanation = why;
         }
         self
     }
@@ -120,7 +126,7 @@ impl Error {
 
 impl From<Lost> for Error {
     fn from(reason: Lost) -> Self {
-        Self::Lost { key: None, reason, cause: None }
+        Self::Lost { key: None, reason, cause: None, explanation: None }
     }
 }
 
@@ -130,7 +136,7 @@ impl<T> From<WithLockError<T>> for Error {
         match error {
             WithLockError::Acquire(error) => Self::Acquire(error),
             WithLockError::Lost { key, reason, .. } => {
-                Self::Lost { key: Some(key), reason, cause: None }
+                Self::Lost { key: Some(key), reason, cause: None, explanation: None }
             }
         }
     }

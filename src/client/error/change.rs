@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use super::{BuildError, NodeTroubles, RUNTIME_ENDED};
+use super::{BuildError, NodeTroubles, runtime_ended};
 use crate::config::InvalidRequest;
 
 /// Why [`Redlock::change_nodes`](crate::Redlock::change_nodes) failed. The client remains usable.
@@ -80,7 +80,7 @@ impl fmt::Display for ChangeError {
                 write!(f, "the nodes were changed again meanwhile: the client now has {present}")
             }
             Self::Closed => f.write_str("the client is closed"),
-            Self::RuntimeEnded => f.write_str(RUNTIME_ENDED),
+            Self::RuntimeEnded => runtime_ended(f),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::with_answers;
+use super::{with_answers, with_observation};
 use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
@@ -61,12 +61,12 @@ impl fmt::Display for ExtendError {
                     "lock \"{key}\" not extended, too few nodes confirmed; it is still held for \
                      {remaining:.1?}"
                 )?;
-                report.hint().map_or(Ok(()), |hint| write!(f, "; {hint}"))?;
+                with_observation(f, report)?;
                 with_answers(f, Some(report))
             }
             Self::Lost { key, report } => {
                 write!(f, "lock \"{key}\" is lost: too few nodes still hold its key")?;
-                report.hint().map_or(Ok(()), |hint| write!(f, "; {hint}"))?;
+                with_observation(f, report)?;
                 with_answers(f, Some(report))
             }
             Self::Expired { key } => write!(f, "lock \"{key}\" expired before it was extended"),

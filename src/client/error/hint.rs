@@ -16,7 +16,7 @@ use crate::runtime::epoch::notices::data_hint;
 use crate::runtime::lease::cause;
 
 /// Follows advice to use a longer TTL.
-pub(super) fn raise_ttl() -> String {
+fn raise_ttl() -> String {
     format!(
         "before you raise a TTL, set {RestartDelay} to the new TTL on every client of the lock. \
          Otherwise a server's restart can give the lock two holders"
@@ -26,6 +26,15 @@ pub(super) fn raise_ttl() -> String {
 /// What is special about the restart delay that an acquire has met.
 pub(super) fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
     new_term(failed, epoch).or_else(|| hidden_uptime(failed, epoch))
+}
+
+/// Why a lock was granted too late.
+pub(super) fn slowness(failed: &Failed, params: &Params, epoch: &Epoch) -> Explanation {
+    distance(failed, params, epoch).unwrap_or_else(|| {
+        let cure =
+            format!("use nearer nodes, or a longer TTL on all of its clients; {}", raise_ttl());
+        Explanation::clauses("the nodes have replied slowly", cure)
+    })
 }
 
 /// Why too few nodes have voted.
@@ -120,7 +129,7 @@ fn new_term(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
 }
 
 /// Relates the timeouts and the TTL to the time that the nodes take.
-pub(super) fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<Explanation> {
+fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<Explanation> {
     let trips = epoch.quorum.all().filter_map(|node| epoch.node_table.round_trip(node).smoothed());
     let trip = trips.max()?;
     let waited = failed.at.since(failed.round.started());

@@ -2,7 +2,8 @@
 //! requests or guards.
 //!
 //! An error that involved the nodes contains a [`Report`] of their replies. `{}` prints one
-//! sentence without addresses, and `{:#}` adds the report. No error shows a password.
+//! sentence without addresses or advice, and `{:#}` adds the report, which ends in the cure.
+//! No error shows a password.
 
 use std::fmt;
 use std::sync::Arc;
@@ -35,9 +36,19 @@ pub use with_lock::WithLockError;
 
 pub use crate::config::InvalidRequest;
 
-const RUNTIME_ENDED: &str = "the tokio runtime that the client was built in has ended, or the \
-                             process has forked: build another client, and without \
-                             `on_current_runtime` if it must outlive its runtime";
+/// Says that the client's runtime has ended, with the cure if the format is `{:#}`.
+fn runtime_ended(f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    f.write_str(
+        "the tokio runtime that the client was built in has ended, or the process has forked",
+    )?;
+    if f.alternate() {
+        f.write_str(
+            ": build another client, and without `on_current_runtime` if it must outlive its \
+             runtime",
+        )?;
+    }
+    Ok(())
+}
 
 /// A human-readable description of what went wrong on each node. It includes addresses but no
 /// passwords.
@@ -124,6 +135,11 @@ macro_rules! from_invalid_request {
 }
 
 from_invalid_request!(AcquireError ExtendError QueryError LeaderError ListError ResumeError RevokeError);
+
+/// Appends what is known of the cause to an error message, without its cure.
+fn with_observation(f: &mut fmt::Formatter<'_>, report: &Report) -> fmt::Result {
+    report.explanation().map_or(Ok(()), |why| write!(f, "; {}", why.observed()))
+}
 
 /// Appends the report to an error message if the format is `{:#}`.
 fn with_answers(f: &mut fmt::Formatter<'_>, report: Option<&Report>) -> fmt::Result {

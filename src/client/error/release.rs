@@ -4,7 +4,7 @@ use std::fmt;
 
 use thiserror::Error;
 
-use super::with_answers;
+use super::{with_answers, with_observation};
 use crate::client::report::replies::Report;
 use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Released;
@@ -96,9 +96,7 @@ impl fmt::Display for ReleaseError {
             }
         }
 
-        if let Some(hint) = self.report().hint() {
-            write!(f, "; {hint}")?;
-        }
+        with_observation(f, self.report())?;
         with_answers(f, Some(self.report()))
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use thiserror::Error;
 
-use super::{RUNTIME_ENDED, with_answers};
+use super::{runtime_ended, with_answers};
 use crate::client::parts::LockParts;
 use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
@@ -97,7 +97,7 @@ impl fmt::Display for ResumeError {
                 )
             }
             Self::Closed => f.write_str("the client is closed"),
-            Self::RuntimeEnded => f.write_str(RUNTIME_ENDED),
+            Self::RuntimeEnded => runtime_ended(f),
             Self::Invalid(why) => write!(f, "invalid request: {why}"),
         }
     }

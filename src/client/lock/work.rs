@@ -6,9 +6,10 @@ use std::task::Poll;
 
 use super::guard_trait::{Guard, any_lost, first_loss};
 use crate::client::error::{AcquireError, Error};
-use crate::client::{LockGuard, ReleaseError, WithLockError};
+use crate::client::{ReleaseError, WithLockError};
 use crate::clock::Process;
 use crate::protocol::lock::Instant;
+use crate::protocol::lock::message::Explanation;
 use crate::runtime::epoch::watched::{LOSS_LEAD_TIME, Lost};
 use crate::runtime::lease::cause::CauseKind;
 
@@ -115,8 +116,9 @@ pub(super) fn loss(guard: &impl Guard) -> Error {
 }
 
 /// Why a lost key of this guard was not renewed.
-pub(crate) fn loss_cause(guard: &impl Guard) -> Option<String> {
-    guard.locks().iter().filter(|lock| !lock.is_valid()).find_map(LockGuard::extension_failure)
+pub(crate) fn loss_cause(guard: &impl Guard) -> Option<Explanation> {
+    let mut lost = guard.locks().iter().filter(|lock| !lock.is_valid());
+    lost.find_map(|lock| lock.extension_cause()?.explanation)
 }
 
 fn lost_to<T>(guard: &impl Guard, reason: Lost, output: Option<T>) -> WithLockError<T> {

@@ -91,7 +91,7 @@ impl Report {
     }
 
     /// The likely cause of a failed request and the setting that fixes it, if the client can tell.
-    /// The error message includes it.
+    /// The error's message includes the cause, and this report's text the fix.
     pub fn hint(&self) -> Option<&str> {
         self.cause.as_ref()?.text()
     }
@@ -320,6 +320,9 @@ impl fmt::Display for Report {
 
         // Advice for developers. A service may show the error's own text to its callers, and error
         // libraries do not pass `#` on, but they do print this source.
+        if let Some(cure) = self.explanation().and_then(Explanation::cure) {
+            write!(f, ". Advice: {cure}")?;
+        }
         if self.cause_kind() == CauseKind::RestartDelay {
             if self.hint().is_none() {
                 f.write_str(

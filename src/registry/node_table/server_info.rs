@@ -36,6 +36,8 @@ pub(crate) struct ServerInfo {
     pub(crate) former: Option<Arc<str>>,
     /// When the client last found that a replica had been promoted. Only messages depend on it.
     pub(crate) took_over: Option<Instant>,
+    /// Whether its `INFO` has the fields that `confirm` needs.
+    pub(crate) has_confirm_fields: bool,
     pub(crate) scripts: Option<Scripts>,
     /// Whether this user may send `CLIENT NO-TOUCH`.
     pub(crate) has_no_touch: bool,

@@ -168,8 +168,8 @@ async fn timeout_errors_name_the_round_trip_time_and_the_setting() {
     for (builder, setting) in
         [(builder().reply_timeout(ms(20)), "reply timeout"), (builder().ttl(ms(50)), "TTL")]
     {
-        let error =
-            all_up(builder).await.try_acquire(setting).await.expect_err("too far").to_string();
+        let error = all_up(builder).await.try_acquire(setting).await.expect_err("too far");
+        let error = format!("{error:#}");
         assert!(
             error.contains("round trip") && error.contains(&format!("{setting} of at least")),
             "{error}"

@@ -137,7 +137,8 @@ async fn a_group_of_two_grants_nothing_while_one_server_is_down() {
 
     eventually(SOON, "the confirmation ends", || group_of(&redlock).unconfirmed.is_some()).await;
     assert!(redlock.nodes()[0].vote == NodeVote::Unconfirmed && !redlock.has_quorum());
-    let error = redlock.try_acquire("k").await.expect_err("unconfirmed").to_string();
+    let error = redlock.try_acquire("k").await.expect_err("unconfirmed");
+    let error = format!("{error:#}");
     for part in
         ["0 of the 1 required replicas", "slow or missing", "restore it", "needs 2 running servers"]
     {

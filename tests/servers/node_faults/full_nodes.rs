@@ -35,7 +35,7 @@ async fn the_extensions_of_a_full_node_still_count() {
     servers.command(&["CONFIG", "SET", "maxmemory", "1"]);
     let refused = redlock.try_acquire("new").await.expect_err("full");
     eventually(SOON, "it is noticed", || !redlock.has_quorum()).await;
-    assert!(refused.to_string().contains("fencing counters"), "{refused}");
+    assert!(format!("{refused:#}").contains("fencing counters"), "{refused:#}");
     guard.extend(TTL).await.expect("a full node extends");
     let newcomer = builder(servers.urls()).build().await.expect("connected");
     assert!(!newcomer.has_quorum());

@@ -37,7 +37,7 @@ async fn suite(urls: &[String], supports: Supports) {
                 !supports.uptime && matches!(error, AcquireError::NodesTooYoung { .. }),
                 "{error:#}"
             );
-            let message = error.to_string();
+            let message = format!("{error:#}");
             assert!(message.contains("uptime") && message.contains("INFO"), "{message}");
         }
     }
@@ -120,8 +120,9 @@ async fn an_error_about_slots_advises_a_hash_tag() {
     )]);
     let redlock = clients::undelayed::client([node.url()]).await;
 
-    let error = redlock.rw_lock("a}b").try_read().await.expect_err("refused").to_string();
+    let error = redlock.rw_lock("a}b").try_read().await.expect_err("refused");
 
+    let error = format!("{error:#}");
     assert!(error.contains("different slots") && error.contains("{locks}:"), "{error}");
 }
 

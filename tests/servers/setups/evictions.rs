@@ -96,7 +96,7 @@ async fn a_cache_that_keeps_evicting_grants_nothing_unless_its_address_allows_th
         result = redlock.lock("k").wait(2 * TTL).into_future() => result.expect_err("evictions"),
         () = evicting => unreachable!(),
     };
-    let advice = error.to_string();
+    let advice = format!("{error:#}");
     assert!(advice.contains("n1 has evicted keys") && advice.contains("noeviction"), "{advice}");
     assert!(!format!("{error:#}").contains("normal on first use"), "{error:#}");
 

@@ -105,7 +105,7 @@ async fn a_refusal_by_an_applications_key_has_a_hint() {
 
     for name in ["text", "hash"] {
         let error = redlock.lock(name).wait(ms(1_000)).await.expect_err("taken");
-        assert!(error.to_string().contains("if the key holds data"), "{error:#}");
+        assert!(format!("{error:#}").contains("if the key holds data"), "{error:#}");
         // The refusals of Redis 6.2 name no value.
         if servers[0].version().at_least((7, 0), (0, 0)) {
             assert!(!error.is_contention(), "{error:#}");

@@ -4,13 +4,11 @@
 use std::time::Duration;
 
 use super::AcquireError;
-use crate::client::error::NodeTroubles;
 use crate::client::error::hint;
 use crate::client::report::replies::Report;
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Failure, Params};
 use crate::protocol::lock::message::{HolderValue, Key};
-use crate::protocol::lock::{Instant, NodeId};
-use crate::protocol::primitives::once::VolatileNodes;
 use crate::protocol::waiting::strategy::{End, Failed};
 use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::notices::data_hint;
@@ -18,27 +16,6 @@ use crate::runtime::lease::cause::CauseKind;
 use crate::runtime::request::host::NotAcquired;
 
 impl AcquireError {
-    /// The refusal of a job, with the settings of each of these `nodes`.
-    pub(crate) fn volatile_records(key: Key, nodes: VolatileNodes, epoch: &Epoch) -> Self {
-        let describe = |node: NodeId| {
-            let policy = epoch.node_table.server_info(node).active_eviction();
-            let mut settings = Vec::from_iter(policy.map(|it| format!("maxmemory-policy {it}")));
-            if nodes.by_restart.contains(node) {
-                settings.push("appendonly no".to_owned());
-            }
-            let address = epoch.nodes.get(node.index())?.address();
-            Some(format!("{node} {address} has {}", settings.join(" and ")))
-        };
-        let described: Vec<_> = nodes.all().filter_map(describe).collect();
-
-        Self::VolatileRecords {
-            key,
-            can_evict: !nodes.by_eviction.is_empty(),
-            lacks_append_only_file: !nodes.by_restart.is_empty(),
-            nodes: NodeTroubles::new(described.join("; ")),
-        }
-    }
-
     /// The error of a request that ended without the lock.
     pub(crate) fn of(why: NotAcquired, params: &Params, epoch: &Epoch) -> Self {
         let (key, end) = match why {
@@ -120,7 +97,7 @@ impl AcquireError {
                 report.because(or_overload(CauseKind::Other), hint::outage(failed, params, epoch))
             }
             Failure::Exhausted { .. } => {
-                report.because(CauseKind::Other, hint::distance(failed, params, epoch))
+                report.because(CauseKind::Other, Some(hint::slowness(failed, params, epoch)))
             }
         };
         match failed.failure {

@@ -1,6 +1,7 @@
 //! Why a lock was not acquired.
 
 mod construction;
+mod volatile_records;
 mod wording;
 
 use std::error::Error;
@@ -17,7 +18,7 @@ use crate::runtime::lease::cause::CauseKind;
 /// that do not reply in time are cleaned up in the background.
 ///
 /// `{error}` is a short text that names the lock, but no address. `{error:#}` adds each node's
-/// reply, or a job's last run.
+/// reply or a job's last run, and advice for the operator.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -150,7 +151,7 @@ pub enum AcquireError {
         can_evict: bool,
         /// Whether a node has no append-only file, and is no group with `confirm`.
         lacks_append_only_file: bool,
-        /// The settings of each such node.
+        /// The settings of each such node, and how to correct them.
         nodes: NodeTroubles,
     },
 }

@@ -3,17 +3,47 @@
 use std::fmt;
 
 use super::AcquireError;
-use crate::client::error::hint::raise_ttl;
-use crate::client::error::{RUNTIME_ENDED, with_answers};
+use crate::client::error::{runtime_ended, with_answers, with_observation};
 use crate::client::report::format::rounded;
 use crate::client::report::replies::Report;
-use crate::config::BuilderOption::{AllowVolatileRecords, WithoutRestartDelay};
+use crate::config::BuilderOption::WithoutRestartDelay;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
 use crate::runtime::lease::cause::CauseKind;
 
 impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Headline(self).fmt(f)?;
+        // The headline of a timeout has the text of its last attempt.
+        if let Some(report) = self.report().filter(|_| !matches!(self, Self::TimedOut { .. })) {
+            with_observation(f, report)?;
+        }
+        with_answers(f, self.report())
+    }
+}
+
+impl AcquireError {
+    /// The message of one attempt with its cure, but without the nodes' replies, for the CLI.
+    #[doc(hidden)]
+    pub fn with_cure(&self) -> String {
+        match self.report().and_then(Report::hint) {
+            Some(hint) => format!("{}; {hint}", Headline(self)),
+            None => self.to_string(),
+        }
+    }
+}
+
+/// What has failed, without its cause.
+struct Headline<'a>(&'a AcquireError);
+
+impl fmt::Display for Headline<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.write_headline(f)
+    }
+}
+
+impl AcquireError {
+    fn write_headline(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Held { key, report } if report.is_split() => {
                 write!(
@@ -92,20 +122,12 @@ impl fmt::Display for AcquireError {
                      nodes may have forgotten a held lock"
                 )?;
             }
-            Self::TooSlow { key, remaining, needed, report } => {
+            Self::TooSlow { key, remaining, needed, .. } => {
                 write!(
                     f,
                     "lock \"{key}\" was granted too late, with {remaining:.1?} of validity left \
                      and {needed:.1?} needed"
                 )?;
-                // A hint knows the round trip, and so has better advice.
-                if report.hint().is_none() {
-                    write!(
-                        f,
-                        ": use nearer nodes, or a longer TTL on all of its clients; {}",
-                        raise_ttl()
-                    )?;
-                }
             }
             Self::TokensExhausted { key, .. } => {
                 write!(f, "no fencing token is left for lock \"{key}\"")?
@@ -144,28 +166,19 @@ impl fmt::Display for AcquireError {
                 }
             }
             Self::VolatileRecords { key, can_evict, lacks_append_only_file, nodes } => {
-                let (seen, cure) = match (can_evict, lacks_append_only_file) {
-                    (false, _) => (
-                        "has appendonly no",
-                        "set appendonly yes, by the steps that `redquorum doctor` names",
-                    ),
-                    (true, false) => {
-                        ("can evict keys", "move jobs to a server of their own with noeviction")
-                    }
-                    (true, true) => (
-                        "can evict keys or has appendonly no",
-                        "move jobs to servers of their own with noeviction and appendonly yes",
-                    ),
+                let seen = match (can_evict, lacks_append_only_file) {
+                    (false, _) => "has appendonly no",
+                    (true, false) => "can evict keys",
+                    (true, true) => "can evict keys or has appendonly no",
                 };
-                write!(f, "job \"{key}\" was not started, because a node that it needs {seen}")?;
-                if f.alternate() {
-                    write!(f, " ({nodes})")?;
-                }
                 write!(
                     f,
-                    ", and so can lose its records: {cure}. Or accept with \
-                     {AllowVolatileRecords} that a finished job can run again"
+                    "job \"{key}\" was not started, because a node that it needs {seen}, and so can \
+                     lose its records"
                 )?;
+                if f.alternate() {
+                    write!(f, ": {nodes}")?;
+                }
             }
             Self::Closed => f.write_str("the client is closed")?,
             Self::Invalid(why @ InvalidRequest::TtlTooLong { .. }) if f.alternate() => write!(
@@ -174,17 +187,11 @@ impl fmt::Display for AcquireError {
                  maximum: a lock can then have two holders"
             )?,
             Self::Invalid(why) => write!(f, "invalid request: {why}")?,
-            Self::RuntimeEnded => f.write_str(RUNTIME_ENDED)?,
+            Self::RuntimeEnded => runtime_ended(f)?,
             Self::NoRandomness(why) => {
                 write!(f, "the operating system gave no random bytes: {why}")?
             }
         }
-
-        if let Some(hint) =
-            self.report().and_then(Report::hint).filter(|_| !matches!(self, Self::TimedOut { .. }))
-        {
-            write!(f, "; {hint}")?;
-        }
-        with_answers(f, self.report())
+        Ok(())
     }
 }

@@ -44,6 +44,7 @@ impl Findings {
         if probe.whole {
             known.version = info.version();
             known.fsync = info.fsync.clone();
+            known.has_confirm_fields = info.has_confirm_fields();
             known.uptime = None;
             known.role = None;
             known.replication = None;
