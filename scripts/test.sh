@@ -144,6 +144,8 @@ containers() {
     local sample="cargo test ${workspace[*]} --test compose"
     # Built first, so that it meets new nodes. Its second run meets what the first has left.
     $sample --no-run || return
+    # shellcheck disable=SC2016 # The shell of compose-test.sh expands it.
+    sample='REDQUORUM_NODES=$(echo "$REDQUORUM_NODES" | sed -E "s/,|$/?mode=test&/g") '$sample
     scripts/compose-test.sh "$sample && $sample && $cli demo --real && scripts/image-test.sh $cli"
 }
 

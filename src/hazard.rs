@@ -51,6 +51,8 @@ hazards! {
     OldVersion = "old-version",
     /// The server's certificate is not verified.
     InsecureTls = "insecure-tls",
+    /// The address has `mode=test`.
+    TestMode = "test-mode",
     /// Other clients take locks on other servers.
     OtherLists = "other-lists",
     /// Such a client was just active, and this one waits to see whether it still is.

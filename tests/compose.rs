@@ -1,21 +1,16 @@
-//! The sample tests of `docs/service-tests.md`, which need the Compose nodes.
+//! The sample tests of `docs/service-tests.md`, which need nodes with `mode=test`.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use redquorum::{Error, Once, Redlock, RedlockBuilder};
-
-fn test_builder(nodes: &str, prefix: &str) -> RedlockBuilder {
-    let builder = Redlock::builder().node_list(nodes).prefix(prefix);
-    builder.without_restart_delay().max_ttl(Duration::from_secs(10))
-}
+use redquorum::{Error, Once, Redlock};
 
 /// Two clients that share their locks with each other, and with no other test or run.
 async fn two_instances() -> (Redlock, Redlock) {
     let nodes = std::env::var("REDQUORUM_NODES").expect("set REDQUORUM_NODES");
     let random_number = RandomState::new().hash_one(0);
     let prefix = format!("test-{random_number}:");
-    let build = || test_builder(&nodes, &prefix).build();
+    let build = || Redlock::builder().node_list(&nodes).prefix(&prefix).build();
     (build().await.unwrap(), build().await.unwrap())
 }
 

@@ -38,6 +38,11 @@ impl Address {
         self.as_redis().map(address::Address::topology)
     }
 
+    /// Whether the address has `mode=test`.
+    pub(crate) fn is_test(&self) -> bool {
+        self.topology().is_some_and(|topology| topology.is_test)
+    }
+
     /// The address, without secrets.
     pub(crate) fn name(&self) -> Arc<str> {
         match self {

@@ -28,6 +28,8 @@ pub(crate) struct Topology {
     is_confirm_implied: bool,
     /// Whether the address has `eviction=allow`.
     pub(crate) allows_eviction: bool,
+    /// Whether the address has `mode=test`.
+    pub(crate) is_test: bool,
     pub(crate) discovery: Option<Arc<Discovery>>,
 }
 
@@ -162,6 +164,7 @@ impl Mode {
 pub(super) struct Parser {
     confirm: Option<u8>,
     allows_eviction: bool,
+    is_test: bool,
     mode: Option<Mode>,
     sentinel: Sentinel,
     seeds: Vec<Endpoint>,
@@ -225,6 +228,8 @@ impl Parser {
                             lock gets a second holder: write eviction=allow, or remove the option"
                     .into());
             }
+            // Other libraries have other modes, which have no effect here.
+            ("mode", _) if value.eq_ignore_ascii_case("test") => self.is_test = true,
             ("addr", Some(mode)) => {
                 let seed = Endpoint::parse(value, mode.default_port());
                 self.seeds.push(seed.ok_or(
@@ -268,11 +273,21 @@ impl Parser {
             Discovery { sentinel: is_sentinel.then_some(self.sentinel), seeds: self.seeds };
         // Sentinel does not stop a replaced primary from accepting writes, so `confirm` defaults to
         // 1.
-        Ok(Topology {
+        let topology = Topology {
             confirm: self.confirm.or(is_sentinel.then_some(1)),
             is_confirm_implied: is_sentinel && self.confirm.is_none(),
             allows_eviction: self.allows_eviction,
+            is_test: self.is_test,
             discovery: self.mode.map(|_| Arc::new(discovery)),
-        })
+        };
+
+        if topology.is_test && topology.is_group() {
+            return Err(
+                "a replicated group cannot have mode=test, with which each failover could \
+                        give a lock two holders: remove that option"
+                    .into(),
+            );
+        }
+        Ok(topology)
     }
 }

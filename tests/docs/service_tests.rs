@@ -12,21 +12,15 @@ use tokio::time::{sleep, timeout};
 const PAGE: &str = include_str!("../../docs/service-tests.md");
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn test_builder(nodes: &str, prefix: &str) -> RedlockBuilder {
-    let builder = Redlock::builder().node_list(nodes).prefix(prefix);
-    builder.without_restart_delay().max_ttl(Duration::from_secs(10))
-}
-
-#[test]
-fn the_page_shows_this_builder() {
-    let mut items = include_str!("service_tests.rs").split("\n\n");
-    let builder = items.find(|item| item.starts_with("fn test_builder")).expect("the function");
-
-    assert!(PAGE.contains(builder));
+/// A client of the server at `url`, with the option that the page's sample gives its address.
+fn test_builder(url: &str, prefix: &str) -> RedlockBuilder {
+    let export = PAGE.lines().find(|line| line.starts_with("export REDQUORUM_NODES="));
+    let (_, option) = export.and_then(|line| line.split_once('?')).expect("an address option");
+    Redlock::builder().node(format!("{url}?{}", option.trim_end_matches('\''))).prefix(prefix)
 }
 
 async fn test_client(servers: &ServerSet, prefix: &str) -> Redlock {
-    test_builder(&servers.urls().join(","), prefix).build().await.expect("connected")
+    test_builder(&servers[0].url(), prefix).build().await.expect("connected")
 }
 
 async fn is_free(redlock: &Redlock) -> bool {
@@ -63,20 +57,8 @@ async fn a_test_client_refuses_the_ttl_that_production_refuses() {
 }
 
 #[tokio::test]
-async fn the_settings_for_a_process_give_the_same_client() {
-    let servers = ServerSet::just_started(1);
-    let builder = crate::settings::sample_of(PAGE).builder().nodes(servers.urls());
-    let redlock = builder.build().await.expect("connected");
-
-    let _guard = redlock.lock("order").without_waiting().await.expect("no delay");
-
-    assert!(servers[0].exists("test-4711:order"));
-    assert!(refuses_a_long_ttl(&redlock).await);
-}
-
-#[tokio::test]
 async fn a_job_runs_again_only_under_another_prefix() {
-    let servers = ServerSet::start_with(1, |_| harness::Server::builder().just_started().aof());
+    let servers = ServerSet::just_started(1);
     let bill = async |prefix| {
         let redlock = test_client(&servers, prefix).await;
         let job = redlock.lock("billing").once_per("2027-01-31", HOUR);

@@ -9,7 +9,7 @@ use redquorum::{AcquireError, InvalidRequest, Settings};
 const PAGE: &str = include_str!("../../docs/addresses.md");
 
 /// The page's first JSON block.
-pub fn sample_of(page: &str) -> Settings {
+fn sample_of(page: &str) -> Settings {
     let json = page.split("```").find_map(|block| block.strip_prefix("json\n")).expect("a sample");
     serde_json::from_str(json).expect("valid settings")
 }

@@ -55,13 +55,10 @@ pub async fn refusal(
     mut error: AcquireError,
     began: Instant,
 ) -> Failure {
-    let cause = match &mut error {
-        AcquireError::TimedOut { waited, last } => {
-            *waited = began.elapsed();
-            &**last
-        }
-        other => &*other,
-    };
+    if let AcquireError::TimedOut { waited, .. } = &mut error {
+        *waited = began.elapsed();
+    }
+    let cause = if let AcquireError::TimedOut { last, .. } = &error { last } else { &error };
 
     let is_data = matches!(cause, AcquireError::NotALock { .. });
     let lock = match cause {
@@ -83,6 +80,12 @@ pub async fn refusal(
     let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());
     let mut failure = acquire_failure(&error, has_readers);
     failure.what += &metadata(lock);
+    if cause.report().is_some_and(|report| report.cause_kind() == CauseKind::RestartDelay)
+        && let Some(advice) = redlock.test_mode_advice()
+    {
+        let next = format!("{}. {advice}", classify(cause).1);
+        failure = failure.next(next);
+    }
     if matches!(error, AcquireError::TimedOut { .. }) && !is_data {
         failure.what += WAIT_LONGER;
     }

@@ -416,13 +416,13 @@ fn the_documented_alert_notices_one_node_that_is_down_or_full() {
 }
 
 #[test]
-fn the_flags_for_a_services_tests_get_a_lock_on_a_new_server() {
+fn the_address_for_a_services_tests_gets_a_lock_on_a_new_server() {
     let page = include_str!("../../../docs/service-tests.md");
-    let sentence = page.lines().find(|line| line.starts_with("The CLI takes")).expect("the recipe");
-    let flags = Vec::from_iter(sentence.split('`').skip(1).step_by(2)).join(" ");
-    let flags = flags.replace("--prefix", "--prefix test-4711:");
+    let export = page.lines().find(|line| line.starts_with("export REDQUORUM_NODES="));
+    let address = export.and_then(|line| line.split('\'').nth(1)).expect("the recipe");
     let cluster = ServerSet::just_started(1);
+    let address = address.replace("6379", &cluster[0].port().to_string());
 
     call(&cluster, "run --nonblock --ttl 5m job -- true", exit::NO_QUORUM);
-    call(&cluster, &format!("{flags} run --nonblock --ttl 5m job -- true"), 0);
+    call(&cluster, &format!("--nodes {address} run --nonblock --ttl 5m job -- true"), 0);
 }

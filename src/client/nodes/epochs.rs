@@ -251,6 +251,7 @@ impl Epochs {
     pub(crate) async fn change(self: &Arc<Self>, lists: &Lists) -> Result<(), ChangeError> {
         self.settings.config.check(lists.quorum)?;
         lists.check_prefix(&self.settings.config.prefix)?;
+        self.present().lists.check_mode(lists)?;
         while !self.begin(lists).await? {
             self.until_free(|running| !running.lists.has_a_list_of(lists)).await?;
         }

@@ -79,6 +79,12 @@ impl Lists {
         self.quorum.lists().any(|mine| other.quorum.lists().any(|theirs| is_same(mine, theirs)))
     }
 
+    /// Fails if only one of the two configurations has `mode=test`. A client in that mode collects
+    /// no evidence of lost data, which it would need afterwards.
+    pub(super) fn check_mode(&self, next: &Self) -> Result<(), BuildError> {
+        refuse_mixed_modes(self.addresses.iter().chain(&next.addresses))
+    }
+
     /// Fails if `next` gives one of these nodes another TLS name.
     pub(super) fn check_tls_names(&self, next: &Self) -> Result<(), BuildError> {
         next.addresses
@@ -102,6 +108,7 @@ impl Lists {
         }
         refuse_duplicates(&present)?;
         refuse_duplicates(&next)?;
+        refuse_mixed_modes(present.iter().chain(&next).map(NodeAddress::address))?;
 
         let of_present = NodeSet::first(present.len());
         let mut addresses: Vec<Address> =
@@ -147,6 +154,21 @@ impl fmt::Display for Lists {
         }
         Ok(())
     }
+}
+
+fn refuse_mixed_modes<'a>(
+    mut addresses: impl Iterator<Item = &'a Address> + Clone,
+) -> Result<(), BuildError> {
+    let test = addresses.clone().find(|address| address.is_test());
+    let Some((test, other)) = test.zip(addresses.find(|address| !address.is_test())) else {
+        return Ok(());
+    };
+    Err(BuildError::malformed(format!(
+        "only some addresses have mode=test, which can give a lock two holders: {} has it, and {} \
+         does not. Remove it, or give it to all nodes of a new client",
+        test.name(),
+        other.name()
+    )))
 }
 
 fn refuse_other_tls_name(present: &[Address], next: &Address) -> Result<(), BuildError> {

@@ -7,6 +7,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult};
 
 use super::builder::RedlockBuilder;
+use crate::client::Redlock;
 use crate::client::error::BuildError;
 use crate::client::nodes::address::NodeAddress;
 use crate::node::redis::{
@@ -48,10 +49,24 @@ impl NodeAddress {
         self.address().topology().is_some_and(|topology| topology.confirm.is_some())
     }
 
+    /// Whether the address has `mode=test`.
+    #[doc(hidden)]
+    pub fn is_test(&self) -> bool {
+        self.address().is_test()
+    }
+
     /// The character with which a further option is appended to the address.
     #[doc(hidden)]
     pub fn option_separator(&self) -> char {
         self.address().option_separator()
+    }
+}
+
+impl Redlock {
+    /// Names `mode=test` with its risk, if all nodes are on this machine and lack that option.
+    #[doc(hidden)]
+    pub fn test_mode_advice(&self) -> Option<String> {
+        self.epoch().test_mode_advice()
     }
 }
 

@@ -170,7 +170,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
 }
 
 /// Reports the settings that weaken this node's safety. They last until the result is dropped.
-fn hazards_of(settings: &Settings) -> [Lasting; 2] {
+fn hazards_of(settings: &Settings) -> [Lasting; 3] {
     let insecure = Lasting::absent(Hazard::InsecureTls);
     if settings.address.is_insecure() {
         insecure.raise(
@@ -191,7 +191,16 @@ fn hazards_of(settings: &Settings) -> [Lasting; 2] {
         );
     }
 
-    [insecure, undelayed]
+    let test_mode = Lasting::absent(Hazard::TestMode);
+    if settings.address.topology().is_test {
+        test_mode.raise(
+            settings.details(),
+            "mode=test: a restart or a flush of this server can give a lock two holders, and a \
+             finished job can run again",
+        );
+    }
+
+    [insecure, undelayed, test_mode]
 }
 
 /// Resolves when a connection is no longer needed. If `calls_wait`, the last releases of a dropped

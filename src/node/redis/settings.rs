@@ -47,9 +47,10 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// The marker's prefix, or `None` if the client needs no marker. Wait queues, the restart delay
-    /// and groups each need one.
+    /// and groups each need one. A test refuses a forbidden marker, as production will.
     pub(super) fn marker_prefix(&self) -> Option<&Arc<[u8]>> {
-        (self.in_queue || self.delay.is_some() || self.address.topology().is_group())
+        let topology = self.address.topology();
+        (self.in_queue || self.delay.is_some() || topology.is_group() || topology.is_test)
             .then_some(&self.prefix)
     }
 

@@ -11,6 +11,8 @@ pub(crate) struct Logged {
     pub(super) data: Arc<AtomicBool>,
     /// The current wait for the restart delay.
     pub(super) restart_delay_wait: AtomicBool,
+    /// Any such wait.
+    pub(super) has_waited: AtomicBool,
     /// The guards that were dropped after their expiry since the last summary of them.
     pub(crate) expired_guards: Arc<AtomicU64>,
 }

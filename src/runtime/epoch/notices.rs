@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::Epoch;
 use crate::config::BuilderOption::RestartDelay;
 use crate::hazard::{Details, Hazard};
-use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Explanation, HolderValue, Key};
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::strategy::Availability;
 
@@ -60,10 +60,35 @@ impl Epoch {
             }
             _ => None,
         };
+
+        let is_first = !self.logged.has_waited.swap(true, Ordering::Relaxed);
+        let has_evicted = |node| self.node_table.server_info(node).evictions.delay_grants(now);
+        if self.quorum.all().any(has_evicted) {
+            return tracing::info!(
+                remaining,
+                "new locks wait, since a node has evicted keys, which may have been held locks"
+            );
+        }
+        let advice = self.test_mode_advice().filter(|_| is_first);
         tracing::info!(
             remaining,
             "new locks wait until any lock that the servers may have lost has expired; this is \
-             normal on first use and after a server's start"
+             normal on first use and after a server's start{}",
+            advice.map(|advice| format!(". {advice}")).unwrap_or_default()
         );
+    }
+
+    /// Names `mode=test` with its risk, if all nodes are on this machine and lack that option.
+    pub(crate) fn test_mode_advice(&self) -> Option<String> {
+        let is_local =
+            self.addresses.iter().all(|it| it.as_redis().is_some_and(|it| it.is_loopback()));
+        if !is_local || self.config.is_test {
+            return None;
+        }
+        let separator = self.option_separator(NodeId::new(0));
+        Some(format!(
+            "Only on a laptop or in CI, add {separator}mode=test to each address: a restart can \
+             then give a lock two holders, or repeat a job"
+        ))
     }
 }

@@ -90,7 +90,9 @@ pub(crate) fn start(
     held: Held,
 ) -> (Arc<Epoch>, Arc<Renewer>) {
     let has_group = nodes.iter().filter_map(Address::topology).any(Topology::is_group);
-    let config = Config { has_group, ..settings.config.clone() };
+    let is_test = nodes.iter().all(Address::is_test);
+    let mut config = Config { has_group, is_test, ..settings.config.clone() };
+    config.allow_volatile_records |= is_test;
     // A group only lengthens the delay that was validated, which cannot make it invalid.
     let delay = config.delay().unwrap_or(settings.delay);
     let clock = settings.clock.clone();

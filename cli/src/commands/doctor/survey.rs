@@ -45,6 +45,10 @@ impl Survey {
         format!("{}redquorum:node", self.prefix)
     }
 
+    pub fn is_in_test_mode(&self) -> bool {
+        self.endpoints.iter().any(|endpoint| endpoint.node.is_test())
+    }
+
     /// The status of the node's replicated group, if its address uses discovery or a `confirm` of
     /// at least 1.
     pub fn group(&self, index: usize) -> Option<&Group> {

@@ -32,6 +32,7 @@ impl AcquireError {
         sentences.push(format!(
             "Or accept with {AllowVolatileRecords} that a finished job can run again"
         ));
+        sentences.extend(epoch.test_mode_advice());
 
         Self::VolatileRecords {
             key,

@@ -45,6 +45,8 @@ pub struct Rules {
     /// Whether the address names a replicated group, so that its server is expected to change.
     pub is_group: bool,
     pub allows_eviction: bool,
+    /// Whether the address has `mode=test`. It has no delay, but is refused as in production.
+    pub is_test: bool,
     /// Whether to look for several servers behind the address.
     pub checks_address: bool,
 }
@@ -58,6 +60,7 @@ impl Rules {
             confirm: Confirm::Absent,
             is_group: false,
             allows_eviction: false,
+            is_test: false,
             checks_address: false,
         }
     }

@@ -49,7 +49,7 @@ impl Setup {
         if probe.is_first || probe.reading.role.is_some() {
             self.judge_replicas(probe, rules, run);
         }
-        if rules.delay.is_some() {
+        if rules.delay.is_some() || rules.is_test {
             self.judge_marker(probe, role);
         }
 

@@ -18,6 +18,7 @@ mod persistence;
 mod quorum;
 mod replication;
 pub mod restart_delay;
+mod startup;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -106,6 +107,15 @@ pub const CHECKS: &[Check] = &[
         Needs::Nothing,
         group::no_restart_delay,
         "after a failover, the new primary can at once grant a lock that is still held"
+    ),
+    check!(
+        "test-mode",
+        Danger,
+        Unaffected,
+        Needs::Nothing,
+        startup::test_mode,
+        "clients then skip the restart delay, and accept jobs. So a restart or a flush can give a \
+         lock two holders, and a finished job can run again"
     ),
     check!(
         "same-server",

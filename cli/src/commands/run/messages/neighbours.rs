@@ -76,7 +76,12 @@ fn obstacle(redlock: &Redlock) -> String {
         return String::new();
     }
     if let Some(left) = remaining_restart_delay(redlock) {
-        return format!("; the nodes grant locks within {}", time(left));
+        let advice = redlock.test_mode_advice().map(|advice| format!(". {advice}"));
+        return format!(
+            "; the nodes grant locks within {}{}",
+            time(left),
+            advice.unwrap_or_default()
+        );
     }
     for (index, node) in redlock.nodes().iter().enumerate() {
         if let Some(refusal) = &node.refusal {

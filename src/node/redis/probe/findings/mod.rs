@@ -87,6 +87,7 @@ impl Findings {
             confirm: topology.confirm_choice(),
             is_group: topology.is_group(),
             allows_eviction: topology.allows_eviction,
+            is_test: topology.is_test,
             checks_address,
             ..*self.judge.rules()
         };
