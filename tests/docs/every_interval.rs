@@ -4,6 +4,12 @@ use redquorum::{Once, Redlock};
 
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 
+async fn start_refreshing(redlock: Redlock) -> anyhow::Result<()> {
+    redlock.check_job("lock:refresh").await?;
+    tokio::spawn(keep_rates_fresh(redlock));
+    Ok(())
+}
+
 async fn keep_rates_fresh(redlock: Redlock) {
     loop {
         // The task turns a panic into an error. Otherwise the panic would end this loop.
@@ -62,7 +68,8 @@ async fn the_job_runs_again_after_each_instance_has_panicked() {
     let cluster = redquorum::testing::MemoryCluster::new(3);
     crate::bad_record::set_bad_for(Duration::from_secs(5));
     for _ in 0..3 {
-        tokio::spawn(keep_rates_fresh(cluster.builder().build().await.expect("connected")));
+        let redlock = cluster.builder().build().await.expect("connected");
+        start_refreshing(redlock).await.expect("the nodes keep records");
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 

@@ -55,6 +55,8 @@ impl Shop {
         let nodes = required("REDQUORUM_NODES")?;
         let builder = Redlock::builder().node_list(nodes).prefix("shop:").ttl(TTL);
         let redlock = builder.holder_name(this_process()).build().await?;
+        // Otherwise servers that cannot keep the job's records would first fail at night.
+        redlock.check_job("billing").await?;
         Ok(Self { redlock, pool, provider, shutdown: CancellationToken::new() })
     }
 

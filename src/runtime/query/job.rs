@@ -161,7 +161,7 @@ pub(crate) fn volatile_nodes(epoch: &Epoch) -> VolatileNodes {
 
 /// The nodes that lose records, if the others are no quorum. Their settings are read again first,
 /// so that a running service notices that a server has been corrected.
-async fn refusing_nodes(epoch: &Epoch) -> Option<VolatileNodes> {
+pub(crate) async fn refusing_nodes(epoch: &Epoch) -> Option<VolatileNodes> {
     let asked = epoch.clock.now();
     let deadline = asked.after(epoch.config.timeouts(epoch.config.ttl).longest());
     let is_awaited = |node| {
@@ -179,7 +179,7 @@ async fn refusing_nodes(epoch: &Epoch) -> Option<VolatileNodes> {
 }
 
 /// Carries out [`Step::Connect`].
-async fn connect(epoch: &Epoch) {
+pub(crate) async fn connect(epoch: &Epoch) {
     epoch.stop_waiting.run_until_cancelled(epoch.first_connections()).await;
 }
 

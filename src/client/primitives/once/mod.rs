@@ -91,6 +91,9 @@ impl LockRequest {
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// use redquorum::OnceStart;
     ///
+    /// // At start-up, so that unsuitable servers do not first fail at night.
+    /// redlock.check_job("billing").await?;
+    ///
     /// let retention = std::time::Duration::from_secs(40 * 86_400);
     /// // The database says which days are due, such as "2027-01-31". A timer would miss those of a
     /// // downtime.
