@@ -10,7 +10,7 @@ use redquorum::{
 use super::lock_view::{LockView, NOT_OURS, State};
 use crate::config::is_login_refused;
 use crate::exit::{Failure, Kind};
-use crate::output::advice::RAISE_TTL;
+use crate::output::advice::{RAISE_TTL, USE_THEIR_NODES};
 use crate::output::format::{strip_errno, time};
 
 const CHECK_NAME: &str = "check --prefix and the lock's name";
@@ -35,10 +35,7 @@ impl From<BuildError> for Failure {
                 "other clients use the nodes {in_use}, but this one {given}: both could hold the \
                  same lock"
             ))
-            .next(
-                "use their nodes, or give an unrelated job its own --prefix. Only if they take other \
-                 locks, add --allow-other-lists: a lock that both take can have two holders",
-            ),
+            .next(USE_THEIR_NODES),
             BuildError::UnsafeNodes { .. } => Self::config(what).next(CHECK_NODES),
             BuildError::Invalid(_) | BuildError::TooManyNodes { .. } => Self::usage(what),
             BuildError::NoRuntime | BuildError::NoThread(_) => Self::system(what),

@@ -220,6 +220,25 @@ pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Expl
     }
 }
 
+/// The nodes of the running clients, if a new client would be refused because it has others.
+pub async fn conflicting_list(config: &Config, nodes: &[NodeProbe]) -> Option<String> {
+    // Without a quorum, building would only wait for its timeout.
+    let is_up = |node: &&NodeProbe| node.status.health == Health::Up;
+    if 2 * nodes.iter().filter(is_up).count() <= nodes.len() {
+        return None;
+    }
+
+    // It takes no lock, and so does not announce its own list.
+    match config.builder().client_name(OBSERVER_NAME).without_address_check().build().await {
+        Ok(redlock) => {
+            redlock.close(CLOSE_TIMEOUT).await;
+            None
+        }
+        Err(BuildError::OtherLists { in_use, .. }) => Some(in_use),
+        Err(_) => None,
+    }
+}
+
 /// Tries a lock on one node, and returns why it failed. Returns `None` on success, and also if the
 /// node is down or cannot vote, which its status already shows.
 async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {

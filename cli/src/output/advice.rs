@@ -16,3 +16,14 @@ pub const RESTART: &str = "a restart loses all data that the server has not save
                            a time, or held locks can be lost. After each, repeat `redquorum nodes \
                            --prefix PREFIX --restart-delay TTL`, with your service's values, until \
                            that node's vote says \"counts\". Then wait 3 s more";
+
+/// The cure for stray text in the prefix.
+pub const CORRECT_PREFIX: &str = "check for quoting and Windows line endings, and stop any clients \
+                                  that run with this prefix before you correct it. Only if all \
+                                  have exactly this one, add --allow-unusual-prefix: with any \
+                                  other, a lock can have two holders";
+
+/// The cure for a list of nodes that conflicts with that of running clients.
+pub const USE_THEIR_NODES: &str = "use their nodes, or give an unrelated job its own --prefix. Only \
+                                   if they take other locks, add --allow-other-lists: a lock that \
+                                   both take can have two holders";

@@ -117,7 +117,7 @@ fn each_finding_shows_the_name_by_which_it_is_ignored() {
 
     let Report { text, .. } = doctor(&servers.urls(), &[]);
 
-    assert_in_order(&text, &["has appendonly no [no-append-only-file]", "[one-node]"]);
+    assert_in_order(&text, &["has appendonly no", "[no-append-only-file]", "[one-node]"]);
     assert_eq!(doctor(&servers.urls(), &["--ignore", "no-append-only-file,one-node"]).code, 0);
 }
 

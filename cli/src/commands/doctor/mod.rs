@@ -23,7 +23,8 @@ use redquorum::{BuildError, Health, NodeFault};
 
 use crate::client::data_ages::DataAges;
 use crate::client::nodes::{
-    NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes, until_markers_are_read,
+    NodeProbe, conflicting_list, connect_observer, probe_nodes, topology_error, try_all_nodes,
+    until_markers_are_read,
 };
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
@@ -31,7 +32,7 @@ use crate::config::endpoint::Endpoint;
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use checks::{CHECKS, all_checks};
+use checks::{CHECKS, CONFLICTING_LIST, all_checks};
 use diagnosis::{diagnose, selects_a_step};
 use members::Members;
 use model::{Check, Level};
@@ -176,6 +177,9 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         .map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
     let members = join_all(members).await.into_iter().map(|it| it.except(&servers)).collect();
     let topology_error = topology_error(config, &probes).await;
+    // This can wait some seconds for a client that has just exited, which monitoring need not do.
+    let checks_list = args.only.is_empty() || args.only.iter().any(|name| name == CONFLICTING_LIST);
+    let conflicting_list = if checks_list { conflicting_list(config, &probes).await } else { None };
 
     // The default reply timeout adapts to the round trip. Accept up to a quarter of the TTL, so
     // that a lock can still be renewed in time.
@@ -186,6 +190,9 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         servers,
         members,
         topology_error,
+        conflicting_list,
+        stray_prefix: config.stray_prefix(),
+        allows_volatile_records: config.allow_volatile_records,
         probes: probes.iter().map(NodeView::of).collect(),
         is_changing_nodes: lists.1.is_some() || selects_a_step(&args.only),
         lists,

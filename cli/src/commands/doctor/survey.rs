@@ -23,6 +23,12 @@ pub struct Survey {
     /// group.
     #[cfg_attr(test, serde(with = "super::tests::recording"))]
     pub topology_error: Option<Explanation>,
+    /// The nodes of the running clients, if a new client is refused because it has others.
+    pub conflicting_list: Option<String>,
+    /// What is wrong with the prefix, if a new client is refused for that.
+    pub stray_prefix: Option<String>,
+    #[cfg_attr(test, serde(default))]
+    pub allows_volatile_records: bool,
     /// The library's view of each node. Empty if it rejected the list because of a duplicate.
     pub probes: Vec<NodeView>,
     /// Fingerprints of the current and the next node list, as they appear in client names.

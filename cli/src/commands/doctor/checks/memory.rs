@@ -6,6 +6,7 @@
 use redquorum::can_evict;
 
 use super::each::each_server;
+use super::jobs;
 use crate::commands::doctor::change::Setting;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
@@ -59,7 +60,7 @@ fn full_cache_fix() -> Fix {
 }
 
 pub fn eviction(survey: &Survey) -> Vec<Finding> {
-    each_server(survey, |_, endpoint, server| {
+    let findings = each_server(survey, |_, endpoint, server| {
         let policy = active_eviction(server)?;
         if let Some(usage) = high_usage(server) {
             let what = format!("has maxmemory-policy {policy}, and {usage}");
@@ -73,7 +74,8 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
         .configure(endpoint, server, Setting::NoEviction)
         .note(Note::ChangeNodes);
         Some(explained(Finding::new(format!("has maxmemory-policy {policy}"), fix), endpoint))
-    })
+    });
+    jobs::note_refusal(survey, findings, |node| node.can_evict)
 }
 
 pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
@@ -90,7 +92,7 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn memory_full(survey: &Survey) -> Vec<Finding> {
-    each_server(survey, |_, endpoint, server| {
+    let findings = each_server(survey, |_, endpoint, server| {
         let usage = high_usage(server)?;
         if let Some(policy) = active_eviction(server) {
             let what = format!("has maxmemory-policy {policy}, and {usage}");
@@ -118,7 +120,8 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
                 .note(Note::ChangeNodes)
         };
         Some(Finding::new(usage, with_counters(fix, server)))
-    })
+    });
+    jobs::note_refusal(survey, findings, |node| node.can_evict)
 }
 
 /// Adds advice on the fencing counters, of which each fenced name leaves one, unless the server is

@@ -12,6 +12,7 @@ mod failover;
 mod fault_advice;
 mod fencing;
 mod group;
+mod jobs;
 mod memory;
 mod permissions;
 mod persistence;
@@ -27,7 +28,7 @@ use super::model::{Availability, Check, Finding, Level, Needs};
 use super::survey::Survey;
 
 macro_rules! check {
-    ($name:literal, $level:ident, $availability:ident, $needs:expr, $find:path, $why:expr) => {
+    ($name:expr, $level:ident, $availability:ident, $needs:expr, $find:path, $why:expr) => {
         Check {
             name: $name,
             level: Level::$level,
@@ -38,6 +39,8 @@ macro_rules! check {
         }
     };
 }
+
+pub const CONFLICTING_LIST: &str = "conflicting-list";
 
 /// All checks, in the order in which their findings should be fixed.
 pub const CHECKS: &[Check] = &[
@@ -107,6 +110,24 @@ pub const CHECKS: &[Check] = &[
         Needs::Nothing,
         group::no_restart_delay,
         "after a failover, the new primary can at once grant a lock that is still held"
+    ),
+    check!(
+        "unusual-prefix",
+        Danger,
+        Unaffected,
+        Needs::Nothing,
+        startup::unusual_prefix,
+        "clients that start now refuse this prefix. One that reads it differently would share no \
+         locks with the others"
+    ),
+    check!(
+        CONFLICTING_LIST,
+        Danger,
+        Unaffected,
+        Needs::Nothing,
+        startup::conflicting_list,
+        "a client that starts now with your nodes is refused, since it could hold the same lock as \
+         one of them"
     ),
     check!(
         "test-mode",

@@ -4,8 +4,11 @@
 //! they stand once, in the manual.
 
 use redquorum::NodeFault;
+use redquorum::protocol::primitives::once::Storage;
 
 use super::each::each_server;
+use super::jobs;
+use super::replication::advised_confirm;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::ServerInfo;
@@ -81,8 +84,8 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
         if server.as_read_by_clients().has_append_only_file() != Some(false) {
             return None;
         }
-        let fix = accept_or("no-append-only-file", "appendonly yes", server)
-            .and("do not just edit its configuration: it can then restart empty");
+        let fix = accept_or("no-append-only-file", "an append-only file", server)
+            .and("do not just edit its configuration: it then loses all its data in a restart");
         Some(Finding::new("has appendonly no", fix))
     };
     let unfinished = each_server(survey, |_, _, server| {
@@ -94,7 +97,31 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
         let what = "has not finished writing its first append-only file";
         Some(Finding::new(what, Fix::advise(advice)).because(IN_REWRITE))
     });
-    [each_addressed_server(survey, check, IN_GROUP), unfinished].concat()
+
+    let mut missing = each_addressed_server(survey, check, IN_GROUP);
+    for finding in &mut missing {
+        // A group with `confirm` needs no file for jobs.
+        let Some(index) = finding.node.filter(|index| survey.confirm(*index) <= Some(0)) else {
+            continue;
+        };
+        finding.fix = finding.fix.clone().and(&without_file(&survey.servers[index]));
+    }
+    let loses_records = |node: Storage| node.lacks_append_only_file && !node.is_replicated;
+    [jobs::note_refusal(survey, missing, loses_records), unfinished].concat()
+}
+
+/// How jobs can run if the provider of this primary offers no append-only file.
+fn without_file(server: &ServerInfo) -> String {
+    if !server.supports_confirm() {
+        return "if your provider lacks that setting, use another server for jobs".to_owned();
+    }
+    let replicas = server.replicas().len();
+    let add = if replicas == 0 { "add a replica, then " } else { "" };
+    format!(
+        "if your provider lacks that setting, use another server for jobs. Or {add}set confirm={} \
+         in the address, and use noeviction",
+        advised_confirm(replicas)
+    )
 }
 
 pub fn fsync(survey: &Survey) -> Vec<Finding> {

@@ -14,7 +14,7 @@ use crate::config::endpoint::Endpoint;
 
 /// The beginnings of the `INFO` fields that are recorded. The others would only bloat the files, or
 /// describe the machine that made them.
-const FIELDS: [&str; 21] = [
+const FIELDS: [&str; 22] = [
     "aof_base_size",
     "aof_enabled",
     "aof_last_write_status",
@@ -26,6 +26,7 @@ const FIELDS: [&str; 21] = [
     "master_port",
     "master_replid",
     "maxclients",
+    "maxmemory",
     "rdb_last_bgsave_time_sec",
     "redis_version",
     "role",
