@@ -5,6 +5,9 @@ use crate::protocol::lock::message::{Explanation, NodeFault, ServerMessage};
 use crate::protocol::lock::verdict::Refusal;
 use crate::protocol::nodes::replicas::safe_confirm;
 
+/// The node is refused for fenced locks too, so the tokens alone are no cure.
+const FENCING: &str = "Or use fencing tokens with confirm=0, so that two holders do no harm";
+
 /// The cause, the cure and the opt-out. `separator` is what appends an option to the node's address.
 pub(crate) fn describe(refusal: Refusal, separator: char) -> ServerMessage {
     let accept = format!(
@@ -85,16 +88,16 @@ fn replicas(count: u8, supports_confirm: bool, separator: char) -> Explanation {
     let cure = if supports_confirm {
         &format!("Add {separator}confirm={confirm} to its address; locks then stop while {price}")
     } else {
-        "This server does not support confirm, so use one without replicas, or fencing tokens"
+        &format!("This server does not support confirm, so use one without replicas. {FENCING}")
     };
     Explanation::sentences(observed, cure)
 }
 
 fn hidden_replicas(is_info_forbidden: bool) -> Explanation {
     let (seen, cure) = if is_info_forbidden {
-        ("it forbids INFO, and so hides", "Allow INFO (ACL +info)")
+        ("it forbids INFO, and so hides", "Allow INFO (ACL +info)".to_owned())
     } else {
-        ("its INFO hides", "Use a server that lists its replicas, or fencing tokens")
+        ("its INFO hides", format!("Use a server that lists its replicas. {FENCING}"))
     };
     let observed = format!(
         "{seen} whether it has replicas, with which a failover can give a lock two holders"

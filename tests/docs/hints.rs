@@ -9,7 +9,7 @@ const SECOND_HOLDER: &str =
     "two holders|a second holder|hold the same lock|a lock that is still held";
 
 /// Each option or command, and what a message that names it must say.
-const RISKS: [(&str, &str); 11] = [
+const RISKS: [(&str, &str); 14] = [
     ("--no-restart-delay|without_restart_delay|WithoutRestartDelay", SECOND_HOLDER),
     ("--no-address-check|without_address_check|WithoutAddressCheck", SECOND_HOLDER),
     ("eviction=allow", SECOND_HOLDER),
@@ -17,6 +17,9 @@ const RISKS: [(&str, &str); 11] = [
     ("--allow-unusual-prefix|allow_unusual_prefix", SECOND_HOLDER),
     ("confirm=0", SECOND_HOLDER),
     ("--allow-volatile-records|allow_volatile_records|AllowVolatileRecords", "can run again"),
+    ("mode=test", SECOND_HOLDER),
+    ("appendonly yes", "loses all its data"),
+    ("appendonly yes", "Change persistence|before that has ended"),
     ("--trust-exit-code", "unfinished work"),
     ("--again", "once more|runs again|start the job again|before its command started"),
     ("#insecure", "can read the password"),

@@ -257,6 +257,12 @@ impl LockView {
         }
     }
 
+    /// The names of the nodes that have this vote.
+    fn names_of(&self, wanted: NodeVote) -> Vec<String> {
+        let nodes = (1..).zip(&self.votes).filter(|(_, vote)| **vote == wanted);
+        nodes.map(|(number, _)| format!("n{number}")).collect()
+    }
+
     /// Who holds the lock and who waits, or else what keeps the nodes from telling.
     pub fn situation(&self) -> String {
         let mut waiting = self.waiters().to_string();
@@ -277,9 +283,8 @@ impl LockView {
         let nodes = self.nodes().len();
         let replying = self.nodes().iter().zip(&self.votes).filter(|(node, _)| node.state.is_ok());
         let young = replying.filter(|(_, vote)| matches!(vote, NodeVote::TooYoung { .. })).count();
-        let unconfirmed =
-            (1..).zip(&self.votes).filter(|(_, vote)| **vote == NodeVote::Unconfirmed);
-        let unconfirmed: Vec<_> = unconfirmed.map(|(number, _)| format!("n{number}")).collect();
+        let unconfirmed = self.names_of(NodeVote::Unconfirmed);
+        let replicas = self.names_of(NodeVote::Replica);
 
         match (self.state(), self.holder().zip(self.remaining())) {
             (_, Some((holder, Expiry::In(left)))) => {
@@ -292,6 +297,11 @@ impl LockView {
             _ if answered < needed => {
                 format!("{answered} of {nodes} nodes answered, need {needed}")
             }
+            _ if nodes - replicas.len() < needed => format!(
+                "{} {}, and only a primary can tell who holds a lock",
+                replicas.join(", "),
+                if replicas.len() == 1 { "is a replica" } else { "are replicas" }
+            ),
             _ if !unconfirmed.is_empty() => format!(
                 "the primary of {} is not confirmed by its replicas, so it may have been replaced",
                 unconfirmed.join(", ")

@@ -36,6 +36,7 @@ mod parts;
 mod prefixed_names;
 mod primitives;
 mod process;
+mod refusals;
 mod routing;
 mod run;
 mod schedules;

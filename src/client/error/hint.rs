@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use crate::client::report::format::rounded;
 use crate::config::BuilderOption::RestartDelay;
+use crate::config::{DEFAULT_WAIT, Delay};
 use crate::protocol::lock::lease::Params;
 use crate::protocol::lock::message::{Explanation, HolderValue, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
@@ -25,7 +27,7 @@ fn raise_ttl() -> String {
 
 /// What is special about the restart delay that an acquire has met.
 pub(super) fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
-    new_term(failed, epoch).or_else(|| hidden_uptime(failed, epoch))
+    new_term(failed, epoch).or_else(|| hidden_uptime(failed, epoch)).or_else(|| long_ttl(epoch))
 }
 
 /// Why a lock was granted too late.
@@ -150,6 +152,18 @@ fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<Explanati
         )
         .into()
     })
+}
+
+/// Names the TTL, if it makes the restart delay longer than a request waits by default.
+fn long_ttl(epoch: &Epoch) -> Option<Explanation> {
+    let ttl = epoch.config.max_ttl();
+    if epoch.config.delay != Delay::MaxTtl || ttl <= DEFAULT_WAIT {
+        return None;
+    }
+    Some(Explanation::clauses(
+        format!("the delay is this long because the TTL is {}", rounded(ttl)),
+        "use a short TTL and renew the lock, on all clients alike",
+    ))
 }
 
 fn hidden_uptime(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {

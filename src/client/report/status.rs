@@ -50,9 +50,9 @@ pub struct NodeStatus {
     pub run_id: Option<Arc<str>>,
     /// The time since the server started.
     pub uptime: Option<Duration>,
-    /// How long the node is known to have kept its data, by its uptime, its marker and a group's
-    /// last failover. A new client counts its vote only if this exceeds that client's restart
-    /// delay.
+    /// How long the node is known to have kept its data, by its uptime, its marker, a recent
+    /// eviction and a group's last failover. A new client counts its vote only if this exceeds that
+    /// client's restart delay.
     pub data_age: Option<Duration>,
     /// The present time on the server's clock, estimated from the last probe.
     pub time: Option<SystemTime>,
@@ -272,6 +272,9 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
     let time = epoch.node_table.time(id, now);
     let marker_age =
         time.zip(marker_date).map(|(time, date)| Duration::from_micros(time.saturating_sub(date)));
+    let is_delayed_by_eviction = evictions.delay_grants(now);
+    let eviction_age =
+        if is_delayed_by_eviction { time_in_delay(epoch, verdict, now) } else { None };
     let state = node.state().borrow().clone();
     let group = epoch.node_table.group(id);
 
@@ -295,7 +298,10 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         role,
         run_id,
         uptime,
-        data_age: [uptime, marker_age, term_age(epoch, id, now)].into_iter().flatten().min(),
+        data_age: [uptime, marker_age, term_age(epoch, id, now), eviction_age]
+            .into_iter()
+            .flatten()
+            .min(),
         time: time
             .and_then(|micros| SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))),
         persistence: append_only.map(|append_only| match append_only {
@@ -307,7 +313,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         round_trip: epoch.node_table.round_trip(id).smoothed(),
         error: if let State::Down(why) = state { Some(why) } else { refusal },
         group: GroupStatus::of(group),
-        is_delayed_by_eviction: evictions.delay_grants(now),
+        is_delayed_by_eviction,
     }
 }
 
@@ -324,6 +330,11 @@ fn vote(verdict: Verdict, now: Instant) -> NodeVote {
         Eligibility::Several => NodeVote::SeveralServers,
         Eligibility::Unconfirmed => NodeVote::Unconfirmed,
     }
+}
+
+/// How much of its present restart delay a node has behind it.
+fn time_in_delay(epoch: &Epoch, verdict: Verdict, now: Instant) -> Option<Duration> {
+    Some(epoch.delay?.min_age().saturating_sub(verdict.eligibility.remaining(now)?))
 }
 
 /// The longest restart delay with which a confirmed group would vote now.

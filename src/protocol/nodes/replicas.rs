@@ -134,9 +134,13 @@ impl ReplicaCheck {
     fn judge_new(&mut self, run: Option<Id>, replicas: Replicas) -> ReplicaState {
         if replicas.listed > 0 {
             self.followed = Some(Followed { run, alone_since: None });
-            ReplicaState::Unconfirmed(replicas.listed)
-        } else if replicas.are_hidden {
+        }
+
+        // What a server lists in place of its hidden replicas says nothing of their number.
+        if replicas.are_hidden {
             ReplicaState::Hidden
+        } else if replicas.listed > 0 {
+            ReplicaState::Unconfirmed(replicas.listed)
         } else if self.was_followed(run) {
             ReplicaState::LeftBeforeUse
         } else {

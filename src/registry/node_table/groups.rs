@@ -45,10 +45,14 @@ pub struct Replica {
 
 impl Replica {
     /// Whether it can never be promoted: a backup or migration tool, which listens on no port, or a
-    /// replica's second link. Redis Software lists its real replica without a port too, but also
-    /// without a host.
+    /// replica's second link.
     pub fn is_tool(&self) -> bool {
-        self.is_second_link || (self.announced.ends_with(":0") && &*self.announced != "0.0.0.0:0")
+        self.is_second_link || (self.announced.ends_with(":0") && !self.is_placeholder())
+    }
+
+    /// Whether it stands for replicas that the server hides, as on Redis Software and Azure.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        &*self.announced == "0.0.0.0:0"
     }
 
     /// The host and port that it has announced. `None` if it listens on no port.

@@ -51,10 +51,10 @@ async fn refusal(job: OnceRequest) -> String {
 async fn a_job_is_refused_unless_a_majority_keeps_records() {
     type Case = (&'static [fn() -> ServerBuilder], Option<&'static str>);
     let cases: [Case; 8] = [
-        (&[stock], Some("set appendonly yes")),
-        (&[stock, durable, stock], Some("set appendonly yes")),
+        (&[stock], Some("To get appendonly yes")),
+        (&[stock, durable, stock], Some("To get appendonly yes")),
         (&[cache], Some("has maxmemory-policy volatile-lru")),
-        (&[cache, durable, stock], Some("noeviction and appendonly yes")),
+        (&[cache, durable, stock], Some("noeviction. To get appendonly yes")),
         (&[durable], None),
         (&[unlimited_cache], None),
         (&[durable, stock, durable], None),
@@ -64,13 +64,16 @@ async fn a_job_is_refused_unless_a_majority_keeps_records() {
     for (kinds, advice) in cases {
         let servers = ServerSet::start_with(kinds.len(), |node| kinds[node]());
         let redlock = connect(servers.urls()).await;
+        let checked = redlock.check_job("job").await.map_err(|error| format!("{error:#}"));
         let Some(advice) = advice else {
+            assert_eq!(checked, Ok(()));
             assert_starts(job(&redlock, "monday")).await;
             continue;
         };
 
         let error = refusal(job(&redlock, "monday")).await;
         assert!(error.contains(advice) && error.contains("allow_volatile_records"), "{error}");
+        assert_eq!(checked, Err(error));
         assert_starts(job(&redlock, "monday").allow_volatile_records()).await;
     }
 }
@@ -122,6 +125,7 @@ async fn a_job_that_has_waited_for_its_node_is_refused_too() {
     let refused = tokio::spawn(refusal(job(&redlock, "monday")));
     let is_down = || matches!(redlock.nodes()[0].health, redquorum::Health::Down(_));
     eventually(clients::SOON, "the first connection fails", is_down).await;
+    redlock.check_job("job").await.expect("an outage is no refusal");
 
     proxy.accept();
 
@@ -152,6 +156,7 @@ fn a_blocking_job_is_refused_unless_the_settings_allow_it() {
         let settings = json!({ "nodes": server.url(), "allow_volatile_records": is_allowed });
         let settings: Settings = serde_json::from_value(settings).expect("valid settings");
         let redlock = settings.builder().build_blocking().expect("connected");
+        assert_eq!(redlock.check_job("job").is_ok(), is_allowed);
         redlock.lock("job").once_per("monday", RETENTION).begin().map(drop)
     };
 

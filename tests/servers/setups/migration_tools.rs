@@ -40,4 +40,7 @@ async fn a_migration_tool_does_not_confirm_a_primary_that_its_replicas_have_left
     let after = after.build_lazy().expect("valid settings");
     let error = after.lock("k").wait(ms(2_000)).await.expect_err("the primary is cut off");
     assert!(format!("{error:#}").contains("0 of the 1 required replicas"), "{error:#}");
+    // A replica with only a TLS port can look just like the tool.
+    let advice = format!("{error:#}");
+    assert!(advice.contains("127.0.0.1:0") && advice.contains("replica-announce-port"), "{advice}");
 }

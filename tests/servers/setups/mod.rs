@@ -4,6 +4,7 @@
 //! Clients here have the default settings, apart from a short TTL. A case that uses an opt-out
 //! names it. Each refusal is followed by the cure that its message gives.
 
+mod advice;
 mod common_node;
 mod departed_replicas;
 mod evictions;
@@ -17,6 +18,7 @@ mod migration_tools;
 mod plain_login;
 mod replicas;
 mod several_servers;
+mod test_mode;
 
 use std::time::Duration;
 

@@ -31,11 +31,13 @@ async fn a_server_with_replicas_is_refused_with_the_right_confirm() {
 async fn a_silent_replica_counts_and_so_does_one_without_an_address() {
     const SILENT: &str = r"1\r\nslave0:ip=10.0.0.2,port=6379,state=online,offset=9,lag=40";
     const HOSTED: &str = r"1\r\nslave0:ip=0.0.0.0,port=0,state=online,offset=0,lag=0";
-    for profile in [&[Reports("connected_slaves", SILENT)], &[Reports("connected_slaves", HOSTED)]]
-    {
+    for (profile, observed) in [
+        (&[Reports("connected_slaves", SILENT)], "it has 1 replica,"),
+        (&[Reports("connected_slaves", HOSTED)], "its INFO hides"),
+    ] {
         let node = StandIn::start(profile);
         let reason = refusal(builder([node.url()])).await;
-        assert!(reason.contains("it has 1 replica,"), "{reason}");
+        assert!(reason.contains(observed), "{reason}");
     }
 }
 

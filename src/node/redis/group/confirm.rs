@@ -18,8 +18,8 @@ use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Explanation, NodeFault, ServerMessage};
 use crate::protocol::nodes::group::{
-    ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
-    acks_of_servers,
+    ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Unconfirmed,
+    Verified, acks_of_servers,
 };
 use crate::protocol::nodes::restart::{Id, Role};
 
@@ -120,7 +120,9 @@ impl Confirming {
                 self.history = history;
                 match self.confirmer.handle_reading(&reading) {
                     Outcome::Confirmed(confirmation) => Ok(confirmation),
-                    Outcome::Failed(why) => Err(NotConfirmed::new(Kind::Temporary, why.explain())),
+                    Outcome::Failed(why) => {
+                        Err(NotConfirmed::new(Kind::Temporary, explain(why, settings)))
+                    }
                     Outcome::Again => return Ok(None),
                     Outcome::AskReplicas => {
                         let uptimes =
@@ -248,6 +250,22 @@ fn read(
         time,
     };
     Ok((reading, history))
+}
+
+/// Also names a follower whose acknowledgements are ignored, if those were missing. A replica that
+/// has only a TLS port can announce no port, like a migration tool.
+fn explain(why: Unconfirmed, settings: &Settings) -> Explanation {
+    let explanation = why.explain();
+    let replicas = settings.node_table.group(settings.node).replicas;
+    let ignored = replicas.iter().find(|replica| replica.is_tool() && replica.is_in_sync());
+    let (Unconfirmed::TooFewAcks { .. }, Some(ignored)) = (why, ignored) else {
+        return explanation;
+    };
+
+    let context =
+        format!("{} is ignored, because it announces no port. Without it, ", ignored.address);
+    let cure = "If the ignored one is a replica, set replica-announce-port on it";
+    explanation.after(context).with_cure(". ", cure)
 }
 
 fn format_term(history: &str, Term { links, since, verified, .. }: Term) -> String {

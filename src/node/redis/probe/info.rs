@@ -179,9 +179,10 @@ impl Info {
     }
 
     /// Whether the server may be a primary with replicas, although it lists none. Azure Cache
-    /// reports only its role.
-    pub(crate) fn may_hide_replicas(&self) -> bool {
+    /// reports only its role, or a placeholder.
+    pub fn may_hide_replicas(&self) -> bool {
         match self.role {
+            Some(Role::Primary) if self.replicas.iter().any(Replica::is_placeholder) => true,
             Some(Role::Primary) => self.replicas.is_empty() && self.replica_count != Some(0),
             Some(Role::Replica) => false,
             None => true,

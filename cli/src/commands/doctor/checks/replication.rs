@@ -134,7 +134,10 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
              holders, use fencing tokens, and {}",
             endpoint.set_confirm(0)
         );
-        let Some(all) = server.field_number("connected_slaves") else {
+        let info = server.as_read_by_clients();
+        let count_shown = server.field_number("connected_slaves");
+        let is_hidden = info.may_hide_replicas();
+        let Some(all) = count_shown.filter(|_| !is_hidden) else {
             if server.field("role") != Some("master") {
                 return None;
             }
@@ -146,7 +149,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             return Some(Finding::new(what, fix.note(Note::ChangeNodes)));
         };
 
-        let tools = server.as_read_by_clients().replicas().iter().filter(|it| it.is_tool()).count();
+        let tools = info.replicas().iter().filter(|it| it.is_tool()).count();
         let all = usize::try_from(all).unwrap_or(usize::MAX).saturating_sub(tools);
         let listed = survey.distinct().filter(|(.., other)| follows(other, endpoint, server));
         if all <= listed.count() {
