@@ -8,7 +8,7 @@ use crate::protocol::nodes::replicas::safe_confirm;
 /// The node is refused for fenced locks too, so the tokens alone are no cure.
 const FENCING: &str = "Or use fencing tokens with confirm=0, so that two holders do no harm";
 
-/// The cause, the cure and the opt-out. `separator` is what appends an option to the node's address.
+/// The cause, the cure and the opt-out. `separator` appends an option to the node's address.
 pub(crate) fn describe(refusal: Refusal, separator: char) -> ServerMessage {
     let accept = format!(
         "If nothing ever promotes a replica, or to accept two holders after a failover, add \

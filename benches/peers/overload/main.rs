@@ -1,4 +1,5 @@
-//! Completed locks against offered load, beside rslock and the baseline (`make bench PARTS=overload`).
+//! Completed locks against offered load, beside rslock and the baseline
+//! (`make bench PARTS=overload`).
 //!
 //! All clients get the same loads: multiples of this library's capacity, which is measured first in
 //! a closed loop.

@@ -6,8 +6,8 @@ use crate::runtime::query::job::{connect, refusing_nodes};
 
 /// # Scheduled jobs
 impl Redlock {
-    /// Fails if a job under the lock `key` would be refused, because the nodes can lose its records.
-    /// Call it at start-up. Otherwise the first failure comes when the job is first due.
+    /// Fails if a job under the lock `key` would be refused, because the nodes can lose its
+    /// records. Call it at start-up. Otherwise the first failure comes when the job is first due.
     ///
     /// ```no_run
     /// # async fn example(nodes: &str) -> Result<(), redquorum::Error> {

@@ -79,7 +79,7 @@ impl Report {
         Self { cause: cause.map(Arc::new), ..self }
     }
 
-    /// Like [`Self::with_cause`], but stores nothing for an ordinary refusal, which can be frequent.
+    /// Like [`Self::with_cause`], but stores nothing for an ordinary refusal, which is frequent.
     pub(crate) fn because(self, kind: CauseKind, explanation: Option<Explanation>) -> Self {
         let is_known = kind != CauseKind::Other || explanation.is_some();
         self.with_cause(is_known.then_some(Cause { kind, explanation }))
