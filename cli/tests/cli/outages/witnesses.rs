@@ -152,7 +152,7 @@ impl Deployment {
             self.until("the others grant", || service.request().is_ok());
         } else {
             self.until(outage.error, || {
-                service.request().is_err_and(|error| error.to_string().contains(outage.error))
+                service.request().is_err_and(|error| error.with_cure().contains(outage.error))
             });
         }
 
