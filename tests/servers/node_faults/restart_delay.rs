@@ -278,9 +278,13 @@ async fn only_durable_nodes_vote_after_a_restart() {
         cluster.iter().for_each(Server::kill9);
         cluster.iter().for_each(Server::restart);
         eventually(SOON, "connected to the new runs", || {
-            // A node's run is known before its address has been checked.
+            // A node is connected, and its run is known, before its address has been checked.
+            let is_judged = |node: &redquorum::NodeStatus| {
+                node.health == redquorum::Health::Up
+                    && node.vote != NodeVote::TooYoung { remaining: None }
+            };
             runs().iter().zip(&before).all(|(now, before)| now.is_some() && now != before)
-                && redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up)
+                && redlock.nodes().iter().all(is_judged)
         })
         .await;
         let now: Vec<_> = redlock.nodes().iter().map(|node| node.vote).collect();
