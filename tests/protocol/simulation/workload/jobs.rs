@@ -56,6 +56,10 @@ pub struct PeriodWitness {
     is_confirmed: bool,
 }
 
+fn is_only_standby(job: &mut Job, _: Context) -> Step {
+    job.handle_standby(false)
+}
+
 impl World {
     pub fn begin_job(&mut self, task: usize) {
         let key = self.draw_plain_key();
@@ -126,7 +130,7 @@ impl World {
         match handle(&mut self.run_of(task).job, context) {
             Step::Connect => unreachable!("only the first step"),
             // Each task stands for a host of its own.
-            Step::ClaimStandby => self.advance_job(task, |job, _| job.handle_standby(false)),
+            Step::ClaimStandby => self.advance_job(task, is_only_standby),
             Step::Lock => {
                 if let Some(driver) = self.run_of(task).lock.take() {
                     self.counters.add(Seen::JobRelocked);
