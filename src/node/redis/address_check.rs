@@ -65,7 +65,7 @@ pub(super) async fn run(
     if let CheckResult::Passed { is_thorough } = verdict {
         let record = record_pass(settings, login, established, is_thorough);
         // Without this record, the next client checks again.
-        let _ = timeout(settings.stall_timeout(), record).await;
+        let _ = timeout(limit.max(settings.stall_timeout()), record).await;
     }
     let address = login.name();
     tracing::debug!(%node, %address, ?verdict, "checked this address for several servers");

@@ -38,8 +38,8 @@ pub(crate) async fn increment(
     let mut forbidden = Vec::new();
     let count = parse(count, INCREMENT_COUNTER, &mut forbidden);
 
-    // A count of 1 means that the hash has just grown. Where there is an address check, that follows
-    // each new run, and prunes.
+    // A count of 1 means that the hash has just grown. Where there is an address check, that
+    // follows each new run, and prunes.
     if count == Some(1) && !settings.checks_address() {
         prune(connection, settings, [&run, ""]).await?;
     }
