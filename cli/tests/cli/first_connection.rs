@@ -275,7 +275,7 @@ fn each_fault_is_named_with_only_the_advice_that_can_help() {
             .trusting(&expired),
         row(mutual.url(), "client certificate", "CertificateRequired", &["--tls-cert"])
             .trusting(&mutual),
-        row(mutual.url(), "all nodes must trust", "alert", &["--tls-cert"])
+        row(mutual.url(), "has refused this one", "alert", &["all nodes must trust", "--tls-cert"])
             .trusting(&mutual)
             .presenting(&tls),
         row(guarded.url(), "rejected the login", "NOAUTH", &["password"]),

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clients::{NEVER, SOON};
 use harness::{Server, eventually};
-use redquorum::{AcquireError, Health, Redlock};
+use redquorum::{AcquireError, Health, NodeVote, Redlock};
 
 fn affected_program() -> Option<PathBuf> {
     let program = harness::server_where(harness::Version::replays_as_default_user);
@@ -26,7 +26,9 @@ async fn restart(server: &Server, redlock: &Redlock) {
     let run_id = server.info("server", "run_id");
     eventually(SOON, "the client reconnects", || {
         let node = redlock.nodes().remove(0);
-        node.health == Health::Up && node.run_id.as_deref() == run_id.as_deref()
+        // The check of the address follows the handshake.
+        let is_judged = node.vote != NodeVote::TooYoung { remaining: None };
+        node.health == Health::Up && node.run_id.as_deref() == run_id.as_deref() && is_judged
     })
     .await;
 }
