@@ -39,7 +39,7 @@ macro_rules! hazards {
 }
 
 hazards! {
-    /// The server can evict keys, and so stops granting locks when it is full.
+    /// The server can evict keys, so a held lock can be lost when it is full.
     Eviction = "eviction",
     /// A group has more replicas than its `confirm` provides for.
     TooManyReplicas = "too-many-replicas",

@@ -427,6 +427,50 @@ impl MemoryNode {
         self.server.set_age(age);
     }
 
+    /// Evicts one key, as a full cache does. Returns whether it existed.
+    ///
+    /// The node's first eviction starts a restart delay. From then on it keeps a
+    /// [ledger](crate::docs::hazards#eviction), so an evicted lock stays taken until its holder has
+    /// stopped.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use redquorum::testing::MemoryCluster;
+    /// # let cluster = MemoryCluster::new(1);
+    /// # let redlock = cluster.builder().build().await?;
+    /// cluster.node(0).evict("page:1");
+    /// let guard = redlock.lock("order:1").await?;
+    ///
+    /// assert!(cluster.node(0).evict("order:1"));
+    /// assert!(redlock.try_acquire("order:1").await.is_err_and(|error| error.is_contention()));
+    /// assert_eq!(guard.lost().await, redquorum::Lost::Forgotten);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn evict(&self, key: impl AsRef<[u8]>) -> bool {
+        self.server.evict(&Key::new(key.as_ref()))
+    }
+
+    /// Evicts the ledger itself, as a cache with an `allkeys` policy can. That starts a restart
+    /// delay.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use redquorum::{AcquireError, testing::MemoryCluster};
+    /// # let cluster = MemoryCluster::new(1);
+    /// # let redlock = cluster.builder().build().await?;
+    /// cluster.node(0).evict_ledger();
+    /// let refused = redlock.try_acquire("order:1").await;
+    /// assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn evict_ledger(&self) {
+        self.server.evict_ledger();
+    }
+
     /// Deletes one key, as `DEL` does, without counting an eviction. Returns whether it existed.
     ///
     /// ```
@@ -682,4 +726,17 @@ pub fn script_text(file: &str) -> String {
 #[doc(hidden)]
 pub fn script_reply(operation: &Operation, answer: redis::Value) -> Reply {
     crate::node::redis::script_reply(operation, answer)
+}
+
+/// The arguments of the commands that update the ledger behind one operation. Not part of the
+/// stable API.
+#[doc(hidden)]
+pub fn ledger_commands(operation: &Operation, token_retention: Duration) -> Vec<Vec<Vec<u8>>> {
+    crate::node::redis::ledger_commands(operation, token_retention)
+}
+
+/// The findings in the reply to one of the [`ledger_commands`]. Not part of the stable API.
+#[doc(hidden)]
+pub fn ledger_findings(reply: &redis::Value) -> Vec<crate::protocol::nodes::ledger::Finding> {
+    crate::node::redis::ledger_findings(reply)
 }

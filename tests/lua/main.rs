@@ -16,6 +16,7 @@ mod costs;
 mod crowd;
 mod equivalent;
 mod history;
+mod ledger;
 mod lua54;
 mod mutants;
 mod permissions;

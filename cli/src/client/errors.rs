@@ -220,9 +220,7 @@ fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String 
     // Round up and add a second, since the remaining delay is an estimate.
     let limit = remaining.map(|left| format!(" {}s", left.as_secs() + 2)).unwrap_or_default();
     let wait = format!("try again with --wait{limit}");
-    if report.cause_kind() == CauseKind::Eviction {
-        "if the evictions go on, no wait helps; `redquorum doctor` checks each node".to_owned()
-    } else if report.hint().is_some() {
+    if report.hint().is_some() {
         format!("{wait}; `redquorum doctor` checks each node")
     } else if !node_errors(report, true).is_empty() {
         format!("run `redquorum doctor` for the nodes that failed, then {wait}")

@@ -164,8 +164,8 @@ fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
             let next = if list.iter().any(|node| node.outage().is_some()) {
                 "`redquorum doctor` shows what is wrong and how to fix it"
             } else if list.iter().any(|node| node.status.is_delayed_by_eviction) {
-                "a node has evicted keys, and votes once it has evicted none for a whole restart \
-                 delay. If it goes on, run `redquorum doctor`"
+                "a node has evicted keys, and votes after a restart delay. If that returns, run \
+                 `redquorum doctor`"
             } else {
                 "wait: this is normal on first use and after a server's start. If it lasts, run \
                  `redquorum doctor`"

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::client::report::format::rounded;
 use crate::config::BuilderOption::RestartDelay;
 use crate::config::{DEFAULT_WAIT, Delay};
-use crate::protocol::lock::lease::Params;
+use crate::protocol::lock::lease::{Failure, Params};
 use crate::protocol::lock::message::{Explanation, HolderValue, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
@@ -27,7 +27,9 @@ fn raise_ttl() -> String {
 
 /// What is special about the restart delay that an acquire has met.
 pub(super) fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
-    new_term(failed, epoch).or_else(|| hidden_uptime(failed, epoch)).or_else(|| long_ttl(epoch))
+    new_term(failed, epoch)
+        .or_else(|| hidden_uptime(failed, epoch))
+        .or_else(|| long_ttl(failed, epoch))
 }
 
 /// Why a lock was granted too late.
@@ -74,19 +76,35 @@ pub(super) fn misrouted(epoch: &Epoch) -> Option<Explanation> {
 
 /// Why an acquire has met a restart delay, if evictions have caused it.
 pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
-    let table = &epoch.node_table;
-    let has_evicted =
-        |node: &NodeId| table.server_info(*node).evictions.delay_grants(failed.round.started());
-    let nodes: Vec<_> = epoch.quorum.all().filter(has_evicted).collect();
+    let (table, started) = (&epoch.node_table, failed.round.started());
+    let is_delayed = |node: &NodeId| {
+        let server = table.server_info(*node);
+        let has_lost_marker =
+            server.may_have_evicted_marker() && !table.last_verdict(*node).counts_grant(started);
+        server.evictions.delay_grants(started) || has_lost_marker
+    };
+    let nodes: Vec<_> = epoch.quorum.all().filter(is_delayed).collect();
     let separator = epoch.option_separator(*nodes.first()?);
     let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     let have = if nodes.len() == 1 { "has" } else { "have" };
+    let observed =
+        format!("{} {have} evicted keys, which may have been held locks", names.join(", "));
+
+    if !nodes.iter().any(|node| table.server_info(*node).evictions.delay_each_time()) {
+        return Some(Explanation::sentences(
+            observed,
+            "This pause follows a server's first eviction, and under an allkeys policy also that of \
+             the client's own keys. If it returns, use volatile-lru, or another server for locks",
+        ));
+    }
     Some(Explanation::sentences(
-        format!("{} {have} evicted keys, which may have been held locks", names.join(", ")),
+        observed,
         format_args!(
-            "Free memory there, or keep locks on a server with maxmemory-policy noeviction. To \
-             accept that an evicted lock gets a second holder, add {separator}eviction=allow to \
-             the address"
+            "Each eviction pauses locking, since this client cannot run the script that would keep \
+             track of locks. That needs EVAL, and within scripts TIME, GET, DEL, ZADD, ZCARD, \
+             ZRANGE, ZREM and ZSCORE. On a cluster it needs a prefix with a hash tag: see \
+             \"Change a prefix\" in docs/operations.md. To accept instead that an evicted lock gets \
+             a second holder, add {separator}eviction=allow to the address"
         ),
     ))
 }
@@ -155,9 +173,11 @@ fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<Explanati
 }
 
 /// Names the TTL, if it makes the restart delay longer than a request waits by default.
-fn long_ttl(epoch: &Epoch) -> Option<Explanation> {
+fn long_ttl(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
     let ttl = epoch.config.max_ttl();
-    if epoch.config.delay != Delay::MaxTtl || ttl <= DEFAULT_WAIT {
+    // The nodes may turn out to need no delay.
+    let is_being_checked = failed.failure == Failure::TooYoung { until: Instant::FAR_FUTURE };
+    if epoch.config.delay != Delay::MaxTtl || ttl <= DEFAULT_WAIT || is_being_checked {
         return None;
     }
     Some(Explanation::clauses(

@@ -94,6 +94,15 @@ impl Call {
         Some(Call { request, connection: self.connection, shared: self.shared.clone() })
     }
 
+    /// Moves the call out, and leaves one that is answered.
+    pub(crate) fn take(&mut self) -> Call {
+        Call {
+            request: self.request.take(),
+            connection: self.connection,
+            shared: self.shared.clone(),
+        }
+    }
+
     /// Replies [`NotSent::Down`], because the call's connection has ended or never came up.
     pub(crate) fn refuse(self, at: Instant) {
         let error = self.shared.connection.error();

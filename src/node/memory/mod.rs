@@ -22,7 +22,7 @@ use super::handle::{Call, Inbox};
 use super::store::{Store, WakeUp};
 use crate::clock::Clock;
 use crate::protocol::lock::message::{
-    NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown,
+    Key, NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown,
 };
 use crate::protocol::lock::{Instant, NodeId, Timeouts};
 use crate::protocol::nodes::rank::NodeName;
@@ -158,12 +158,36 @@ impl Server {
         self.switch(|_| {});
     }
 
-    /// The server's vote eligibility, given the time since it last lost data.
-    fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
-        let (at, age) = self.state.lock().memory;
-        delay.map_or(Eligibility::COUNTS, |delay| {
-            Eligibility::CountsFrom(at.after(delay.min_age().saturating_sub(age)))
+    /// Evicts a key, and begins the ledger as the clients of a real server would. Returns whether
+    /// the key existed.
+    pub(crate) fn evict(&self, key: &Key) -> bool {
+        self.with_store(|store, now| {
+            store.touch_ledger(route::ONLY_RUN, now);
+            store.remove(key)
         })
+    }
+
+    /// Evicts the ledger, which then begins anew.
+    pub(crate) fn evict_ledger(&self) {
+        self.with_store(|store, now| {
+            store.remove_ledger();
+            store.touch_ledger(route::ONLY_RUN, now);
+        });
+    }
+
+    /// The server's vote eligibility, given the time since it last lost data, and its ledger's
+    /// birth.
+    fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
+        let Some(delay) = delay else { return Eligibility::COUNTS };
+        let state = self.state.lock();
+        let (at, age) = state.memory;
+        let mut from = at.after(delay.min_age().saturating_sub(age));
+        if let Some(birth) = state.store.birth(route::ONLY_RUN, at) {
+            // The birth's time is rounded down.
+            let born = Instant::default().after(Duration::from_millis(birth.at + 1));
+            from = from.max(born.after(delay.min_age()));
+        }
+        Eligibility::CountsFrom(from)
     }
 
     /// The earliest time to execute a call that arrives `now`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::node::store::Store;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Holder, Operation, Reply};
+use crate::protocol::nodes::ledger;
 use crate::sync::Mutex;
 
 /// What a route does with its messages. Not part of the stable API.
@@ -18,6 +19,9 @@ pub enum Link {
     /// It holds them back, and loses them when their connection ends.
     Silent,
 }
+
+/// The run under which an in-memory server keeps its ledger, since a restart wipes that anyway.
+pub(super) const ONLY_RUN: u64 = 0;
 
 /// Is told each operation that the server has executed, and who has its key afterwards.
 pub(crate) type Observer = Box<dyn Fn(&Operation, Option<Holder>) + Send + Sync>;
@@ -39,7 +43,13 @@ pub(crate) struct Conditions {
 impl Route {
     /// Executes an operation that has come over this route.
     pub(super) fn execute(&self, store: &mut Store, operation: &Operation, now: Instant) -> Reply {
-        let reply = store.execute(operation, now);
+        let mut reply = store.execute(operation, now);
+        if store.birth(ONLY_RUN, now).is_some() {
+            let retention = ledger::token_retention(None);
+            for finding in store.record(ONLY_RUN, operation, retention, now).1 {
+                reply = ledger::weigh(operation, reply, &finding);
+            }
+        }
         if let Some(observer) = &*self.observer.lock() {
             observer(operation, store.holder(operation.key(), now));
         }

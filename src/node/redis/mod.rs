@@ -233,6 +233,32 @@ pub(crate) fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
         [operation] => command::encode(&mut command, operation, Form::Text, b""),
         _ => command = Batch::Extensions.encode(&operations.iter().collect::<Vec<_>>(), false, b""),
     }
+    words(&command)
+}
+
+/// The commands that update the ledger behind one operation.
+#[cfg(feature = "testing")]
+pub(crate) fn ledger_commands(
+    operation: &Operation,
+    token_retention: Duration,
+) -> Vec<Vec<Vec<u8>>> {
+    let ledger = command::ledger::Ledger { prefix: b"", run_id: "" };
+    let call = command::ledger::ScriptCall { is_loaded: false, prunes: 1, token_retention };
+    let commands = [ledger.remove(&[operation]), ledger.record(&[operation], call)];
+    commands.iter().flatten().map(words).collect()
+}
+
+/// The findings in the reply to one of the [`ledger_commands`].
+#[cfg(feature = "testing")]
+pub(crate) fn ledger_findings(
+    reply: &redis::Value,
+) -> Vec<crate::protocol::nodes::ledger::Finding> {
+    let findings = command::ledger::read_script(reply).map(|(_, findings)| findings);
+    findings.into_iter().flatten().flatten().collect()
+}
+
+#[cfg(feature = "testing")]
+fn words(command: &redis::Cmd) -> Vec<Vec<u8>> {
     let words = command.args_iter().filter_map(|word| match word {
         redis::Arg::Simple(bytes) => Some(bytes.to_vec()),
         _ => None,

@@ -10,8 +10,8 @@ use redis::{Cmd, RedisWrite};
 use smallvec::SmallVec;
 
 use crate::protocol::lock::message::{
-    ABSENT_KEY, COUNTER_SUFFIX, LISTS_KEY, MARKER_KEY, POLLS_SUFFIX, PROBE_COUNTERS_KEY,
-    QUEUE_SUFFIX, TERM_KEY, write_auxiliary_key,
+    ABSENT_KEY, COUNTER_SUFFIX, LEDGER_KEY, LISTS_KEY, MARKER_KEY, POLLS_SUFFIX,
+    PROBE_COUNTERS_KEY, QUEUE_SUFFIX, TERM_KEY, write_auxiliary_key,
 };
 
 /// The name of a key's fencing counter. Every fenced acquire builds it once per node, so short
@@ -60,6 +60,11 @@ pub(super) fn marker(prefix: &[u8]) -> Vec<u8> {
 /// The sorted set in which clients record the node lists that they use.
 pub(super) fn lists(prefix: &[u8]) -> Vec<u8> {
     [prefix, LISTS_KEY].concat()
+}
+
+/// The ledger of a server that evicts keys.
+pub(super) fn ledger(prefix: &[u8]) -> Vec<u8> {
+    [prefix, LEDGER_KEY].concat()
 }
 
 /// A key that never exists, used to test ACL permissions without side effects.

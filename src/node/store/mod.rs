@@ -5,6 +5,7 @@
 
 mod auxiliary;
 mod counters;
+mod ledger;
 mod queue;
 mod readers;
 
@@ -31,6 +32,7 @@ pub struct Store {
     counters: BTreeMap<Key, Counter>,
     /// Each record's value, and its expiry time in milliseconds.
     records: BTreeMap<Key, (Arc<[u8]>, u64)>,
+    ledger: ledger::Ledger,
     /// The clients that are subscribed to wake-ups, with their number of connections.
     subscribers: BTreeMap<ClientId, usize>,
     may_publish: bool,
@@ -46,6 +48,7 @@ impl Default for Store {
             queues: BTreeMap::new(),
             counters: BTreeMap::new(),
             records: BTreeMap::new(),
+            ledger: ledger::Ledger::default(),
             subscribers: BTreeMap::new(),
             may_publish: true,
             max_queued: MAX_QUEUED_WAITERS,
@@ -242,6 +245,7 @@ impl Store {
         self.queues.clear();
         self.counters.clear();
         self.records.clear();
+        self.remove_ledger();
     }
 
     /// Replaces the data with that of `primary`, as replication does. Subscriptions are not
@@ -251,6 +255,7 @@ impl Store {
         self.queues.clone_from(&primary.queues);
         self.counters.clone_from(&primary.counters);
         self.records.clone_from(&primary.records);
+        self.ledger.clone_from(&primary.ledger);
     }
 
     fn insert(&mut self, key: &Key, value: StoredValue, ttl: Option<Duration>, now: Instant) {

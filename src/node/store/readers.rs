@@ -104,7 +104,7 @@ impl Store {
         Some(Duration::from_millis(deadline.saturating_sub(millis(now) + 1)))
     }
 
-    fn members(&mut self, key: &Key, now: Instant) -> Option<&mut Members> {
+    pub(super) fn members(&mut self, key: &Key, now: Instant) -> Option<&mut Members> {
         let StoredValue::Readers(members) = &mut self.live(key, now)?.value else { return None };
         members.retain(|_, deadline| *deadline >= millis(now));
         Some(members)

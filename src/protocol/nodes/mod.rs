@@ -5,6 +5,7 @@ pub mod attempt;
 pub mod group;
 pub mod judge;
 pub mod last_address;
+pub mod ledger;
 pub mod lists_in_use;
 pub mod rank;
 pub mod reconnect;

@@ -56,6 +56,15 @@ impl ServerInfo {
         self.eviction.clone().filter(|policy| can_evict(Some(policy), self.max_memory))
     }
 
+    /// Whether its last restart delay began with a new marker, which it may have evicted.
+    pub(crate) fn may_have_evicted_marker(&self) -> bool {
+        use Evidence::{MarkedLately, MarkerChanged, MarkerLost};
+        let evicts_any_key = self.eviction.as_deref().is_some_and(|it| it.starts_with("allkeys"));
+        let has_new_marker =
+            matches!(self.delayed_by, Some(MarkedLately | MarkerChanged | MarkerLost));
+        evicts_any_key && has_new_marker && self.evictions.have_begun()
+    }
+
     /// Whether a scan that reads keys changes which of them the server evicts.
     pub(crate) fn is_disturbed_by_scans(&self) -> bool {
         let evicts_by_use = |policy: &str| policy.ends_with("-lru") || policy.ends_with("-lfu");

@@ -80,9 +80,10 @@ async fn a_server_that_begins_to_evict_while_the_client_runs_is_watched() {
 }
 
 #[tokio::test]
-async fn a_cache_that_keeps_evicting_grants_nothing_unless_its_address_allows_that() {
+async fn a_client_that_cannot_keep_the_ledger_gets_nothing_while_a_cache_evicts() {
     let server = cache();
-    let url = format!("{}?confirm=0", server.url());
+    server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-zadd"]);
+    let url = format!("{}?confirm=0", server.url_with(Some("app"), Some("secret"), 0));
     let redlock = client([&url]).await;
     evict(&server);
 
@@ -97,7 +98,7 @@ async fn a_cache_that_keeps_evicting_grants_nothing_unless_its_address_allows_th
         () = evicting => unreachable!(),
     };
     let advice = format!("{error:#}");
-    assert!(advice.contains("n1 has evicted keys") && advice.contains("noeviction"), "{advice}");
+    assert!(advice.contains("n1 has evicted keys") && advice.contains("ZADD"), "{advice}");
     assert!(!format!("{error:#}").contains("normal on first use"), "{error:#}");
 
     let allowing = client([as_advised(&url, &advice, "eviction=allow")]).await;
@@ -106,12 +107,17 @@ async fn a_cache_that_keeps_evicting_grants_nothing_unless_its_address_allows_th
 
     server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     assert_serves(&redlock).await;
+
+    server.command(&["ACL", "SETUSER", "app", "+zadd"]);
+    eventually(SOON, "the ledger begins", || server.exists("redquorum:ledger")).await;
+    assert_serves(&redlock).await;
 }
 
 #[tokio::test]
 async fn a_cache_with_room_serves_at_once() {
     let server = cache();
     assert_serves_at_once(&client([server.url()]).await).await;
+    assert!(!server.exists("redquorum:ledger"));
 }
 
 #[tokio::test]

@@ -106,8 +106,8 @@ impl AcquireError {
             {
                 write!(
                     f,
-                    "lock \"{key}\" not acquired: a node grants no locks until it has evicted \
-                     nothing for a whole restart delay"
+                    "lock \"{key}\" not acquired: a node grants no locks for a restart delay \
+                     after an eviction"
                 )?;
             }
             Self::NodesTooYoung { key, remaining, .. } => {

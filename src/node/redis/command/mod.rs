@@ -9,6 +9,7 @@ mod capabilities;
 mod decode;
 mod encode;
 mod form;
+pub(super) mod ledger;
 mod primitives;
 mod scripts;
 #[cfg(test)]

@@ -126,7 +126,11 @@ pub(super) async fn run(
     if let Some(why) = findings.lost_replica() {
         return Err(Aborted::Unusable(Failed::refused(why)));
     }
-    query_some(connection, [findings.record_evictions(&probe, &settings.prefix)]).await?;
+    if findings.judge().memory().evictions().lack_ledger()
+        && let Some(test) = findings.test_ledger(&settings.prefix)
+    {
+        findings.handle_ledger_test(&query(connection, test).await?);
+    }
 
     let needs_marker = findings.needs_marker();
     if needs_marker {

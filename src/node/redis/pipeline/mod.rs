@@ -9,6 +9,7 @@ pub(super) mod late_extensions;
 pub(super) mod long_values;
 mod multi_set;
 mod reloads;
+mod trailer;
 mod unanswered;
 mod wire;
 
@@ -24,12 +25,12 @@ use self::batching::Batches;
 use self::checks::Check;
 use self::late_extensions::LateExtensions;
 use self::reloads::Reloads;
+use self::trailer::{HeldBack, Trailers};
 use self::wire::{Replies, Wire};
 use super::address::Address;
 use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
 use super::probe::lists;
-use super::probe::readback;
 use super::probe::writes::LockReplies;
 use super::query::command;
 use super::redact;
@@ -39,7 +40,7 @@ use crate::node::Call;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::nodes::judge::Readback;
-use crate::protocol::nodes::restart::Eligibility;
+use crate::protocol::nodes::restart::{Eligibility, EvictionCheck};
 use crate::protocol::nodes::set_batching::SetBatching;
 
 /// The maximum number of commands in one write. Larger writes save no more CPU time, and delay the
@@ -65,6 +66,8 @@ enum Pending {
     Check(Check),
     /// A test of `MSETEX`, before its first use.
     MultiSetProbe,
+    /// A reply from an earlier write, which this one's trailer must cover. It has no command.
+    HeldBack(Box<HeldBack>),
 }
 
 /// What to do with a call after its reply.
@@ -84,7 +87,8 @@ pub(super) struct Pipeline<'a> {
     /// What acquires have shown since the session last took this.
     pub(super) lock_replies: LockReplies,
     /// What to read behind each write that may grant a lock.
-    pub(super) readback: Readback,
+    readback: Readback,
+    trailers: Trailers,
     /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to
     /// that command is then no proof of a grant.
     distrusts_set_get: bool,
@@ -112,6 +116,7 @@ impl<'a> Pipeline<'a> {
             wants_probe: false,
             lock_replies: LockReplies::default(),
             readback: Readback::default(),
+            trailers: Trailers::default(),
             distrusts_set_get: false,
             wire,
             pending,
@@ -136,24 +141,17 @@ impl<'a> Pipeline<'a> {
 
     /// Ends the current write with its `PING`, and sends it, even if it has no other command.
     pub(super) fn end_write(&mut self) {
-        let readback = self.readback_of_write();
-        for command in readback::commands(readback, &self.settings.prefix) {
-            self.wire.next.add_command(command);
-        }
+        let trailer = self.add_trailer();
         self.pending.push_back(Pending::EndOfWrite);
-        self.wire.flush(readback);
+        self.wire.flush(trailer);
     }
 
-    /// The part of the readback that the current write needs.
-    fn readback_of_write(&self) -> Readback {
-        if !self.readback.is_needed() {
-            return self.readback;
+    /// Sets what to read behind the writes from now on, on the server with this run ID.
+    pub(super) fn set_readback(&mut self, readback: Readback, run_id: &str) {
+        self.readback = readback;
+        if readback.evictions == EvictionCheck::Ledger && *self.trailers.run_id != *run_id {
+            self.trailers.run_id = run_id.into();
         }
-        let write = self.pending.iter().rev().take_while(|it| !matches!(it, Pending::EndOfWrite));
-        self.readback.behind(write.filter_map(|pending| match pending {
-            Pending::Call(call, _) => call.operation(),
-            _ => None,
-        }))
     }
 
     /// Adds a housekeeping command, whose integer reply is ignored.
@@ -173,7 +171,7 @@ impl<'a> Pipeline<'a> {
     pub(super) fn flush(&mut self) {
         self.send_batches();
         self.probe_multi_set();
-        if !self.wire.next.is_empty() {
+        if !self.wire.next.is_empty() || self.trailers.holds_replies_back() {
             self.end_write();
         }
     }
@@ -345,6 +343,7 @@ impl<'a> Pipeline<'a> {
             }
         }
 
+        self.end_replies(at);
         if matches!(self.pending.front(), Some(Pending::EndOfWrite)) {
             self.pending.pop_front();
         }
@@ -453,6 +452,12 @@ impl<'a> Pipeline<'a> {
     }
 
     fn finish(&mut self, call: &mut Call, reply: Reply, at: Instant) {
+        if let Some(reply) = self.covered(call, reply, 0) {
+            self.answer(call, reply, at);
+        }
+    }
+
+    fn answer(&mut self, call: &mut Call, reply: Reply, at: Instant) {
         let Settings { node, node_table, .. } = self.settings;
         if let Some(operation) = call.operation() {
             self.set_batching.handle_reply(operation, &reply);

@@ -13,11 +13,19 @@ use crate::protocol::lock::message::{Reply, ServerMessage, Unknown};
 impl Pipeline<'_> {
     /// Fails all calls in flight, after the connection has ended. Returns whether there were any.
     pub(in crate::node::redis) fn abort(&mut self, reason: &ServerMessage) -> bool {
-        let mut any = false;
+        let mut calls = Vec::new();
         for pending in std::mem::take(&mut self.pending) {
-            let Pending::Call(call, form) = pending else { continue };
+            match pending {
+                Pending::Call(call, form) => calls.push((call, Some(form))),
+                Pending::HeldBack(held) => calls.push((held.into_call(), None)),
+                _ => {}
+            }
+        }
+        calls.extend(self.take_held_back().map(|call| (call, None)));
+
+        let any = !calls.is_empty();
+        for (call, form) in calls {
             self.fail(call, form, Unknown::ConnectionLost(reason.clone()));
-            any = true;
         }
         any
     }
@@ -32,7 +40,12 @@ impl Pipeline<'_> {
         while let Some(pending) = self.pending.pop_front() {
             match pending {
                 Pending::EndOfWrite => break,
-                Pending::Call(call, form) => self.fail(call, form, Unknown::Error(reason.clone())),
+                Pending::Call(call, form) => {
+                    self.fail(call, Some(form), Unknown::Error(reason.clone()))
+                }
+                Pending::HeldBack(held) => {
+                    self.fail(held.into_call(), None, Unknown::Error(reason.clone()))
+                }
                 Pending::Check(check) => self.handle_check(&check, Value::Nil),
                 Pending::MultiSetProbe => self.handle_multi_set_probe(Value::Nil, address),
                 Pending::Batch(..)
@@ -47,8 +60,9 @@ impl Pipeline<'_> {
         self.flush();
     }
 
-    fn fail(&mut self, mut call: Call, form: Form, why: Unknown) {
-        if let (Form::SetIfEq, Some(operation)) = (form, call.operation()) {
+    /// `form` is that of the command whose reply is missing, if one is.
+    fn fail(&mut self, mut call: Call, form: Option<Form>, why: Unknown) {
+        if let (Some(Form::SetIfEq), Some(operation)) = (form, call.operation()) {
             self.late.add_unanswered(operation);
         }
         self.finish(&mut call, Reply::Unknown(why), self.settings.clock.now());

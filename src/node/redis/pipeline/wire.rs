@@ -18,13 +18,13 @@ use redis::{Pipeline, RedisResult, Value};
 use tokio::time::Instant as TokioInstant;
 
 use crate::node::redis::numbered_ping::{NumberedPing, Unproven};
-use crate::protocol::nodes::judge::Readback;
+use crate::node::redis::probe::readback::Trailer;
 
 /// Commands that were sent together. Their replies are read when the last one has arrived.
 struct Write {
     replies: BoxFuture<'static, RedisResult<Vec<Value>>>,
     ping: NumberedPing,
-    readback: Readback,
+    trailer: Trailer,
     sent: TokioInstant,
 }
 
@@ -32,7 +32,7 @@ struct Write {
 pub(in crate::node::redis) struct Replies {
     pub(in crate::node::redis) values: Result<Vec<Value>, Unproven>,
     /// What the last of the values reply to.
-    pub(in crate::node::redis) readback: Readback,
+    pub(in crate::node::redis) trailer: Trailer,
     pub(in crate::node::redis) sent: TokioInstant,
 }
 
@@ -58,22 +58,22 @@ impl Wire {
     }
 
     /// Queues the collected commands on the connection, followed by a numbered `PING`. Their last
-    /// ones are those of `readback`.
-    pub(super) fn flush(&mut self, readback: Readback) {
+    /// ones are those of `trailer`.
+    pub(super) fn flush(&mut self, trailer: Trailer) {
         self.ping = self.ping.next();
         self.next.add_command(self.ping.command());
-        self.write(readback);
+        self.write(trailer);
     }
 
     /// Queues the collected commands as the connection's last ones. Their replies are never read,
     /// so they need no `PING`.
     pub(super) fn flush_last(&mut self) {
         if !self.next.is_empty() {
-            self.write(Readback::default());
+            self.write(Trailer::default());
         }
     }
 
-    fn write(&mut self, readback: Readback) {
+    fn write(&mut self, trailer: Trailer) {
         let next = Pipeline::with_capacity(self.next.len());
         let commands = std::mem::replace(&mut self.next, next);
         let mut connection = self.connection.clone();
@@ -90,7 +90,7 @@ impl Wire {
         self.writes.push_back(Write {
             replies,
             ping: self.ping,
-            readback,
+            trailer,
             sent: TokioInstant::now(),
         });
     }
@@ -102,13 +102,13 @@ impl Wire {
 
     /// The replies to the oldest write.
     pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<RedisResult<Replies>> {
-        let Some(Write { replies, ping, readback, sent }) = self.writes.front_mut() else {
+        let Some(Write { replies, ping, trailer, sent }) = self.writes.front_mut() else {
             return Poll::Pending;
         };
         let result = ready!(replies.as_mut().poll(cx));
         let result = result.map(|values| Replies {
             values: ping.verify(values),
-            readback: *readback,
+            trailer: *trailer,
             sent: *sent,
         });
         self.writes.pop_front();

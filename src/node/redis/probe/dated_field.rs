@@ -12,9 +12,6 @@ use crate::node::redis::address::Address;
 use crate::node::redis::names;
 use crate::node::redis::query::{Response, command};
 
-/// The field whose fact is a run ID and its count of evictions.
-pub(crate) const EVICTED: &str = "evicted";
-
 const ALONE: &str = "alone:";
 
 /// The field whose fact is the run ID that has passed the check of this address.

@@ -36,9 +36,10 @@ impl ServerHazards {
         if policy.is_some() && policy != self.eviction_policy {
             Hazard::Eviction.report(
                 Details { policy: policy.as_deref(), ..self.details() },
-                "this node can evict keys, and grants no locks for a restart delay after each \
-                 eviction: keep locks on a server with maxmemory-policy noeviction. On a shared \
-                 cache, that setting makes writes fail when it is full",
+                "this node can evict keys. If it evicts a held lock, nobody else gets that, but its \
+                 holder is told of the loss. To avoid that, keep locks on a server with \
+                 maxmemory-policy noeviction. On a shared cache, that setting makes writes fail \
+                 when it is full",
             );
         }
         self.eviction_policy = policy;

@@ -1,17 +1,17 @@
 //! One probe: a round trip that reads a server's identity, time, marker and counters.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisResult, Value};
 
 use super::canary::{self, Canary};
-use super::dated_field::{self, DatedField};
+use super::dated_field::DatedField;
 use super::info::Info;
 use super::writes::{self, Writes};
 use super::{counter, lists};
 use crate::clock::Clock;
+use crate::node::redis::command::ledger::read_births;
 use crate::node::redis::names;
 use crate::node::redis::permissions::{GET_MARKER, READ_COUNTER};
 use crate::node::redis::query::{Response, command, is_forbidden, is_withheld, query_some};
@@ -41,8 +41,10 @@ pub(crate) struct Plan {
     pub(crate) checks_canary: bool,
     /// Whether to read the memory settings, which can change while the server runs.
     pub(crate) reads_memory: bool,
-    /// Whether to read the count of evictions, and its record.
+    /// Whether to read the count of evictions.
     pub(crate) reads_evictions: bool,
+    /// The command that reads whether a ledger has begun.
+    pub(crate) reads_births: Option<Cmd>,
     /// The command that reads the record of the last address check.
     pub(crate) reads_pass: Option<Cmd>,
     /// The prefix for a trial write, if no other write shows whether the server accepts them.
@@ -82,8 +84,8 @@ pub(crate) struct Probe {
     /// those.
     pub(crate) doubts: u64,
     pub(crate) writes: Writes,
-    /// Since when the server has had its count of evictions.
-    pub(crate) evicted: DatedField,
+    /// When the ledger began in each run of the server.
+    pub(crate) births: Vec<(String, f64)>,
     /// When the server last passed the check of this address.
     pub(crate) pass: DatedField,
     /// The commands that the server refused to this user.
@@ -124,14 +126,11 @@ pub(crate) async fn read(
         prefix.map(lists::get),
         // Ask on every probe, because a proxy may have switched the connection to another server.
         Some(command!("INFO", "replication")),
-        prefix
-            .filter(|_| plan.reads_evictions)
-            .map(|prefix| dated_field::get(prefix, dated_field::EVICTED)),
+        plan.reads_births.clone(),
         plan.reads_pass.clone(),
         // Read the settings before the count, which then includes all that earlier ones have
         // evicted.
         (reads_settings || plan.reads_memory).then(|| command!("INFO", "memory")),
-        // Read the count before `TIME`, so that it already had this value at that time.
         (whole || plan.reads_evictions).then(|| command!("INFO", "stats")),
         Some(command!("TIME")),
         Some(command!("INFO", "server")),
@@ -149,7 +148,7 @@ pub(crate) async fn read(
         marker,
         record,
         replication,
-        evicted,
+        births,
         pass,
         memory,
         stats,
@@ -163,7 +162,7 @@ pub(crate) async fn read(
     let mut probe = Probe::received(plan, sent, clock);
     probe.has_settings = reads_settings;
     probe.writes = Writes::of_trial(trial.as_ref());
-    probe.evicted = DatedField::of(evicted);
+    probe.births = births.and_then(|births| read_births(births.ok()?)).unwrap_or_default();
     probe.pass = DatedField::of(pass);
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
     probe.probe_count = probe_count
@@ -203,25 +202,6 @@ impl Probe {
             doubts: plan.doubts,
             ..Self::default()
         }
-    }
-
-    /// For how long the server has had its count of evictions, if a client has recorded that.
-    pub(super) fn evictions_unchanged_for(&self) -> Option<Duration> {
-        self.evicted.age_of(&self.evictions_fact()?, self.time)
-    }
-
-    /// The command that records the count of evictions, unless the server has that record. Only the
-    /// first new client after an eviction then waits for a whole restart delay.
-    pub(super) fn record_evictions(&self, prefix: &[u8]) -> Option<Cmd> {
-        if self.info.evicted_keys? == 0 || self.evictions_unchanged_for().is_some() {
-            return None;
-        }
-        Some(dated_field::set(prefix, dated_field::EVICTED, &self.evictions_fact()?, self.time?))
-    }
-
-    fn evictions_fact(&self) -> Option<String> {
-        let run = self.info.run_id.as_deref().unwrap_or_default();
-        Some(format!("{run}:{}", self.info.evicted_keys?))
     }
 
     pub(super) fn take_marker(

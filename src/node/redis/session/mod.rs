@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt};
+use redis::Value;
 use tokio::time::{Instant as TokioInstant, Sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +34,7 @@ use super::pipeline::{OutOfSync, Pipeline};
 use super::probe::findings::Findings;
 use super::probe::lists;
 use super::probe::old_connections::OldConnections;
-use super::probe::readback::Readings;
+use super::probe::readback::{Readings, Trailer};
 use super::probe::schedule::Reconnection::Elsewhere;
 use super::probe::schedule::{ProbeEvent, Prober};
 use super::server_error;
@@ -42,6 +43,7 @@ use crate::node::Inbox;
 use crate::protocol::load::delay::stall::OVERDUE_MARGIN;
 use crate::protocol::lock::message::{ConnectionId, Operation, ServerMessage};
 use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::nodes::restart::EvictionCheck;
 
 /// How long a dropped client keeps serving accepted calls, such as the releases of its last guards.
 pub(crate) const LINGER: Duration = Duration::from_millis(500);
@@ -142,7 +144,7 @@ impl<'a> Session<'a> {
             connection.clone(),
             negotiated.tracked,
         );
-        pipeline.readback = prober.readback();
+        pipeline.set_readback(prober.readback(), prober.findings().run_id());
         if negotiated.defers_checks {
             pipeline.push_checks();
             prober.count_first();
@@ -296,9 +298,8 @@ impl<'a> Session<'a> {
 
             match replies.values {
                 Ok(mut values) => {
-                    if replies.readback.is_needed() {
-                        let readings = Readings::take(replies.readback, &mut values);
-                        self.prober.handle_readings(readings, &self.link.address)?;
+                    if replies.trailer.readback.is_needed() {
+                        self.handle_trailer(replies.trailer, &mut values)?;
                     }
                     self.pipeline.handle_replies(values, &self.link.address)?
                 }
@@ -315,6 +316,24 @@ impl<'a> Session<'a> {
         }
         self.link.unread.reader.register(cx.waker());
         self.link.unread.was_read();
+        Ok(())
+    }
+
+    /// Takes the replies to a write's trailer, and applies them before its other replies count.
+    fn handle_trailer(&mut self, trailer: Trailer, values: &mut Vec<Value>) -> Result<(), Ended> {
+        let mut readings = Readings::take(trailer, values);
+        let findings = self.prober.findings();
+        match trailer.readback.evictions {
+            EvictionCheck::Ledger => findings.handle_birth(self.pipeline.handle_ledger(&readings)),
+            check => {
+                let prefix = &self.settings.prefix;
+                let done = findings.handle_eviction_check(check, &mut readings, prefix);
+                self.pipeline.handle_check_done(done);
+            }
+        }
+
+        self.prober.handle_readings(readings, &self.link.address)?;
+        self.pipeline.set_readback(self.prober.readback(), self.prober.findings().run_id());
         Ok(())
     }
 
@@ -375,7 +394,7 @@ impl<'a> Session<'a> {
                 ProbeEvent::Reconnect(reconnection) => return Err(reconnection.into()),
             }
         }
-        self.pipeline.readback = self.prober.readback();
+        self.pipeline.set_readback(self.prober.readback(), self.prober.findings().run_id());
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
     }
 

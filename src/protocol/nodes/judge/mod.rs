@@ -29,8 +29,8 @@ use super::address_check::CheckResult;
 use super::reconnect::Demotion;
 use super::replicas::{Confirm, Replicas};
 use super::restart::{
-    Eligibility, EvictionCount, Evidence, Id, MarkerPolicy, MarkerSeen, Memory, PROBE_VALIDITY,
-    Paused, Reading, RestartDelay, Role, Run,
+    Eligibility, EvictionCheck, EvictionNews, Evidence, Id, MarkerPolicy, MarkerSeen, Memory,
+    PROBE_VALIDITY, Paused, Reading, RestartDelay, Role, Run,
 };
 use crate::protocol::lock::Instant;
 
@@ -64,11 +64,6 @@ impl Rules {
             checks_address: false,
         }
     }
-
-    /// Whether an eviction starts the restart delay.
-    pub fn count_evictions(&self) -> bool {
-        self.delay.is_some() && !self.allows_eviction
-    }
 }
 
 /// Why a client must end its connection, so that its address can lead to another server.
@@ -93,7 +88,8 @@ pub enum AddressCheck {
     BeforeUse,
     /// At once, while the connection serves. No grant counts meanwhile.
     BesideRenewals,
-    /// From time to time, to notice a cure. After [`CheckResult::Elsewhere`], the driver reconnects.
+    /// From time to time, to notice a cure. After [`CheckResult::Elsewhere`], the driver
+    /// reconnects.
     Periodic,
 }
 
@@ -108,8 +104,8 @@ pub enum Demand {
 
 /// All that a client knows about the server behind one address. It outlasts connections.
 ///
-/// The count of *doubts* is the driver's, because a server's notice of a flush can arrive on another
-/// task. The judge learns only how many of them each probe has checked.
+/// The count of *doubts* is the driver's, because a server's notice of a flush can arrive on
+/// another task. The judge learns only how many of them each probe has checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Judge {
     rules: Rules,
@@ -192,9 +188,10 @@ impl Judge {
         // A periodic probe does not read the persistence settings, so it must not replace what is
         // known of the same process.
         reading.run = reading.run.filter(|run| probe.is_first || self.may_be_another(run));
-        if !self.rules.count_evictions() {
+        if self.rules.allows_eviction {
             reading.can_evict = None;
-            reading.evictions = None;
+            reading.evicted_keys = None;
+            reading.ledger = None;
         }
         reading
     }
@@ -249,15 +246,21 @@ impl Judge {
     /// What to read behind each write that may grant a lock.
     pub fn readback(&self) -> Readback {
         Readback {
-            evictions: self.memory.evictions().need_watching(),
+            // A replica's replies do not count, and it cannot write the ledger.
+            evictions: if self.is_replica() {
+                EvictionCheck::None
+            } else {
+                self.memory.evictions().check()
+            },
             marker: self.rules.delay.is_some() && !self.is_tracked,
             replicas: self.setup.needs_watching(),
         }
     }
 
-    /// Applies [`Readback::evictions`]. If this postpones the node's vote, returns the reason.
-    pub fn handle_evicted_keys(&mut self, count: Option<u64>, now: Instant) -> Option<Evidence> {
-        self.memory.handle_evictions(EvictionCount::undated(count), now)
+    /// Applies a result of [`Readback::evictions`], or of the script that follows a probe. If this
+    /// postpones the node's vote, returns the reason.
+    pub fn handle_evictions(&mut self, news: EvictionNews, now: Instant) -> Option<Evidence> {
+        self.memory.handle_evictions(news, now)
     }
 
     /// Applies [`Readback::marker`].

@@ -1,12 +1,21 @@
-//! Treats an eviction as a loss of data, since the evicted key may have been a held lock.
+//! Decides how a client protects locks on a server that can evict keys.
 //!
 //! A server counts an eviction in the step that deletes the key, and a `SET NX` can evict the very
-//! lock that it then gets. So the count is read behind each write that may grant. No threshold of
-//! free memory would be safe, and notifications come too late.
+//! lock that it then gets. So whatever protects a grant must follow it in the same write. No
+//! threshold of free memory would be safe, and notifications come too late.
+//!
+//! 1. Until the server's first eviction, a grant counts if the count behind it is 0, and a grant or
+//!    an extension only if no ledger of this run has begun.
+//! 2. From then on the client keeps the [ledger](crate::protocol::nodes::ledger), until that run of
+//!    the server ends. Turning eviction off does not bring an evicted lock back.
+//! 3. No grant counts until the ledger is one restart delay old.
+//! 4. No restart is durable if the last run could evict, had evicted, or had a ledger.
+//! 5. Where the ledger's script cannot run, each eviction starts the restart delay.
 
 use std::time::Duration;
 
 use crate::protocol::lock::Instant;
+use crate::protocol::nodes::ledger::Birth;
 
 /// Each new end of a restart delay has all held locks checked. So further evictions move a running
 /// delay in steps of this length, or of a quarter of the delay if that is shorter.
@@ -15,30 +24,62 @@ const LONGEST_STEP: Duration = Duration::from_secs(3);
 /// Evictions that go on for this long, or for a whole restart delay, are no single event.
 const BURST: Duration = Duration::from_secs(10);
 
-/// One reading of a server's `evicted_keys`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EvictionCount {
-    /// `None` if a server that used to report its count has not.
-    pub count: Option<u64>,
-    /// For how long the server has had this count, by the record that clients keep on it. It spares
-    /// a new client the wait for an eviction of long ago.
-    pub unchanged_for: Duration,
+/// What follows a write, to protect it against evictions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum EvictionCheck {
+    #[default]
+    None,
+    /// Reads whether a ledger of this run has begun.
+    Birth,
+    /// Reads `evicted_keys`.
+    Count,
+    BirthAndCount,
+    /// Updates the ledger.
+    Ledger,
 }
 
-impl EvictionCount {
-    /// A count of which nothing else is known.
-    pub fn undated(count: Option<u64>) -> Self {
-        Self { count, unchanged_for: Duration::ZERO }
+impl EvictionCheck {
+    pub fn reads_count(self) -> bool {
+        matches!(self, Self::Count | Self::BirthAndCount)
     }
+
+    pub fn reads_birth(self) -> bool {
+        matches!(self, Self::Birth | Self::BirthAndCount)
+    }
+
+    /// Whether this check does all that `needed` does.
+    pub fn includes(self, needed: Self) -> bool {
+        match needed {
+            Self::None => true,
+            Self::Birth => self.reads_birth(),
+            Self::Count => self.reads_count(),
+            Self::BirthAndCount | Self::Ledger => self == needed,
+        }
+    }
+}
+
+/// What a client has learnt about a server's evictions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EvictionNews {
+    /// `evicted_keys`, or `None` if a server that used to report it has not.
+    Count(Option<u64>),
+    /// A ledger of this run exists.
+    Ledger,
+    /// The same, with its birth.
+    Born(Birth),
+    /// The ledger's script has run, and returned this birth.
+    ScriptRan(Birth),
+    /// The server refuses the script for good: not for lack of memory, or while it is busy.
+    ScriptRefused,
 }
 
 /// What a client knows of one node's evictions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Evictions {
+    /// Whether the server's settings let it evict keys, or it hides them.
     pub(super) are_possible: bool,
     are_reported: bool,
-    /// The count of the present run at the last reading.
-    count: u64,
+    run: RunEvictions,
     /// When the latest restart delay that evictions have caused began, and when it ends.
     delay_began: Instant,
     delay_ends: Instant,
@@ -46,15 +87,53 @@ pub struct Evictions {
     have_persisted: bool,
 }
 
+/// The part that ends with the server's process.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+struct RunEvictions {
+    /// The count at the last reading.
+    count: u64,
+    /// Whether it has evicted a key, or has a ledger.
+    have_begun: bool,
+    /// When its ledger was born, by its own clock.
+    birth: Option<u64>,
+    refuses_script: bool,
+}
+
+/// A possible loss, which was `age` ago at the time `at`.
+pub(super) struct Loss {
+    pub(super) at: Instant,
+    pub(super) age: Duration,
+}
+
 impl Evictions {
-    /// Whether the server's settings let it evict keys.
-    pub fn are_possible(&self) -> bool {
-        self.are_possible
+    /// What must follow a write that may grant.
+    pub fn check(&self) -> EvictionCheck {
+        let is_watched = self.are_possible && self.are_reported;
+        if self.run.refuses_script {
+            if is_watched { EvictionCheck::Count } else { EvictionCheck::None }
+        } else if self.run.have_begun {
+            EvictionCheck::Ledger
+        } else if is_watched {
+            EvictionCheck::BirthAndCount
+        } else {
+            EvictionCheck::None
+        }
     }
 
-    /// Whether the count must be read behind each write that may grant.
-    pub fn need_watching(&self) -> bool {
-        self.are_possible && self.are_reported
+    /// Whether this run of the server has evicted a key or has a ledger. Each probe must then try
+    /// the script, which also keeps the ledger recently used.
+    pub fn have_begun(&self) -> bool {
+        self.run.have_begun
+    }
+
+    /// Whether a ledger is needed, and the client knows of none.
+    pub fn lack_ledger(&self) -> bool {
+        self.run.have_begun && (self.run.birth.is_none() || self.run.refuses_script)
+    }
+
+    /// Whether each eviction starts the restart delay, because the ledger's script cannot run.
+    pub fn delay_each_time(&self) -> bool {
+        self.run.refuses_script
     }
 
     /// Whether evictions keep the node's grants from counting in a round that began at `started`.
@@ -68,41 +147,80 @@ impl Evictions {
         if self.have_persisted { self.delay_ends } else { Instant::default() }
     }
 
-    /// A new server process counts from zero.
-    pub(super) fn handle_restart(&mut self) {
-        self.count = 0;
+    /// Begins a new server process. Returns whether the last one may have evicted a lock, which its
+    /// successor's count would hide.
+    pub(super) fn handle_restart(&mut self) -> bool {
+        std::mem::take(&mut self.run).have_begun || self.are_possible
     }
 
-    /// Applies a reading. If it calls for a longer restart delay than earlier ones, returns the
-    /// time from which to count that delay.
-    ///
-    /// A count that has fallen was reset, and like a hidden one may conceal an eviction.
-    pub(super) fn handle_count(
+    /// Returns the loss for which a restart delay of this length is due, if there is one.
+    pub(super) fn handle(
         &mut self,
-        reading: EvictionCount,
+        news: EvictionNews,
         delay: Duration,
         now: Instant,
-    ) -> Option<Instant> {
-        self.are_reported |= reading.count.is_some();
-        if reading.count == Some(self.count) {
+    ) -> Option<Loss> {
+        let age = match news {
+            EvictionNews::Count(count) => return self.handle_count(count, delay, now),
+            EvictionNews::Ledger => {
+                self.run.have_begun = true;
+                return None;
+            }
+            EvictionNews::Born(birth) => self.handle_birth(birth)?,
+            // The locks that this client has taken meanwhile have no entries.
+            EvictionNews::ScriptRan(birth) if self.run.refuses_script => {
+                self.run.refuses_script = false;
+                self.run.birth = Some(birth.at);
+                Duration::ZERO
+            }
+            EvictionNews::ScriptRan(birth) => self.handle_birth(birth)?,
+            EvictionNews::ScriptRefused if self.run.refuses_script => return None,
+            // Nothing dates the evictions so far.
+            EvictionNews::ScriptRefused => {
+                self.run.refuses_script = true;
+                Duration::ZERO
+            }
+        };
+
+        if age < delay {
+            self.begin_delay(now.after(delay - age), now);
+        }
+        Some(Loss { at: now, age })
+    }
+
+    /// The ledger's age, if it is another than before.
+    fn handle_birth(&mut self, birth: Birth) -> Option<Duration> {
+        self.run.have_begun = true;
+        (self.run.birth.replace(birth.at) != Some(birth.at)).then_some(birth.age)
+    }
+
+    fn begin_delay(&mut self, ends: Instant, now: Instant) {
+        self.delay_began = now;
+        self.delay_ends = self.delay_ends.max(ends);
+        self.have_persisted = false;
+    }
+
+    /// Without the script, a count that has fallen was reset, and like a hidden one may conceal an
+    /// eviction.
+    fn handle_count(&mut self, count: Option<u64>, delay: Duration, now: Instant) -> Option<Loss> {
+        self.are_reported |= count.is_some();
+        let has_changed = count != Some(self.run.count);
+        self.run.count = count.unwrap_or(self.run.count);
+        self.run.have_begun |= self.run.count > 0;
+        if !has_changed || !self.run.refuses_script {
             return None;
         }
-        self.count = reading.count.unwrap_or(self.count);
 
-        let left = delay.saturating_sub(reading.unchanged_for);
         if !self.delay_grants(now) {
-            self.delay_began = now;
-            self.delay_ends = now.after(left);
-            self.have_persisted = false;
-            return Some(now);
+            self.begin_delay(now.after(delay), now);
+            return Some(Loss { at: now, age: Duration::ZERO });
         }
-
         self.have_persisted |= now.since(self.delay_began) >= BURST.min(delay);
-        if now.after(left) <= self.delay_ends {
+        if now.after(delay) <= self.delay_ends {
             return None;
         }
         let ahead = now.after(LONGEST_STEP.min(delay / 4));
-        self.delay_ends = ahead.after(left);
-        Some(ahead)
+        self.delay_ends = ahead.after(delay);
+        Some(Loss { at: ahead, age: Duration::ZERO })
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::coverage::{Snapshot, is_loss_covered};
 use super::probe_counter::{ProbeCounter, State};
 use super::{
-    Eligibility, EvictionCount, Evictions, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading,
+    Eligibility, EvictionNews, Evictions, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading,
     RestartDelay, Role, Run, UPTIME_ROUNDING,
 };
 use crate::protocol::lock::{Drift, Instant};
@@ -34,7 +34,8 @@ const ALTERNATION_HOLDOFF: Duration = Duration::from_secs(60);
 ///
 /// The memory age is the smallest of three values: the uptime minus 1 s, the age of the marker, and
 /// the time since this client detected a possible loss. A restart, a changed role, marker or
-/// replication history, a rollback, an eviction and a clock step each count as a possible loss.
+/// replication history, a rollback, a ledger's birth and a clock step each count as a possible
+/// loss.
 ///
 /// A restart does not count as a loss if both runs fsync every write, the old one could not evict,
 /// the marker is unchanged, the probe counter is intact, and the new run began within a minute
@@ -164,8 +165,9 @@ impl Memory {
         }
         self.last_probe_sent = Some(reading.sent);
         self.evictions.are_possible = reading.can_evict.unwrap_or(self.evictions.are_possible);
-        let evicted =
-            reading.evictions.and_then(|count| self.handle_evictions(count, reading.received));
+        let count = reading.evicted_keys.map(|count| EvictionNews::Count(Some(count)));
+        let news = count.into_iter().chain(reading.ledger.map(EvictionNews::Born));
+        let evicted = news.filter_map(|news| self.handle_evictions(news, reading.received)).last();
 
         let delay = self.delay?;
         if ahead {
@@ -175,12 +177,13 @@ impl Memory {
         evicted.or(cause).or(ahead.then_some(Evidence::ClockSet))
     }
 
-    /// Applies the server's count of evictions. Call it before the replies to earlier commands are
+    /// Applies news of the server's evictions. Call it before the replies to earlier commands are
     /// counted. Returns the reason if this postpones the node's vote.
-    pub fn handle_evictions(&mut self, count: EvictionCount, now: Instant) -> Option<Evidence> {
-        let from = self.evictions.handle_count(count, self.delay?.min_age, now)?;
-        let age = Some(count.unchanged_for);
-        self.postpone_vote(&AgeBound { age, cause: Evidence::Evicted, is_hidden: false }, from)
+    pub fn handle_evictions(&mut self, news: EvictionNews, now: Instant) -> Option<Evidence> {
+        let delay = self.delay.map(RestartDelay::min_age).unwrap_or_default();
+        let loss = self.evictions.handle(news, delay, now)?;
+        let bound = AgeBound { age: Some(loss.age), cause: Evidence::Evicted, is_hidden: false };
+        self.postpone_vote(&bound, loss.at)
     }
 
     /// What is known of the node's evictions.
@@ -356,9 +359,7 @@ impl Memory {
         let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
             || self.uptime_shows_restart(reading);
         let state = self.probe_counter.handle_read(run.and_then(|run| run.id), reading.probe_count);
-        if restarted {
-            self.evictions.handle_restart();
-        }
+        let hides_evictions = restarted && self.evictions.handle_restart();
 
         let mut is_durable_restart = false;
         if let Some(run) = reading.run {
@@ -370,8 +371,6 @@ impl Memory {
                 || (state == State::Intact
                     && !replaced
                     && self.started_soon_after_probe(run, reading));
-            // A restart resets the count of evictions, and so hides the last ones.
-            let hides_evictions = restarted && self.evictions.are_possible;
             let kept_data = run.id.is_some()
                 && run.durable
                 && was_durable

@@ -13,7 +13,7 @@
 //! | `memory` | The memory age of one node, from its probes |
 //! | `adoption`, `marker_policy`, `coverage` | Whether a node without a marker is new; when a marker is replaced |
 //! | `probe_counter` | Whether a node's data was rolled back |
-//! | `evictions` | Whether a node has evicted a key, and whether it keeps doing so |
+//! | `evictions` | When a client keeps the ledger of a node that evicts keys |
 //! | `long_locks` | The longer delay for a lock that was seen to outlast the client's own |
 //! | `episode` | Which symptoms of data loss belong to one event, for the log |
 //! | `identity` | Which nodes are the same server, or have a replicated marker |
@@ -44,7 +44,7 @@ use std::time::Duration;
 pub use self::adoption::{Adoption, FirstUse};
 pub use self::client_clock::{ClientClock, Jump, Paused};
 pub use self::episode::Episode;
-pub use self::evictions::{EvictionCount, Evictions};
+pub use self::evictions::{EvictionCheck, EvictionNews, Evictions};
 pub use self::identity::{Double, Identity, double};
 pub use self::long_locks::LongLocks;
 pub use self::loss_watch::LossWatch;
@@ -52,6 +52,7 @@ pub use self::marker_policy::{CONNECTIONS_PER_REWRITE, MarkerPolicy, marker_date
 pub use self::memory::{CLOCK_SETTLES, Memory};
 pub use crate::protocol::lock::eligibility::{Eligibility, PROBE_INTERVAL, PROBE_VALIDITY};
 use crate::protocol::lock::{Drift, Instant, Ttl};
+use crate::protocol::nodes::ledger::Birth;
 
 /// How long a node must have lost no data before its grants count: delay × (1 + drift) + 2 ms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -152,10 +153,12 @@ pub struct Reading {
     /// Whether the canary, a no-op script, is loaded. If so, clients have already used this server
     /// process as a primary.
     pub has_served: Option<bool>,
-    /// Whether the server's settings let it evict keys. [`Memory`] gets neither this nor
-    /// `evictions` if the address allows that.
+    /// Whether the server's settings let it evict keys, or it hides them. [`Memory`] gets none of
+    /// these three if the address allows evictions.
     pub can_evict: Option<bool>,
-    pub evictions: Option<EvictionCount>,
+    pub evicted_keys: Option<u64>,
+    /// The birth of this run's ledger, if the probe has found one.
+    pub ledger: Option<Birth>,
 }
 
 /// Servers count uptime from the beginning of the second in which they started, so it can be up to
@@ -195,7 +198,8 @@ impl Reading {
             probe_count: None,
             has_served: None,
             can_evict: None,
-            evictions: None,
+            evicted_keys: None,
+            ledger: None,
         }
     }
 }
@@ -223,7 +227,7 @@ pub enum Evidence {
     MarkerChanged,
     /// The node's clock was stepped, which makes keys expire early or late.
     ClockSet,
-    /// The node has evicted a key, which may have been a lock.
+    /// The node has evicted a key that no ledger covers: its first, or the ledger itself.
     Evicted,
 }
 

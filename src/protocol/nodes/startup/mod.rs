@@ -16,8 +16,8 @@ const TIME_FOR_ALL: Duration = Duration::from_millis(100);
 /// from its nodes.
 const GRACE_FOR_THE_REST: Duration = Duration::from_millis(50);
 
-/// How much longer a node gets that has already replied, to show which lists of nodes are in use. It
-/// may be the only one that this client shares with a conflicting list.
+/// How much longer a node gets that has already replied, to show which lists of nodes are in use.
+/// It may be the only one that this client shares with a conflicting list.
 const GRACE_FOR_LISTS: Duration = Duration::from_secs(1);
 
 /// How long the last nodes get if the list looks wrong. Without them, the error could not name the

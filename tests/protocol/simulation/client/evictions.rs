@@ -1,11 +1,11 @@
 //! Servers that evict locks or are flushed while they run, and the readings behind each grant by
 //! which clients notice that in time.
 
-use std::time::Duration;
-
 use redquorum::protocol::lock::NodeId;
+use redquorum::protocol::lock::message::Reply;
 use redquorum::protocol::nodes::judge::{Demand, Readback};
-use redquorum::protocol::nodes::restart::{EvictionCount, MarkerSeen};
+use redquorum::protocol::nodes::ledger::{self, Birth};
+use redquorum::protocol::nodes::restart::{EvictionCheck, EvictionNews, MarkerSeen};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::engine::trace::note;
@@ -13,29 +13,13 @@ use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::network::{Call, Connection};
 
-/// A server's count of evictions, and the record of it that clients keep there.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Evicted {
-    count: u64,
-    /// A count, and the server's time in microseconds at which a client first read it.
-    record: Option<(u64, u64)>,
-}
-
-/// What a client has read behind a command that may grant.
+/// What a server has replied behind a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Readings {
-    evicted: u64,
+    evicted_keys: u64,
+    /// The birth that the ledger's script has returned, or that a reading has found.
+    birth: Option<Birth>,
     marker: MarkerSeen,
-}
-
-impl Evicted {
-    /// A probe's reading at the server's `time`. The client then records the count.
-    pub fn read(&mut self, time: u64) -> EvictionCount {
-        let record = self.record.filter(|(count, _)| *count == self.count);
-        let (_, since) = *self.record.insert(record.unwrap_or((self.count, time)));
-        let unchanged_for = Duration::from_micros(time.saturating_sub(since));
-        EvictionCount { count: Some(self.count), unchanged_for }
-    }
 }
 
 impl World {
@@ -43,6 +27,7 @@ impl World {
     pub fn evict(&mut self, server: usize) {
         let key = self.draw.below(self.keys.len() as u64) as usize;
         let are_all_full = self.draw.chance(500);
+        let loses_ledger = self.faults.is_multiple_of(4);
         for other in 0..self.servers.len() {
             let place = &mut self.servers[other];
             let is_full = other == server || are_all_full;
@@ -51,9 +36,15 @@ impl World {
                 && !place.membership.is_replica
                 && place.store.remove(&self.keys[key])
             {
-                place.evicted.count += 1;
+                place.evicted_keys += 1;
                 place.evicted_at.insert(key, self.now);
                 self.counters.add(Seen::Evicted);
+                if loses_ledger {
+                    place.store.remove_ledger();
+                }
+                let birth = place.store.birth(place.run, place.clock.at(self.now));
+                let covered_for = birth.map_or(0, |birth| birth.age.as_nanos() as u64);
+                place.unrecorded_at.insert(key, self.now.saturating_sub(covered_for));
             }
         }
     }
@@ -66,34 +57,70 @@ impl World {
         }
         let Connection { client, node, .. } = self.connections[self.calls[call].connection];
         let mut readback = self.links[self.link_of(client, node)].judge.readback();
-        readback.evictions &= self.injected_bug != Some(Bug::OnlyProbesSeeEvictions);
         readback.marker &= self.injected_bug != Some(Bug::OnlyProbesSeeFlushes);
         readback.behind([&self.calls[call].operation])
     }
 
-    /// The server executes the readings that follow a call.
+    /// The server executes the readings that follow a call, and the ledger's script.
     pub fn read_back(&mut self, call: usize) {
-        let server = &self.servers[self.connections[self.calls[call].connection].server];
-        self.calls[call].readings =
-            Some(Readings { evicted: server.evicted.count, marker: server.marker() });
+        if !self.calls[call].readback.is_needed() {
+            return;
+        }
+        let Connection { client, node, server, .. } = self.connections[self.calls[call].connection];
+        let delay = self.links[self.link_of(client, node)].judge.rules().delay;
+        let is_blind = self.injected_bug == Some(Bug::OnlyProbesSeeEvictions);
+        let (server, call) = (&mut self.servers[server], &mut self.calls[call]);
+        let (run, now) = (server.run, server.clock.at(self.now));
+
+        let mut birth = server.store.birth(run, now).filter(|_| !is_blind);
+        if call.readback.evictions == EvictionCheck::Ledger {
+            let retention = ledger::token_retention(delay);
+            let (born, findings) = server.store.record(run, &call.operation, retention, now);
+            let weigh = |reply| {
+                let findings = findings.iter().filter(|_| !is_blind);
+                findings.fold(reply, |reply, found| ledger::weigh(&call.operation, reply, found))
+            };
+            call.reply = call.reply.take().map(weigh);
+            birth = born;
+        }
+        let evicted_keys = if is_blind { 0 } else { server.evicted_keys };
+        call.readings = Some(Readings { evicted_keys, birth, marker: server.marker() });
     }
 
     /// The client passes those readings to its judge, before it counts the call's reply.
     pub fn judge_readings(&mut self, call: usize) {
-        let Call { connection, readback, readings: Some(readings), .. } = self.calls[call] else {
-            return;
-        };
+        let Call { connection, readback, readings, .. } = self.calls[call];
         let Connection { client, node, .. } = self.connections[connection];
-        let (link, now) = (self.link_of(client, node), self.client_now(client));
-
-        let judge = &mut self.links[link].judge;
-        if readback.evictions && judge.handle_evicted_keys(Some(readings.evicted), now).is_some() {
-            self.counters.add(Seen::EvictionSeenBehindGrant);
-            note!(self, "c{client}: {} has evicted a key", NodeId::new(node));
+        let link = self.link_of(client, node);
+        if let Some(readings) = readings {
+            self.judge_evictions(link, readback.evictions, readings);
+            let judge = &self.links[link].judge;
+            if readback.marker && judge.handle_marker(readings.marker) == Demand::Probe {
+                self.doubt(link);
+            }
         }
-        if readback.marker && self.links[link].judge.handle_marker(readings.marker) == Demand::Probe
-        {
-            self.doubt(link);
+
+        let needed = self.links[link].judge.readback();
+        let call = &mut self.calls[call];
+        let is_met = |reply: &Reply| needed.is_met_by(readback.evictions, &call.operation, reply);
+        if !call.reply.as_ref().is_none_or(is_met) {
+            call.reply = Some(ledger::uncovered());
+        }
+    }
+
+    fn judge_evictions(&mut self, link: usize, check: EvictionCheck, readings: Readings) {
+        let news = [
+            readings.birth.filter(|_| check == EvictionCheck::Ledger).map(EvictionNews::ScriptRan),
+            readings.birth.filter(|_| check.reads_birth()).map(|_| EvictionNews::Ledger),
+            check.reads_count().then_some(EvictionNews::Count(Some(readings.evicted_keys))),
+        ];
+        let (client, node) = (link / self.plan.nodes, NodeId::new(link % self.plan.nodes));
+        let now = self.client_now(client);
+        for news in news.into_iter().flatten() {
+            if self.links[link].judge.handle_evictions(news, now).is_some() {
+                self.counters.add(Seen::EvictionSeenBehindGrant);
+                note!(self, "c{client}: {node} has evicted a key");
+            }
         }
     }
 }

@@ -245,7 +245,8 @@ impl World {
         if let Some(bug) = injected_bug {
             plan.evictions = matches!(bug, Bug::OnlyProbesSeeEvictions | Bug::OnlyProbesSeeFlushes);
         }
-        plan.free_sets = batches::draw_free_sets(seed, injected_bug);
+        // The readings behind a write are modelled for single calls only.
+        plan.free_sets = batches::draw_free_sets(seed, injected_bug).filter(|_| !plan.evictions);
         if injected_bug == Some(Bug::HeadsNeverGiveWay) {
             plan.other_markers = PerMille(500);
         }

@@ -19,7 +19,6 @@ use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::checks::queue_witness::Change;
 use crate::simulation::checks::request_invariants::gate_refuses_readers;
 use crate::simulation::checks::witness::FIRST_CALL;
-use crate::simulation::client::evictions::Evicted;
 use crate::simulation::engine::clock::{Clock, MILLI, TrueTime};
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
@@ -64,7 +63,7 @@ pub struct Server {
     /// When it was last started, on its own clock. `None` if that is long ago.
     started: Option<Instant>,
     /// How often it was started.
-    run: u64,
+    pub run: u64,
     /// The probe counter of each run.
     probe_counters: BTreeMap<u64, u64>,
     /// Whether it fsyncs every write before replying, and reports so.
@@ -74,11 +73,13 @@ pub struct Server {
     pub deletes_natively: bool,
     /// Nobody may publish on it.
     pub forbids_wake_ups: bool,
-    pub evicted: Evicted,
+    pub evicted_keys: u64,
     /// When it last lost its memory.
     pub lost_memory: Option<TrueTime>,
     /// When it last evicted each key, by the key's index.
     pub evicted_at: BTreeMap<usize, TrueTime>,
+    /// The same, but no later than the birth of its ledger, which has covered the key since then.
+    pub unrecorded_at: BTreeMap<usize, TrueTime>,
     /// When it comes back.
     pub down_until: TrueTime,
     /// If another server has replaced it: the time by which all keys that it may lack have expired.
@@ -115,9 +116,10 @@ impl Server {
             presence: Presence::Up,
             mood: Mood::Well,
             unread: Vec::new(),
-            evicted: Evicted::default(),
+            evicted_keys: 0,
             lost_memory: None,
             evicted_at: BTreeMap::new(),
+            unrecorded_at: BTreeMap::new(),
             down_until: 0,
             is_replaced_until: 0,
         }
@@ -140,6 +142,7 @@ impl Server {
         (self.marker, self.marked, self.lost_memory) =
             (primary.marker, primary.marked, primary.lost_memory);
         self.evicted_at.clone_from(&primary.evicted_at);
+        self.unrecorded_at.clone_from(&primary.unrecorded_at);
         self.membership.missed_record = primary.membership.missed_record;
         self.membership.lags = false;
     }
@@ -169,7 +172,7 @@ impl Server {
         // If a replacement server restarts before any client has probed it, clients mistake it for
         // the old one. The design assumes that this does not happen.
         self.durable &= self.is_replaced_until <= now;
-        self.evicted = Evicted::default();
+        self.evicted_keys = 0;
         self.run += 1;
     }
 
@@ -200,7 +203,8 @@ impl Server {
             probe_count: kept,
             former: is_copy.then(|| Id::of(b"its primary's")),
             has_served: Some(!is_copy),
-            evictions: Some(self.evicted.read(time)),
+            evicted_keys: Some(self.evicted_keys),
+            ledger: self.store.birth(self.run, self.clock.at(now)),
             ..Reading::nothing(read, read)
         };
         self.marked.get_or_insert(time);
@@ -210,6 +214,11 @@ impl Server {
     /// When it last lost the key with this index, alone or with all others.
     pub fn lost(&self, key: usize) -> Option<TrueTime> {
         self.lost_memory.max(self.evicted_at.get(&key).copied())
+    }
+
+    /// When it last lost the key with this index, and with it all trace of the key's holder.
+    pub fn forgot(&self, key: usize) -> Option<TrueTime> {
+        self.lost_memory.max(self.unrecorded_at.get(&key).copied())
     }
 
     pub fn marker(&self) -> MarkerSeen {
@@ -236,7 +245,7 @@ impl Server {
     pub fn is_another_run(&mut self) {
         self.run += 1;
         self.started = None;
-        self.evicted = Evicted::default();
+        self.evicted_keys = 0;
     }
 
     /// What the node shows under a key at `now`.

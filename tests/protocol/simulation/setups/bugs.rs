@@ -2,7 +2,7 @@
 
 use redquorum::protocol::lock::verdict::Refusal;
 
-use super::world::Violation::{self, JobRepeated, NoRecovery, TwoHolders};
+use super::world::Violation::{self, EntryLeft, JobRepeated, NoRecovery, TokenFalls, TwoHolders};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
@@ -20,6 +20,17 @@ pub enum Bug {
     GrantsDuringAddressCheck,
     ChecksAddressOnlyOnce,
     NeverLeavesRefusedServer,
+    IgnoresRivalEntries,
+    IgnoresEvictedGrant,
+    IgnoresLedgersAge,
+    ReadsNoCountBehindGrants,
+    ReadsNoBirthBehindWrites,
+    EndsLedgerWithEviction,
+    CountsGrantBehindProbe,
+    TrustsDurableCache,
+    IgnoresCountWithoutScript,
+    KeepsNoTokens,
+    ReleaseLeavesEntry,
 }
 
 /// Each bug, and what it must lead to.
@@ -38,6 +49,17 @@ pub const ALL: &[(Bug, Violation)] = &[
     (Bug::GrantsDuringAddressCheck, TwoHolders),
     (Bug::ChecksAddressOnlyOnce, NoRecovery),
     (Bug::NeverLeavesRefusedServer, NoRecovery),
+    (Bug::IgnoresRivalEntries, TwoHolders),
+    (Bug::IgnoresEvictedGrant, TwoHolders),
+    (Bug::IgnoresLedgersAge, TwoHolders),
+    (Bug::ReadsNoCountBehindGrants, TwoHolders),
+    (Bug::ReadsNoBirthBehindWrites, TwoHolders),
+    (Bug::EndsLedgerWithEviction, TwoHolders),
+    (Bug::CountsGrantBehindProbe, TwoHolders),
+    (Bug::TrustsDurableCache, TwoHolders),
+    (Bug::IgnoresCountWithoutScript, TwoHolders),
+    (Bug::KeepsNoTokens, TokenFalls),
+    (Bug::ReleaseLeavesEntry, EntryLeft),
 ];
 
 impl Bug {

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::message::{Operation, Owner, Reply};
+use redquorum::protocol::lock::fencing::{FencingToken, Retention};
+use redquorum::protocol::lock::message::{HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Drift, Instant, Quorum, Ttl, Validity};
 use redquorum::protocol::nodes::address_check::{CONNECTIONS, CheckResult};
 use redquorum::protocol::nodes::judge::{AddressCheck, Demand, Departure, Judge, Readback, Rules};
+use redquorum::protocol::nodes::ledger::Finding;
 use redquorum::protocol::nodes::replicas::Confirm;
 use redquorum::protocol::nodes::restart::{
-    LongLocks, Marker, PROBE_INTERVAL, RestartDelay, Role, marker_date,
+    EvictionCheck, LongLocks, Marker, PROBE_INTERVAL, RestartDelay, Role, marker_date,
 };
 use redquorum::protocol::primitives::once::{Storage, VolatileNodes};
 
 use super::bugs::Bug;
 use super::server::micros;
-use super::world::{Violation, World};
+use super::world::{Kind, Violation, World};
 
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -102,8 +104,7 @@ impl World {
             return Ok(());
         };
         if let Some(write) = client.write.take() {
-            self.finish_write(index, server, write);
-            return Ok(());
+            return self.finish_write(index, server, write);
         }
 
         // As in the real client, a write follows a probe without waiting for its reply.
@@ -153,18 +154,22 @@ impl World {
             self.tell_of_marker(server);
             self.observe(index, server, false);
         }
+        self.test_ledger(index, server);
         self.servers[server].has_canary |= self.clients[index].judge.may_leave_canary(false);
     }
 
     fn observe(&mut self, index: usize, server: usize, is_first: bool) {
-        let client = &mut self.clients[index];
         let mut observation = self.servers[server].observe(self.settings, is_first, self.now);
+        self.falsify_evictions(index, &mut observation);
+        let client = &mut self.clients[index];
         observation.doubts = client.doubts;
         client.probed = self.now;
         client.saw_replicas = self.servers[server].replicas;
         if let Some(cause) = client.judge.handle_probe(&observation) {
             self.note(format!("c{index}: s{server} is too young: {cause}"));
         }
+        let count = self.new_number();
+        self.clients[index].judge.handle_count(Some(count), self.now);
     }
 
     /// A server tells the clients that track its marker of a change.
@@ -180,7 +185,7 @@ impl World {
         let client = &self.clients[index];
         let is_due = match client.judge.address_check() {
             AddressCheck::NotNeeded | AddressCheck::BeforeUse => false,
-            AddressCheck::BesideRenewals => self.draw.chance(30),
+            AddressCheck::BesideRenewals => self.draw.chance(30) || self.turn.is_some(),
             AddressCheck::Periodic => {
                 self.now.since(client.checked_address) >= ADDRESS_CHECK_INTERVAL
                     && !self.has(Bug::ChecksAddressOnlyOnce)
@@ -223,7 +228,13 @@ impl World {
         let (key, ttl) = (self.key.clone(), self.clients[index].ttl);
         let operation = match self.clients[index].guard {
             None if self.verdict(index).refusal.is_some() || !self.wants_lock(index) => return,
-            None => Operation::Set { key, owner: self.new_owner(), ttl },
+            None => {
+                // The clients' clocks differ by less than the restart delay.
+                let candidate = micros(self.now) - 3_000_000 * index as u64;
+                let (owner, retention) =
+                    (self.new_owner(), Retention::new(Duration::from_secs(600)));
+                Operation::SetFenced { key, owner, ttl, candidate, retention }
+            }
             Some(Guard { owner, validity })
                 if !validity.holds_at(self.now) || self.draw.chance(self.release_chance) =>
             {
@@ -242,26 +253,29 @@ impl World {
         self.clients[index].write = Some(Write { operation, reply, started: self.now, readback });
     }
 
-    fn finish_write(&mut self, index: usize, server: usize, write: Write) {
-        self.read_back(index, server, write.readback);
+    fn finish_write(&mut self, index: usize, server: usize, write: Write) -> Result<(), Violation> {
+        let Write { operation, reply, started, readback } = write;
+        let reply = self.check_evictions(index, server, readback.evictions, &operation, reply);
+        self.read_back(index, server, readback);
         let is_deserted =
             self.clients[index].judge.is_deserted() && !self.has(Bug::StaysWithDesertedPrimary);
         if is_deserted || (self.is_group && self.servers[server].replicas == 0) {
-            return self.clients[index].disconnect();
+            self.clients[index].disconnect();
+            return Ok(());
         }
 
-        let Write { operation, reply, started, .. } = write;
         let eligibility = self.verdict(index).for_reply_to(&operation);
         let client = &mut self.clients[index];
         let validity = Validity::new(started, client.ttl, Drift::default());
         match operation {
-            Operation::Set { key, owner, .. } => {
+            Operation::SetFenced { key, owner, .. } => {
                 match client.long_locks.apply(&key, eligibility).weigh(reply, started) {
-                    Reply::Granted => {
+                    Reply::Fenced(token) if validity.holds_at(self.now) => {
                         client.guard = Some(Guard { owner, validity });
                         client.grants += 1;
                         client.long_locks.handle_acquired(&key);
                         self.note(format!("c{index} holds the lock on s{server}"));
+                        return self.check_token(token);
                     }
                     Reply::Held(_) => self.meet_holder(index, server),
                     _ => {
@@ -277,16 +291,33 @@ impl World {
                     client.guard = Some(Guard { owner, validity });
                 }
             }
+            Operation::Release { owner, .. }
+                if reply.answers_release() && readback.evictions == EvictionCheck::Ledger =>
+            {
+                return self.check_released(server, owner);
+            }
             _ => {}
         }
+        Ok(())
+    }
+
+    fn check_token(&mut self, token: FencingToken) -> Result<(), Violation> {
+        let has_fallen = self.last_token.replace(token).is_some_and(|last| token <= last);
+        if has_fallen && self.kind == Kind::Cache { Err(Violation::TokenFalls) } else { Ok(()) }
+    }
+
+    /// A client that keeps the ledger leaves no entry there with a release that was answered.
+    fn check_released(&mut self, server: usize, owner: Owner) -> Result<(), Violation> {
+        let mut store = self.servers[server].store.clone();
+        let query = Operation::Inspect { key: self.key.clone() };
+        let (_, findings) = store.record(0, &query, Duration::ZERO, self.now);
+        let is_own = |finding: &Finding| matches!(finding, Finding::Rival(holder) if holder.value == HolderValue::Owner(owner));
+        if findings.iter().any(is_own) { Err(Violation::EntryLeft) } else { Ok(()) }
     }
 
     fn read_back(&mut self, index: usize, server: usize, readback: Readback) {
         let (client, server) = (&mut self.clients[index], &self.servers[server]);
         let mut demands = Vec::new();
-        if readback.evictions {
-            client.judge.handle_evicted_keys(Some(server.evicted_keys), self.now);
-        }
         if readback.marker {
             demands.push(client.judge.handle_marker(server.marker(self.settings)));
         }

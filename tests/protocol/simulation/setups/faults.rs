@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::Instant;
+use redquorum::protocol::nodes::restart::PROBE_VALIDITY;
 
 use super::client::Client;
 use super::server::Server;
@@ -20,7 +21,14 @@ pub enum Fault {
     ReplacedByTwo,
     Flush,
     Restart,
+    /// The lock's key is evicted, or its fencing counter, the ledger or another key.
     Evict,
+    EvictCounter,
+    EvictLedger,
+    EvictOther,
+    /// Eviction is turned on or off. The first is done while some clients are paused.
+    EvictionSetting,
+    ResetStatistics,
     /// The client's permissions for the marker, or for `TIME`, are taken away or given back.
     MarkerPermission,
     TimePermission,
@@ -40,7 +48,19 @@ impl Kind {
             Self::Balancer => &[SecondServerJoins, ReplacedByTwo, Restart],
             Self::Permissions => &[MarkerPermission, TimePermission, Flush, Flush],
             Self::LongLocks => &[Flush, Restart],
-            Self::Jobs | Self::Cache => &[Evict, Evict, Restart],
+            Self::Jobs => &[Evict, Evict, Restart],
+            Self::Cache => &[
+                Evict,
+                Evict,
+                Evict,
+                EvictCounter,
+                EvictCounter,
+                EvictLedger,
+                EvictOther,
+                EvictionSetting,
+                ResetStatistics,
+                Restart,
+            ],
         }
     }
 }
@@ -75,7 +95,11 @@ impl World {
                 self.tell_of_marker(primary);
             }
             Fault::Restart => self.restart(primary),
-            Fault::Evict => self.evict(primary),
+            Fault::Evict | Fault::EvictCounter | Fault::EvictLedger | Fault::EvictOther => {
+                self.evict(primary, fault)
+            }
+            Fault::EvictionSetting => self.switch_eviction(),
+            Fault::ResetStatistics => self.servers[primary].evicted_keys = 0,
             Fault::MarkerPermission => {
                 // The server still reports the next change of a key that was tracked.
                 self.tell_of_marker(primary);
@@ -109,8 +133,6 @@ impl World {
                 };
                 !is_moving && primary.replicas > 0 && self.clients.iter().all(knows)
             }
-            // A server without a run ID keeps the pass of its predecessor.
-            Fault::ReplacedByTwo => !self.settings.hides_run_id,
             Fault::SecondServerJoins => self.route.len() == 1,
             // A client allows for a longer lock only once it has waited for it.
             Fault::Flush | Fault::Restart if self.kind == Kind::LongLocks => {
@@ -118,7 +140,29 @@ impl World {
                     |client: &Client| self.now.since(client.met_long_lock) < Duration::from_secs(5);
                 self.clients[0].holds(self.now) && self.clients[1..].iter().all(knows)
             }
-            Fault::Evict => self.settings.can_evict,
+            Fault::EvictLedger if !self.settings.evicts_all_keys => false,
+            // Each client must have had the chance to notice that eviction was turned on.
+            Fault::Evict | Fault::EvictCounter | Fault::EvictLedger | Fault::EvictOther => {
+                let knows = |client: &Client| {
+                    client.probed > self.evicts_since
+                        || (client.write.is_none()
+                            && self.now.since(client.probed) > PROBE_VALIDITY)
+                };
+                self.settings.can_evict && self.clients.iter().all(knows)
+            }
+            // A client misses eviction that is turned on and off between two of its probes.
+            Fault::EvictionSetting if self.settings.can_evict => {
+                self.clients.iter().all(|client| client.probed > self.evicts_since)
+            }
+            // A reset hides evictions while the server has no ledger.
+            Fault::ResetStatistics => {
+                let run = primary.ledger_run(self.settings);
+                primary.store.birth(run, self.now).is_some()
+            }
+            // Or it takes the restart of a cache for a durable one.
+            Fault::Restart if self.settings.is_durable => {
+                self.clients.iter().all(|client| client.probed > self.evicts_since)
+            }
             _ => true,
         }
     }
@@ -131,7 +175,8 @@ impl World {
             self.servers[primary].replicas -= 1;
             successor.replicas = 1;
             self.route = vec![self.servers.len()];
-            // During it, no client can count the replicas. Those that were refused have not started.
+            // During it, no client can count the replicas. Those that were refused have not
+            // started.
             for index in 0..self.clients.len() {
                 if self.verdict(index).refusal.is_some() {
                     self.clients[index].paused_until = Instant::FAR_FUTURE;
@@ -156,7 +201,26 @@ impl World {
         self.stop(server);
         let has_job_record =
             self.servers[server].has_job_record && self.settings.has_append_only_file;
-        self.servers[server] = Server { has_job_record, ..Server::new(self.new_id(), self.now) };
+        let next = Server::new(self.new_id(), self.now);
+        let last = std::mem::replace(&mut self.servers[server], next);
+        let next = &mut self.servers[server];
+        next.has_job_record = has_job_record;
+        next.restarts = last.restarts + 1;
+        if self.settings.is_durable {
+            next.store = last.store;
+            next.marker = last.marker;
+        }
+    }
+
+    fn switch_eviction(&mut self) {
+        self.settings.can_evict ^= true;
+        if !self.settings.can_evict {
+            return;
+        }
+        self.evicts_since = self.now;
+        for client in self.clients.iter_mut().filter(|client| client.guard.is_none()) {
+            client.paused_until = self.now.after(Duration::from_secs(self.draw.pick(&[0, 20, 60])));
+        }
     }
 
     fn note_loss(&mut self) {
@@ -170,10 +234,15 @@ impl World {
         clients.filter(|client| client.server == Some(server)).for_each(Client::disconnect);
     }
 
-    fn evict(&mut self, server: usize) {
+    fn evict(&mut self, server: usize, fault: Fault) {
         let server = &mut self.servers[server];
         server.evicted_keys += 1;
-        server.store.remove(&self.key);
         server.has_job_record = false;
+        match fault {
+            Fault::Evict => _ = server.store.remove(&self.key),
+            Fault::EvictCounter => _ = server.store.remove_counter(&self.key),
+            Fault::EvictLedger => server.store.remove_ledger(),
+            _ => {}
+        }
     }
 }

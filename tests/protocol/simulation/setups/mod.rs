@@ -2,15 +2,16 @@
 //! shipped [`Judge`](redquorum::protocol::nodes::judge::Judge).
 //!
 //! A history lasts some minutes, in which replicas join, leave and are promoted, a balancer gains a
-//! second server, the marker is forbidden, data is lost, and clients pause or restart. No lock may
-//! get two holders, and no job may run twice. Then every cause ends, and the world demands
-//! *recovery*: each running client is served, as a new one is.
+//! second server, the marker is forbidden, data is lost or evicted, and clients pause or restart.
+//! No lock may get two holders, and no job may run twice. Then every cause ends, and the world
+//! demands *recovery*: each running client is served, as a new one is.
 //!
 //! `faults.rs` avoids the cases that `docs/safety.md` lists as undetected, and says so at each.
 //! `REDQUORUM_FROM` sets the first seed.
 
 mod bugs;
 mod client;
+mod evictions;
 mod faults;
 mod server;
 mod world;

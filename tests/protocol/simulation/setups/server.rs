@@ -7,9 +7,7 @@ use redquorum::protocol::lock::Instant;
 use redquorum::protocol::nodes::address_check::Sample;
 use redquorum::protocol::nodes::judge::{Forbidden, Observation};
 use redquorum::protocol::nodes::replicas::Replicas;
-use redquorum::protocol::nodes::restart::{
-    EvictionCount, Id, Marker, MarkerSeen, Reading, Role, Run,
-};
+use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Role, Run};
 
 /// The settings and permissions that all servers of a history share.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,6 +18,11 @@ pub struct Settings {
     pub forbids_marker: bool,
     pub forbids_time: bool,
     pub can_evict: bool,
+    /// Whether the ledger itself can be evicted, as under `allkeys-lru`.
+    pub evicts_all_keys: bool,
+    pub refuses_script: bool,
+    /// Whether it syncs every write, and so keeps its data in a restart.
+    pub is_durable: bool,
     pub has_append_only_file: bool,
 }
 
@@ -38,6 +41,7 @@ pub struct Server {
     pub passed: Option<Instant>,
     pub has_job_record: bool,
     pub evicted_keys: u64,
+    pub restarts: u64,
 }
 
 pub fn micros(now: Instant) -> u64 {
@@ -58,6 +62,7 @@ impl Server {
             passed: None,
             has_job_record: false,
             evicted_keys: 0,
+            restarts: 0,
         }
     }
 
@@ -72,6 +77,11 @@ impl Server {
         };
         successor.store.copy_data_from(&self.store);
         successor
+    }
+
+    /// The run under which clients record the ledger's birth.
+    pub fn ledger_run(&self, settings: Settings) -> u64 {
+        if settings.hides_run_id { 0 } else { self.restarts }
     }
 
     pub fn flush(&mut self) {
@@ -109,11 +119,14 @@ impl Server {
             replication: Some(self.replication),
             role: Some(Role::Primary),
             marker: self.marker(settings),
-            run: Some(Run { id, uptime, durable: false }),
+            run: Some(Run { id, uptime, durable: settings.is_durable }),
             former: self.former,
+            // No history rolls data back.
+            probe_count: Some(u64::MAX),
             has_served: is_first.then_some(self.has_canary),
             can_evict: Some(settings.can_evict),
-            evictions: Some(EvictionCount::undated(Some(self.evicted_keys))),
+            evicted_keys: Some(self.evicted_keys),
+            ledger: self.store.birth(self.ledger_run(settings), now),
             ..Reading::nothing(now, now)
         };
         Observation {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lock::fencing::FencingToken;
 use redquorum::protocol::lock::message::{Key, Owner};
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::nodes::restart::Id;
@@ -27,6 +28,8 @@ pub enum Violation {
     TwoHolders,
     JobRepeated,
     NoRecovery,
+    TokenFalls,
+    EntryLeft,
 }
 
 /// The subject of a history.
@@ -60,7 +63,10 @@ pub struct World {
     /// Per mille of a holder's steps that release the lock.
     pub release_chance: u64,
     /// The only client that asks for the lock, during the demand for recovery.
-    turn: Option<usize>,
+    pub turn: Option<usize>,
+    pub last_token: Option<FencingToken>,
+    /// When eviction was last turned on.
+    pub evicts_since: Instant,
     pub has_job: bool,
     pub has_run_job: bool,
     pub long_lock_lost_until: Instant,
@@ -89,7 +95,10 @@ impl World {
             hides_replicas: kind == HiddenReplicas,
             hides_run_id: kind != Sentinel && draw.chance(200),
             tracks_marker: draw.chance(700),
-            can_evict: kind == Cache || (kind == Jobs && draw.chance(300)),
+            can_evict: (kind == Cache && draw.chance(700)) || (kind == Jobs && draw.chance(300)),
+            evicts_all_keys: draw.chance(500),
+            refuses_script: draw.chance(150),
+            is_durable: kind == Cache && draw.chance(500),
             has_append_only_file: draw.chance(700),
             ..Settings::default()
         };
@@ -116,6 +125,8 @@ impl World {
             clients: (0..3).map(client).collect(),
             release_chance: draw.pick(&[5, 30, 200]),
             turn: None,
+            last_token: None,
+            evicts_since: Instant::default(),
             has_job: kind == Jobs,
             has_run_job: false,
             long_lock_lost_until: Instant::default(),
@@ -145,6 +156,10 @@ impl World {
             }
             if self.draw.chance(fault_chance) {
                 self.strike();
+            }
+            // A cache stays full after everything else has healed.
+            if self.turn.is_some() && self.settings.can_evict && !self.settings.refuses_script {
+                self.servers[self.route[0]].evicted_keys += 1;
             }
 
             let index = self.draw.below(self.clients.len() as u64) as usize;
@@ -203,14 +218,17 @@ impl World {
         self.bug == Some(bug)
     }
 
-    pub fn new_id(&mut self) -> Id {
+    pub fn new_number(&mut self) -> u64 {
         self.ids += 1;
-        Id::of(&self.ids.to_le_bytes())
+        self.ids
+    }
+
+    pub fn new_id(&mut self) -> Id {
+        Id::of(&self.new_number().to_le_bytes())
     }
 
     pub fn new_owner(&mut self) -> Owner {
-        self.ids += 1;
-        Owner::from_bytes(u128::from(self.ids).to_le_bytes())
+        Owner::from_bytes(u128::from(self.new_number()).to_le_bytes())
     }
 
     pub fn note(&mut self, step: String) {

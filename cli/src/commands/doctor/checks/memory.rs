@@ -97,9 +97,8 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
         if let Some(policy) = active_eviction(server) {
             let what = format!("has maxmemory-policy {policy}, and {usage}");
             let finding = Finding::new(what, with_counters(full_cache_fix(), server)).because(
-                "at 100 %, it evicts keys, which can be held locks. Clients then take no locks here \
-                 until it has evicted none for a whole restart delay. Scheduled jobs are refused if \
-                 most nodes can evict",
+                "at 100 %, it evicts keys, which can be held locks. Their holders are then told of \
+                 the loss. Scheduled jobs are refused if most nodes can evict",
             );
             return Some(explained(finding, endpoint));
         }

@@ -276,7 +276,7 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         memory::eviction,
-        "once it is full, it evicts keys, and grants no locks for a restart delay after each. It \
+        "once it is full, it can evict a held lock, whose holder is then told of the loss. It \
          can also evict a job's records, so scheduled jobs are refused if most nodes can evict"
     ),
     check!(

@@ -1,14 +1,14 @@
 //! Drives one node's [`Judge`]: passes it the server's replies, publishes its judgement in the
-//! [`NodeTable`], and logs what has changed. A rule about servers belongs into that judge, not here.
+//! [`NodeTable`], and logs what has changed. A rule about servers belongs into that judge, not
+//! here.
 
+mod evictions;
 mod observation;
 mod refusals;
 mod server;
 
 use std::sync::Arc;
 use std::time::Duration;
-
-use redis::Cmd;
 
 use super::canary::Canary;
 use super::counter::Count;
@@ -20,6 +20,7 @@ use super::reading::{Plan, Probe, read_marker};
 use super::{dated_field, marker};
 use crate::clock::Clock;
 use crate::node::redis::address::Address;
+use crate::node::redis::command::ledger;
 use crate::node::redis::settings::Settings;
 use crate::node::refusal;
 use crate::protocol::lock::NodeId;
@@ -28,7 +29,7 @@ use crate::protocol::nodes::address_check::CheckResult;
 use crate::protocol::nodes::group::Confirmation;
 use crate::protocol::nodes::judge::{AddressCheck, Demand, Judge, Rules};
 use crate::protocol::nodes::rank::NodeName;
-use crate::protocol::nodes::restart::{Eligibility, Evidence, RestartDelay};
+use crate::protocol::nodes::restart::{Eligibility, EvictionCheck, Evidence, RestartDelay};
 use crate::registry::{ListsInUse, NodeTable, Remembered, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
@@ -115,6 +116,8 @@ impl Findings {
     /// Chooses the commands for the next probe.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
         let needs_trial = !self.judge.is_replica() && self.refusals.needs_trial_write();
+        let minds_evictions = !self.judge.rules().allows_eviction;
+        let check = self.judge.readback().evictions;
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
@@ -127,20 +130,15 @@ impl Findings {
             // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH`
             // may have removed it.
             checks_canary: whole || (self.has_delay() && self.may_leave_canary()),
-            reads_memory: self.judge.rules().count_evictions(),
-            reads_evictions: self.judge.rules().count_evictions()
-                && (whole || self.judge.memory().evictions().are_possible()),
+            reads_memory: minds_evictions,
+            reads_evictions: minds_evictions && (whole || check != EvictionCheck::None),
+            reads_births: (minds_evictions && (whole || check.reads_birth()))
+                .then(|| ledger::births(&settings.prefix)),
             reads_pass: (whole && settings.checks_address()).then(|| {
                 dated_field::get(&settings.prefix, &dated_field::alone(&settings.address))
             }),
             tries_write: (whole || needs_trial).then(|| settings.prefix.clone()),
         }
-    }
-
-    /// The command that tells later clients of the probe's count of evictions, if they need that.
-    pub(crate) fn record_evictions(&self, probe: &Probe, prefix: &[u8]) -> Option<Cmd> {
-        let is_needed = self.judge.rules().count_evictions() && !self.judge.is_replica();
-        probe.record_evictions(prefix).filter(|_| is_needed)
     }
 
     pub(crate) fn handle_probe(&mut self, probe: &Probe) {
@@ -211,16 +209,9 @@ impl Findings {
         );
     }
 
-    /// Applies what was read behind a write. Call it before that write's replies are counted.
+    /// Applies the marker and the replicas that were read behind a write.
+    /// Call it before that write's replies are counted.
     pub(crate) fn handle_readings(&mut self, readings: Readings, address: &Address) {
-        if let Some(stats) = &readings.stats {
-            let now = self.clock.now();
-            let cause = self.judge.handle_evicted_keys(Info::evicted_keys_in(stats), now);
-            if self.server_info.evictions != self.judge.memory().evictions() {
-                self.publish(cause);
-                self.log.vote(self.judge.memory().eligibility(), cause, now);
-            }
-        }
         if let Some(reply) = readings.marker {
             let found = read_marker(Ok(reply)).unwrap_or_default();
             self.meet(self.judge.handle_marker(marker::seen(&found)));

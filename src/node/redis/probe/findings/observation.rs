@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
+use crate::node::redis::command::ledger::Ledger;
 use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::marker;
 use crate::node::redis::probe::reading::Probe;
 use crate::protocol::nodes::judge::{Forbidden, Observation};
+use crate::protocol::nodes::ledger::Birth;
 use crate::protocol::nodes::replicas::Replicas;
-use crate::protocol::nodes::restart::{EvictionCount, Id, Reading, Run};
+use crate::protocol::nodes::restart::{Id, Reading, Run};
 use crate::registry::{Replica, can_evict};
 
 pub(super) fn of(probe: &Probe) -> Observation {
@@ -34,7 +36,11 @@ fn reading(probe: &Probe) -> Reading {
     let id = |text: &Arc<str>| Id::of(text.as_bytes());
     let info = &probe.info;
     let has_read_settings = probe.whole || info.eviction.is_some();
-    let unchanged_for = probe.evictions_unchanged_for().unwrap_or_default();
+    let policy = info.eviction.as_deref();
+    let may_evict =
+        can_evict(policy, info.max_memory) || (policy.is_none() && info.max_memory != Some(0));
+    let run_id = info.run_id.as_deref().unwrap_or_default();
+    let born = Ledger { prefix: &[], run_id }.birth_in(&probe.births);
 
     Reading {
         time: probe.time,
@@ -45,10 +51,9 @@ fn reading(probe: &Probe) -> Reading {
         former: info.former.as_ref().map(id),
         probe_count: probe.probe_count,
         has_served: probe.has_served,
-        can_evict: has_read_settings.then(|| can_evict(info.eviction.as_deref(), info.max_memory)),
-        evictions: info
-            .evicted_keys
-            .map(|count| EvictionCount { count: Some(count), unchanged_for }),
+        can_evict: has_read_settings.then_some(may_evict),
+        evicted_keys: info.evicted_keys,
+        ledger: born.map(|born| Birth::new(born, probe.time.unwrap_or(0) / 1_000)),
         ..Reading::nothing(probe.sent, probe.received)
     }
 }

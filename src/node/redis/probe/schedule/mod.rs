@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, OptionFuture, join};
+use futures::future::{BoxFuture, OptionFuture, join3};
 use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 use tokio::time::Instant as TokioInstant;
@@ -23,7 +23,7 @@ use crate::node::redis::address::Address;
 use crate::node::redis::address_check;
 use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::Permissions;
-use crate::node::redis::query::{query, query_all};
+use crate::node::redis::query::{Response, query, query_all, query_some};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
@@ -78,7 +78,8 @@ pub(crate) enum Reconnection {
 /// The result of a job.
 enum Done {
     Probed(Box<Probe>),
-    Counted(Option<Count>),
+    /// The results of the probe counter's increment, and of the test of the ledger.
+    FollowedUp(Option<Count>, Option<Response>),
     CopiedMarkerDeleted(bool),
     ScriptsAllowed(bool),
     AddressChecked(CheckResult),
@@ -167,7 +168,8 @@ impl<'a> Prober<'a> {
         let settings = self.settings;
         let Some(run) = self.findings.run_to_count() else { return };
         self.begin(|connection| async move {
-            Ok(Done::Counted(Some(counter::increment(&connection, settings, run).boxed().await?)))
+            let count = counter::increment(&connection, settings, run).boxed().await?;
+            Ok(Done::FollowedUp(Some(count), None))
         });
     }
 
@@ -185,6 +187,10 @@ impl<'a> Prober<'a> {
 
     pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
         self.findings.handle_lock_replies(replies);
+    }
+
+    pub(crate) fn findings(&mut self) -> &mut Findings {
+        self.findings
     }
 
     /// What to read behind each write that may grant a lock.
@@ -355,7 +361,10 @@ impl<'a> Prober<'a> {
                 self.follow_up(&probe, now);
                 return self.findings.name().map(ProbeEvent::Named);
             }
-            Done::Counted(count) => {
+            Done::FollowedUp(count, ledger) => {
+                if let Some(response) = &ledger {
+                    self.findings.handle_ledger_test(response);
+                }
                 let count = count?;
                 self.findings.handle_count(&count);
                 self.findings.handle_writes(&count.writes, address);
@@ -395,7 +404,7 @@ impl<'a> Prober<'a> {
     }
 
     /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe
-    /// counter, the node lists, the count of evictions and the canary script.
+    /// counter, the node lists, the ledger and the canary script.
     fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
         self.due.probe = next_probe(self.findings, self.due.probe, now);
         self.mark_if_due(now);
@@ -407,15 +416,19 @@ impl<'a> Prober<'a> {
         let change = settings.lists_in_use.change(settings.node, settings.clock.now());
         let mut writes =
             change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
-        writes.extend(self.findings.record_evictions(probe, &settings.prefix));
         if probe.has_canary == Some(false) && self.findings.may_leave_canary() {
             writes.push(Canary::of(settings).load());
         }
+        let ledger = self.findings.test_ledger(&settings.prefix);
         self.begin(|connection| async move {
             let count = OptionFuture::from(
                 run.map(|run| counter::increment(&connection, settings, run).boxed()),
             );
-            join(count, query_all(&connection, writes)).await.0.transpose().map(Done::Counted)
+            let (count, _, ledger) =
+                join3(count, query_all(&connection, writes), query_some(&connection, [ledger]))
+                    .await;
+            let [ledger] = ledger?;
+            Ok(Done::FollowedUp(count.transpose()?, ledger))
         });
     }
 

@@ -1,0 +1,179 @@
+//! The commands of the [ledger](crate::protocol::nodes::ledger), and their replies. `ledger.lua`
+//! has its format, which clients of all versions share.
+
+use std::time::Duration;
+
+use redis::{Cmd, Value};
+
+use super::scripts::LEDGER;
+use crate::node::redis::names;
+use crate::node::redis::query::command;
+use crate::protocol::lock::message::{
+    Holder, HolderValue, Key, Operation, READERS, READERS_SUFFIX, auxiliary_key,
+};
+use crate::protocol::nodes::ledger::{Birth, Finding, Party, Step, removal, steps};
+use crate::protocol::nodes::rank::NodeName;
+
+/// The lowest index of a key. Deadlines stay below it until the year 3084, and tokens above all
+/// indices since 1972.
+const FIRST_INDEX: u64 = 1 << 45;
+
+/// A member of this length makes the server keep the set as a skip list, whose look-ups do not slow
+/// down with each held lock.
+const BIRTH_LEN: usize = 65;
+
+/// The ledger of one prefix, in one run of a server.
+#[derive(Clone, Copy)]
+pub(crate) struct Ledger<'a> {
+    pub(crate) prefix: &'a [u8],
+    /// Empty if the server tells no run ID. Any ledger that such a server has then counts.
+    pub(crate) run_id: &'a str,
+}
+
+/// How to send the script.
+#[derive(Clone, Copy)]
+pub(crate) struct ScriptCall {
+    /// Whether to send its digest instead of its text.
+    pub(crate) is_loaded: bool,
+    /// The most expired entries to delete.
+    pub(crate) prunes: usize,
+    pub(crate) token_retention: Duration,
+}
+
+fn index(key: &[u8]) -> u64 {
+    FIRST_INDEX + 2 * (NodeName::of(key).to_bits() % (FIRST_INDEX / 2))
+}
+
+fn name_of(party: Party) -> Vec<u8> {
+    [if party.is_reader { b"R" } else { b"X" }, &party.owner.to_hex()[..]].concat()
+}
+
+impl Ledger<'_> {
+    fn birth_member(&self) -> String {
+        format!("{:-<BIRTH_LEN$}", format!("born:{}", self.run_id))
+    }
+
+    /// Finds this run's birth in a reply to [`births`].
+    pub(crate) fn birth_in(&self, births: &[(String, f64)]) -> Option<u64> {
+        let member = self.birth_member();
+        births.iter().find(|(name, _)| *name == member).map(|(_, score)| -score as u64)
+    }
+
+    /// The command that removes the entries which these operations end, if there are any.
+    pub(crate) fn remove(&self, operations: &[&Operation]) -> Option<Cmd> {
+        let mut command = None;
+        for operation in operations {
+            let Some(party) = removal(operation) else { continue };
+            let deadline = [b"D", &name_of(party)[..], operation.key().as_bytes()].concat();
+            let command =
+                command.get_or_insert_with(|| command!("ZREM", names::ledger(self.prefix)));
+            command.arg(&deadline[1..]).arg(&deadline);
+        }
+        command
+    }
+
+    /// The script behind these operations, if any of them has a step.
+    pub(crate) fn record(&self, operations: &[&Operation], call: ScriptCall) -> Option<Cmd> {
+        let all = || operations.iter().flat_map(|it| steps(it).map(move |step| (it.key(), step)));
+        all().next()?;
+        let keys = all().map(|(_, step)| 1 + usize::from(has_second_key(step))).sum();
+
+        let mut command = self.script(call.is_loaded, keys);
+        for (key, step) in all() {
+            command.arg(key.as_bytes());
+            self.add_second_key(&mut command, key, step);
+        }
+        command.arg(self.birth_member()).arg(call.prunes);
+        for (key, step) in all() {
+            let index = index(key.as_bytes());
+            let retention = call.token_retention.as_millis() as u64;
+            let (action, party, number, ttl) = match step {
+                Step::Grant { party, ttl } => ("grant", name_of(party), index, ttl.as_millis()),
+                Step::Extend { party, ttl } => ("extend", name_of(party), index, ttl.as_millis()),
+                Step::Token { party, least } => ("token", name_of(party), least, retention),
+                Step::Query => ("query", Vec::new(), index, 0),
+            };
+            command.arg(action).arg(party).arg(number).arg(ttl);
+        }
+        Some(command)
+    }
+
+    fn add_second_key(&self, command: &mut Cmd, key: &Key, step: Step) {
+        if matches!(step, Step::Token { .. }) {
+            command.arg(&names::counter(key.as_bytes(), self.prefix)[..]);
+        } else if has_second_key(step) {
+            command.arg(auxiliary_key(key, self.prefix, READERS_SUFFIX).as_bytes());
+        }
+    }
+
+    /// The script without a lock: it begins the ledger if there is none, and shows whether this
+    /// client can keep it. Its key is in another slot of a cluster whenever a lock's would be.
+    pub(crate) fn test(&self) -> Cmd {
+        const PRUNES: usize = 100;
+        let none = names::none(self.prefix);
+        let mut command = self.script(false, 1);
+        command.arg(&none).arg(self.birth_member()).arg(PRUNES);
+        command.arg("test").arg("").arg(index(&none)).arg(0);
+        command
+    }
+
+    fn script(&self, is_loaded: bool, further_keys: usize) -> Cmd {
+        let (name, script) =
+            if is_loaded { ("EVALSHA", &LEDGER.digest) } else { ("EVAL", &LEDGER.code) };
+        let mut command = Cmd::new();
+        command.arg(name).arg(script).arg(1 + further_keys).arg(names::ledger(self.prefix));
+        command
+    }
+}
+
+fn has_second_key(step: Step) -> bool {
+    match step {
+        Step::Grant { party, .. } | Step::Extend { party, .. } => party.is_reader,
+        Step::Token { .. } => true,
+        Step::Query => false,
+    }
+}
+
+/// Reads the births of all runs, since a connection's first probe does not know its run yet.
+pub(crate) fn births(prefix: &[u8]) -> Cmd {
+    command!("ZRANGE", names::ledger(prefix), "-inf", "(0", "BYSCORE", "WITHSCORES")
+}
+
+/// Reads the reply to [`births`]. `None` for an error.
+pub(crate) fn read_births(reply: Value) -> Option<Vec<(String, f64)>> {
+    redis::from_redis_value(reply).ok()
+}
+
+/// Reads the script's reply: the ledger's birth, and each step's finding. `None` for an error.
+pub(crate) fn read_script(reply: &Value) -> Option<(Birth, Vec<Option<Finding>>)> {
+    let [Value::Int(born), Value::Int(now), findings @ ..] = reply.as_sequence()? else {
+        return None;
+    };
+    let birth = Birth::new(u64::try_from(*born).ok()?, u64::try_from(*now).ok()?);
+    let read = |finding: &Value| match finding {
+        Value::Int(1) => Some(None),
+        other => read_finding(other).map(Some),
+    };
+    Some((birth, findings.iter().map(read).collect::<Option<_>>()?))
+}
+
+fn read_finding(finding: &Value) -> Option<Finding> {
+    if *finding == Value::Int(0) {
+        return Some(Finding::KeyGone);
+    }
+    match finding.as_sequence()? {
+        [Value::Int(before), Value::Int(now)] => Some(Finding::Token {
+            before: u64::try_from(*before).ok()?,
+            now: u64::try_from(*now).ok()?,
+        }),
+        [Value::BulkString(party), Value::Int(left)] => {
+            let value = match party.split_first()? {
+                (b'R', _) => HolderValue::read(READERS),
+                (_, owner) => HolderValue::read(owner),
+            };
+            let remaining = Some(Duration::from_millis(u64::try_from(*left).ok()?));
+            Some(Finding::Rival(Holder { value, remaining }))
+        }
+        _ => None,
+    }
+}

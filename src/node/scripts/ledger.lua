@@ -1,0 +1,139 @@
+-- Follows each write on a server that has evicted keys. The ledger is a sorted set without an
+-- expiry. Its scores have four ranges, so that each look-up is one command, and a release needs no
+-- script:
+--
+--   member                    score
+--   'born:' run               minus the time at which the ledger began in that run of the server
+--   'D' member                the deadline of one of the members below
+--   'X' or 'R', owner, key    an index from the key's hash: even for a holder, odd for a reader
+--   'T' key                   the key's highest fencing token
+--
+-- Times are Unix ms on this node's clock.
+-- KEYS: the ledger. Then each step's key, and behind it a reader's set or a token's counter.
+-- ARGV: the birth's member; how many expired members to prune. Then for each step its action, its
+--   party ('X' or 'R', and the owner), the key's even index or the least token, and a TTL in ms.
+-- Returns the birth and the time, and for each step: 1 if there is nothing to report, 0 if the party
+--   lacks the key, a rival's party and remaining ms, or the token before and after.
+local ledger, call, sub = KEYS[1], redis.call, string.sub
+local MAX_BIRTHS, MAX_ARGUMENTS = 8, 1000
+
+local time = call('TIME')
+local now = time[1] * 1000 + math.floor(time[2] / 1000)
+local additions = {}
+
+local function score(member)
+    return tonumber(call('ZSCORE', ledger, member))
+end
+
+local function flush()
+    if #additions == 0 then return end
+    -- At maxmemory, ZADD is refused unless the script has already written.
+    if type(redis.pcall('ZADD', ledger, 'GT', unpack(additions))) == 'table' then
+        call('ZREM', ledger, '')
+        call('ZADD', ledger, 'GT', unpack(additions))
+    end
+    additions = {}
+end
+
+local function add(member, value, ttl)
+    local count = #additions
+    additions[count + 1], additions[count + 2] = value, member
+    additions[count + 3], additions[count + 4] = now + ttl + 1, 'D' .. member
+    if count >= MAX_ARGUMENTS then flush() end
+end
+
+-- The births of other runs stay, because each proxy of one database may report its own run.
+local function birth()
+    local born = -(score(ARGV[1]) or 0)
+    if born > 0 and born <= now then return born end
+
+    local births = call('ZRANGE', ledger, '-inf', '(0', 'BYSCORE')
+    call('ZREM', ledger, ARGV[1], #births >= MAX_BIRTHS and births[#births] or '')
+    call('ZADD', ledger, -now, ARGV[1])
+    return now
+end
+
+-- Crashed holders leave their entries.
+local function prune(most)
+    local expired = call('ZRANGE', ledger, '0', now - 1, 'BYSCORE', 'LIMIT', '0', most)
+    local count = #expired
+    if count == 0 then return end
+    for i = 1, count do expired[count + i] = sub(expired[i], 2) end
+    call('ZREM', ledger, unpack(expired))
+end
+
+-- Readers are no rivals of a reader.
+local function rival(key, party, index)
+    local last = sub(party, 1, 1) == 'R' and index or index + 1
+    for _, member in ipairs(call('ZRANGE', ledger, index, last, 'BYSCORE')) do
+        local other = sub(member, 1, 33)
+        if other ~= party and sub(member, 34) == key then
+            local left = (score('D' .. member) or 0) - now
+            if left >= 0 then return { other, left } end
+            call('ZREM', ledger, member, 'D' .. member)
+        end
+    end
+end
+
+local function has_key(key, readers, owner)
+    if not readers then return read_holder(key) == owner end
+    return read_holder(key) == 'redquorum:readers' and redis.pcall('ZSCORE', readers, owner) and true
+end
+
+-- The client takes the rival for the holder, and so would not repeat an undo that is lost.
+local function take_back(key, readers, owner)
+    if not readers then return call('DEL', key) end
+    call('ZREM', readers, owner)
+    if call('ZCARD', readers) == 0 then call('DEL', key) end
+end
+
+local function hold(key, readers, party, index, ttl, is_grant)
+    local owner = sub(party, 2)
+    if not has_key(key, readers, owner) then return 0 end
+    local found = rival(key, party, index)
+    if not found then
+        add(party .. key, readers and index + 1 or index, ttl)
+    elseif is_grant then
+        take_back(key, readers, owner)
+    end
+    return found or 1
+end
+
+local function keep_token(key, counter, party, least, ttl)
+    if not has_key(key, nil, sub(party, 2)) then return 0 end
+    local before = score('T' .. key) or 0
+    local token = math.max(before, tonumber(least), tonumber(redis.pcall('ZSCORE', counter, 'n')) or 0)
+    if token > before then add('T' .. key, token, ttl) end
+    return { before, token }
+end
+
+-- Fails if any command or key is forbidden that the other steps need.
+local function test(key, index, born)
+    call('GET', key)
+    call('ZREM', ledger, '')
+    call('ZADD', ledger, -born, ARGV[1])
+    return rival(key, '', index) or 1
+end
+
+local reply, next_key = { birth(), now }, 2
+if ARGV[2] ~= '0' then prune(ARGV[2]) end
+for i = 3, #ARGV, 4 do
+    local action, party, number, ttl = ARGV[i], ARGV[i + 1], ARGV[i + 2], ARGV[i + 3]
+    local key = KEYS[next_key]
+    local second = (action == 'token' or sub(party, 1, 1) == 'R') and KEYS[next_key + 1]
+    next_key = next_key + (second and 2 or 1)
+
+    local finding
+    if action == 'grant' or action == 'extend' then
+        finding = hold(key, second, party, number, ttl, action == 'grant')
+    elseif action == 'token' then
+        finding = keep_token(key, second, party, number, ttl)
+    elseif action == 'query' then
+        finding = rival(key, '', number) or 1
+    else
+        finding = test(key, number, reply[1])
+    end
+    reply[#reply + 1] = finding
+end
+flush()
+return reply

@@ -1,0 +1,96 @@
+//! The ledger's commands and the in-memory ledger find the same, whatever a server evicts.
+
+use std::time::Duration;
+
+use harness::Server;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use redquorum::node::store::Store;
+use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
+use redquorum::protocol::lock::message::{Key, Operation, Owner, ReaderAction};
+use redquorum::protocol::lock::{Instant, Ttl};
+use redquorum::protocol::nodes::ledger::Finding;
+use redquorum::testing::{ledger_commands, ledger_findings, script_command};
+
+/// Nothing expires during the test.
+const LONG: Duration = Duration::from_secs(3_600);
+
+const KEYS: [&str; 2] = ["a", "b"];
+
+fn draw(random: &mut StdRng, key: Key) -> Operation {
+    let number = random.random_range(0..3);
+    let (owner, reader) = (Owner::from_bytes([number; 16]), Owner::from_bytes([number + 3; 16]));
+    let (ttl, retention) = (Ttl::unchecked(LONG), Retention::new(LONG));
+    let candidate = 3_000_000_000_000_000 + random.random_range(0..50);
+    let carry = Carry { token: FencingToken::new(candidate), retention };
+    let read = |action| Operation::Reader { key: key.clone(), owner: reader, action };
+
+    match random.random_range(0..11) {
+        0 => read(ReaderAction::Claim { ttl, gate: None }),
+        1 => read(ReaderAction::Extend { ttl }),
+        2 | 3 => read(ReaderAction::Release { asks: false }),
+        4 => Operation::Claim { key, owner, ttl, fence: None },
+        5 => Operation::Claim {
+            key,
+            owner,
+            ttl,
+            fence: Some(Fence::Advance { candidate, retention }),
+        },
+        6 => Operation::Extend { key, owner, ttl, carry: None },
+        7 => Operation::Raise { key, owner, carry },
+        8 => Operation::Inspect { key },
+        _ => Operation::Release { key, owner, asks: false },
+    }
+}
+
+fn without_time(mut finding: Finding) -> Finding {
+    if let Finding::Rival(holder) = &mut finding {
+        assert!(holder.remaining.take().is_some_and(|left| left > LONG / 2));
+    }
+    finding
+}
+
+#[test]
+fn the_script_and_the_store_agree_under_evictions() {
+    let (server, mut store) = (Server::start(), Store::default());
+    let now = Instant::default().after(LONG);
+    let mut random = StdRng::seed_from_u64(0);
+    let mut kinds = [0; 3];
+
+    for step in 0..3_000 {
+        let name = KEYS[random.random_range(0..KEYS.len())];
+        let key = Key::new(name.as_bytes());
+        match random.random_range(0..40) {
+            0..5 => {
+                server.command(&["DEL", name]);
+                store.remove(&key);
+            }
+            5 => {
+                server.command(&["DEL", &format!("{{{name}}}:redquorum:fence")]);
+                store.remove_counter(&key);
+            }
+            6 => {
+                server.command(&["DEL", "redquorum:ledger"]);
+                store.remove_ledger();
+            }
+            _ => {}
+        }
+
+        let operation = draw(&mut random, key);
+        server.command(&script_command(std::slice::from_ref(&operation)));
+        store.execute(&operation, now);
+        let replies = ledger_commands(&operation, LONG).into_iter().map(|it| server.command(&it));
+        let found: Vec<_> = replies.flat_map(|it| ledger_findings(&it)).map(without_time).collect();
+        let expected = store.record(0, &operation, LONG, now).1.into_iter().map(without_time);
+        assert_eq!(found, expected.collect::<Vec<_>>(), "step {step}: {operation:?}");
+
+        for finding in found {
+            kinds[match finding {
+                Finding::KeyGone => 0,
+                Finding::Rival(_) => 1,
+                Finding::Token { .. } => 2,
+            }] += 1;
+        }
+    }
+    assert!(kinds.iter().all(|count| *count > 20), "{kinds:?}");
+}

@@ -1,0 +1,246 @@
+//! A server that has evicted keys, and whose ledger is older than the restart delay.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use clients::SOON;
+use futures::future::{join_all, try_join_all};
+use harness::Quirk::Omits;
+use harness::{Mode, Proxy, StandIn, eventually};
+use redquorum::{LockState, Lost, NodeVote};
+
+use super::*;
+
+/// Longer than any test, so that no entry expires by itself.
+const LONG: Duration = Duration::from_secs(300);
+
+/// A server with a ledger, and two clients that have waited for it.
+async fn full_cache() -> (Server, Redlock, Redlock) {
+    let server = cache();
+    evict(&server);
+    let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
+    assert_serves(&holder).await;
+    assert_serves(&rival).await;
+    (server, holder, rival)
+}
+
+/// A client whose locks outlast the test. It writes entries like any other.
+async fn long_holder(url: String) -> Redlock {
+    Redlock::builder().node(url).ttl(LONG).without_restart_delay().build().await.expect("connected")
+}
+
+fn members(server: &Server) -> u64 {
+    redis::from_redis_value(server.command(&["ZCARD", "redquorum:ledger"])).expect("a number")
+}
+
+#[track_caller]
+fn assert_held<G>(result: Result<G, AcquireError>) {
+    let error = result.err().expect("two holders");
+    assert!(error.is_contention(), "{error:#}");
+}
+
+#[tokio::test]
+async fn further_evictions_delay_no_client() {
+    let (server, running, _) = full_cache().await;
+    evict(&server);
+
+    drop(running.try_acquire("a").await.expect("a running client"));
+    drop(client([server.url()]).await.try_acquire("b").await.expect("a new client"));
+}
+
+#[tokio::test]
+async fn an_evicted_lock_stays_held_until_its_holder_has_stopped() {
+    let (server, _, rival) = full_cache().await;
+    let holder = long_holder(server.url()).await;
+    let mut guard = holder.acquire("k").await.expect("free");
+    evict(&server);
+
+    assert_held(rival.try_acquire("k").await);
+    assert!(!server.exists("k"), "the refused grant has left its key");
+    let inspection = rival.inspect("k").await.expect("a reply");
+    assert_eq!(inspection.state(), LockState::Held, "{inspection}");
+
+    guard.extend(LONG).await.expect_err("the key is gone");
+    assert_eq!(guard.lost().await, Lost::Forgotten);
+    assert_held(rival.try_acquire("k").await);
+    drop(guard);
+    drop(rival.acquire("k").await.expect("long before the entry expires"));
+}
+
+#[tokio::test]
+async fn so_does_each_other_kind_of_lock() {
+    let (server, _, rival) = full_cache().await;
+    let holder = long_holder(server.url()).await;
+    let guards = (
+        holder.lock("fenced").fenced().await.expect("free"),
+        holder.lock_all(["a", "b"]).await.expect("free"),
+        holder.semaphore("s", 1).acquire().await.expect("free"),
+        holder.rw_lock("read").read().await.expect("free"),
+        holder.rw_lock("written").write().await.expect("free"),
+    );
+    let batch = try_join_all((0..40).map(|it| holder.acquire(format!("batch{it}")).into_future()));
+    let batch = batch.await.expect("free");
+    evict(&server);
+
+    // A passing reader must not free the key.
+    let passing = rival.rw_lock("read").read().without_waiting().await.expect("readers share it");
+    passing.release().await.expect("released");
+
+    assert_held(rival.lock("fenced").fenced().without_waiting().await);
+    assert_held(rival.lock_all(["b", "c"]).without_waiting().await);
+    assert_held(rival.semaphore("s", 1).acquire().without_waiting().await);
+    assert_held(rival.rw_lock("read").write().without_waiting().await);
+    assert_held(rival.rw_lock("written").read().without_waiting().await);
+    join_all((0..40).map(|it| rival.try_acquire(format!("batch{it}")).into_future()))
+        .await
+        .into_iter()
+        .for_each(assert_held);
+
+    drop((guards, batch));
+    // The birth remains, and the token with its deadline.
+    eventually(SOON, "the entries are removed", || members(&server) <= 3).await;
+}
+
+#[tokio::test]
+async fn turning_eviction_off_or_resetting_its_count_frees_no_evicted_lock() {
+    let (server, _, _) = full_cache().await;
+    let holder = long_holder(server.url()).await;
+    let _guard = holder.acquire("k").await.expect("free");
+    evict(&server);
+
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    server.command(&["CONFIG", "RESETSTAT"]);
+    assert_held(client([server.url()]).await.try_acquire("k").await);
+}
+
+#[tokio::test]
+async fn a_lock_from_before_the_first_eviction_gets_its_entry_with_its_next_extension() {
+    let server = cache();
+    let holder = long_holder(server.url()).await;
+    let mut guard = holder.acquire("k").await.expect("free");
+    server.command(&["PERSIST", "k"]);
+    evict(&server);
+    server.command(&["PEXPIRE", "k", "100000"]);
+    let rival = client([server.url()]).await;
+
+    guard.extend(LONG).await.expect("its first reply is held back for the script");
+    evict(&server);
+    assert_serves(&rival).await;
+    assert_held(rival.try_acquire("k").await);
+}
+
+#[tokio::test]
+async fn a_server_that_hides_its_policy_gives_no_second_holder() {
+    let node = StandIn::start(&[Omits("maxmemory")]);
+    node.server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    let (holder, rival) = (client([node.url()]).await, client([node.url()]).await);
+    let guard = holder.acquire("k").await.expect("free");
+
+    evict(&node.server);
+    assert_no_second_holder(&guard, &rival).await;
+}
+
+#[tokio::test]
+async fn the_loss_of_the_ledger_costs_one_delay() {
+    let (server, holder, rival) = full_cache().await;
+    let guard = holder.acquire("k").await.expect("free");
+    server.command(&["DEL", "redquorum:ledger", "k"]);
+
+    assert_no_second_holder(&guard, &rival).await;
+    assert_serves_at_once(&rival).await;
+}
+
+#[tokio::test]
+async fn a_token_does_not_fall_when_its_counter_is_evicted() {
+    const COUNTER: &str = "{k}:redquorum:fence";
+    let (server, holder, rival) = full_cache().await;
+    // As if a client with a fast clock had been there.
+    let ahead = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970") + TTL / 2;
+    server.set_fencing_counter(COUNTER, ahead.as_micros() as u64);
+    let guard = holder.lock("k").fenced().await.expect("free");
+    let first = guard.fencing_token();
+    assert!(first.is_some_and(|token| u128::from(token.as_u64()) > ahead.as_micros()));
+    guard.release().await.expect("released");
+
+    evict(&server);
+    assert_eq!(server.fencing_counter(COUNTER), None);
+    assert!(rival.lock("k").fenced().await.expect("free").fencing_token() > first);
+}
+
+#[tokio::test]
+async fn a_flushed_script_fails_no_try() {
+    let (server, holder, rival) = full_cache().await;
+    server.command(&["SCRIPT", "FLUSH"]);
+    let _guard = holder.try_acquire("k").await.expect("the script is sent again");
+
+    server.command(&["DEL", "k"]);
+    assert_held(rival.try_acquire("k").await);
+}
+
+#[tokio::test]
+async fn a_lock_takes_no_further_round_trip() {
+    let (server, _, _) = full_cache().await;
+    let proxy = Proxy::start(&server);
+    let redlock = long_holder(proxy.url()).await;
+    assert_serves(&redlock).await;
+
+    proxy.replies(Mode::Delay(clients::ms(1)));
+    let before = proxy.round_trips();
+    for _ in 0..100 {
+        redlock.acquire("k").await.expect("free").release().await.expect("released");
+    }
+    // Probes take a few of their own.
+    assert_eq!((proxy.round_trips() - before) / 50, 4);
+}
+
+#[tokio::test]
+async fn a_release_that_is_cut_off_leaves_no_entry() {
+    let (server, _, rival) = full_cache().await;
+    let proxy = Proxy::start(&server);
+    let holder = long_holder(proxy.url()).await;
+    let guard = holder.acquire("k").await.expect("free");
+    evict(&server);
+
+    proxy.black_hole();
+    let _ = guard.release().await;
+    assert_held(rival.try_acquire("k").await);
+    proxy.pass();
+    proxy.reset();
+    drop(rival.acquire("k").await.expect("the cleanup removes the entry"));
+}
+
+#[tokio::test]
+async fn crashed_holders_leave_a_bounded_ledger() {
+    let (server, _, _) = full_cache().await;
+    let builder = Redlock::builder().node(server.url()).without_restart_delay();
+    let redlock = builder.ttl(TTL).build().await.expect("connected");
+    let crash = async |wave: u32, count: u32| {
+        for chunk in 0..count / 50 {
+            let lock = |it| redlock.lock(format!("{wave}:{chunk}:{it}")).without_keep_alive();
+            let guards = try_join_all((0..50).map(|it| lock(it).into_future())).await;
+            guards.expect("free").into_iter().for_each(std::mem::forget);
+        }
+    };
+
+    for wave in 0..10 {
+        crash(wave, 10_000).await;
+        // Each holder has two members. Those of the wave before have expired and gone.
+        assert!(members(&server) <= 2 * 10_000 + 20, "{} members", members(&server));
+        eventually(SOON, "the wave expires", || !server.exists(&format!("{wave}:199:49"))).await;
+    }
+}
+
+#[tokio::test]
+async fn many_locks_are_renewed_on_a_server_that_is_out_of_memory() {
+    let (server, _, _) = full_cache().await;
+    let holder = long_holder(server.url()).await;
+    let mut guards = Vec::new();
+    for chunk in 0..10 {
+        let locks = (0..1_000).map(|it| holder.acquire(format!("k{chunk}:{it}")).into_future());
+        guards.extend(try_join_all(locks).await.expect("free"));
+    }
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    server.command(&["CONFIG", "SET", "maxmemory", "1"]);
+
+    try_join_all(guards.iter_mut().map(|guard| guard.extend(LONG))).await.expect("renewed");
+    assert!(!matches!(holder.nodes()[0].vote, NodeVote::TooYoung { .. }));
+}
