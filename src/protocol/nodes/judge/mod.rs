@@ -24,7 +24,7 @@ use std::time::Duration;
 pub use self::judgement::Judgement;
 pub use self::observation::{Forbidden, Observation};
 pub use self::readback::Readback;
-use self::setup::Setup;
+use self::setup::{ServerId, Setup};
 use super::address_check::CheckResult;
 use super::reconnect::Demotion;
 use super::replicas::{Confirm, Replicas};
@@ -240,7 +240,7 @@ impl Judge {
 
     /// Applies the result of a [check for several servers](super::address_check).
     pub fn handle_address_check(&mut self, result: CheckResult) {
-        self.setup.handle_address_check(result, self.run);
+        self.setup.handle_address_check(result, ServerId::of(self.run, self.marker));
     }
 
     /// What to read behind each write that may grant a lock.

@@ -19,17 +19,22 @@ pub(super) struct Setup {
     is_info_forbidden: bool,
     marker_refusal: Option<Refusal>,
     /// The server that has last passed the address check.
-    passed: Option<Passed>,
+    passed: Option<ServerId>,
     /// Whether this connection, or the process behind it, has yet to be checked.
     is_unchecked: bool,
     has_several_servers: bool,
     is_cluster_node: bool,
 }
 
-/// A server process. All servers that tell no run ID look alike.
+/// Tells one server from another behind the same address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Passed {
-    run: Option<Id>,
+pub(super) struct ServerId(Option<Id>);
+
+impl ServerId {
+    /// Without a run ID, only the marker is left to go by.
+    pub(super) fn of(run: Option<Id>, marker: MarkerSeen) -> Self {
+        Self(run.or(marker.found().map(|marker| marker.id)))
+    }
 }
 
 impl Setup {
@@ -53,10 +58,11 @@ impl Setup {
             self.judge_marker(probe, role);
         }
 
+        let server = ServerId::of(run, probe.reading.marker);
         if probe.pass_age.is_some_and(|age| age < PASS_VALIDITY) {
-            self.passed = Some(Passed { run });
+            self.passed = Some(server);
         }
-        if role == Some(Role::Replica) || self.has_passed(run) {
+        if role == Some(Role::Replica) || self.passed == Some(server) {
             self.has_several_servers = false;
             self.is_unchecked = false;
         } else if rules.checks_address && (probe.is_first || !self.has_several_servers) {
@@ -113,7 +119,7 @@ impl Setup {
         self.lacks_confirm = !is_supported;
     }
 
-    pub(super) fn handle_address_check(&mut self, result: CheckResult, run: Option<Id>) {
+    pub(super) fn handle_address_check(&mut self, result: CheckResult, server: ServerId) {
         self.has_several_servers = match result {
             // A few samples do not outweigh an earlier finding on the same connection.
             CheckResult::Passed { is_thorough } => !is_thorough && !self.is_unchecked,
@@ -122,12 +128,8 @@ impl Setup {
         };
         self.is_unchecked = false;
         if !self.has_several_servers {
-            self.passed = Some(Passed { run });
+            self.passed = Some(server);
         }
-    }
-
-    fn has_passed(&self, run: Option<Id>) -> bool {
-        self.passed == Some(Passed { run })
     }
 
     pub(super) fn address_check(&self) -> AddressCheck {
