@@ -79,15 +79,19 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     warn_about_rejected_connections(&redlock);
     refuse_nested(&redlock, &args.key, Access::Exclusive).await?;
 
-    let mut request = wait
-        .of(redlock.lock(&args.key), began)
-        .without_keep_alive()
-        .metadata(identity(None, args.reason.as_deref()));
-    if args.fenced {
-        request = request.fenced();
-    }
+    let request = || {
+        let request = wait
+            .of(redlock.lock(&args.key), began)
+            .without_keep_alive()
+            .metadata(identity(None, args.reason.as_deref()));
+        if args.fenced { request.fenced() } else { request }
+    };
+    let acquired = match request().await {
+        Err(error) if args.wait.eviction_wait().outlast(&error).await => request().await,
+        result => result,
+    };
 
-    let taken = match request.await {
+    let taken = match acquired {
         Ok(guard) => {
             let token = guard.fencing_token().map(u64::from);
             let saved = save_parts(guard, draft, &args.key, ttl).await;

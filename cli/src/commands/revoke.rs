@@ -23,7 +23,7 @@ use crate::output::{Output, json};
 /// beside the next holder, so stop that program yourself.
 ///
 /// It also prints redis-cli commands that delete the lock at once. Run those only if the holder is
-/// dead, or the lock gets a second holder.
+/// dead, or the lock gets a second holder. There are none for a cache that has evicted keys.
 ///
 /// A value that redquorum did not write is refused with exit code 64, because another library's
 /// lock looks just like your application's data, such as a session token. To revoke such a lock,
@@ -55,11 +55,18 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let stored_key = format!("{}{key}", config.prefix);
     let holder = holder_to_revoke(args, &stored_key, &found)?;
     let revoked = redlock.revoke(&key, &holder).await;
+    let has_ledger = redlock.nodes().iter().any(|node| node.has_ledger);
     redlock.close(Duration::ZERO).await;
 
     let endpoints: Vec<_> = config.all_nodes().filter_map(|node| config.endpoint(node)).collect();
     let owner = owner_named(&holder, &found);
-    let deletion = Deletion::of(&endpoints, &stored_key, &found, owner);
+    // Another library's lock has no entry in the ledger.
+    let is_recorded = has_ledger && (owner.is_some() || found.details().readers.is_some());
+    let deletion = if is_recorded {
+        Deletion::IMPOSSIBLE
+    } else {
+        Deletion::of(&endpoints, &stored_key, &found, owner)
+    };
     let free_in = match revoked {
         Ok(revoked) => revoked.free_in,
         Err(error @ RevokeError::NotRevocable { .. }) if found.details().readers.is_some() => {
@@ -207,6 +214,12 @@ struct Deletion {
 }
 
 impl Deletion {
+    const IMPOSSIBLE: Self = Self {
+        risk: "Deleting its key would not free the lock sooner: a node has evicted keys, so its \
+               ledger keeps the lock until its holder releases it, or its TTL ends.",
+        commands: Vec::new(),
+    };
+
     fn of(endpoints: &[Endpoint], key: &str, found: &LockView, owner: Option<Owner>) -> Self {
         let (risk, value) = match found.details().readers {
             Some(_) => (

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use redquorum::LockRequest;
+use redquorum::{AcquireError, CauseKind, LockRequest};
 
 /// How long to wait for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +44,44 @@ pub struct WaitArgs {
     pub(super) wait: Option<Wait>,
 
     // Like `flock -n`, but without a short form, since `-n` means `--nodes`.
-    /// Fails at once if the lock is held: the same as --wait 0
+    /// Fails at once if the lock is held, like --wait 0. It waits only, once and for at most 35s,
+    /// if a full cache has just evicted keys and so grants no lock at all
     #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     nonblock: bool,
+}
+
+/// The longest restart delay that `--nonblock` waits out. A replicated group's default is 33 s.
+const LONGEST_EVICTION_WAIT: Duration = Duration::from_secs(35);
+
+impl WaitArgs {
+    pub fn eviction_wait(self) -> EvictionWait {
+        EvictionWait { is_allowed: self.nonblock }
+    }
+}
+
+/// Lets `--nonblock` wait out one restart delay that an eviction has begun. Each run of a cron job
+/// could otherwise be the one that begins such a delay, and so never get its lock.
+#[derive(Clone, Copy)]
+pub struct EvictionWait {
+    is_allowed: bool,
+}
+
+impl EvictionWait {
+    /// Returns whether it has waited, so that the caller should try again.
+    pub async fn outlast(&mut self, error: &AcquireError) -> bool {
+        let AcquireError::NodesTooYoung { remaining: Some(remaining), report, .. } = error else {
+            return false;
+        };
+        let is_short_eviction =
+            report.cause_kind() == CauseKind::Eviction && *remaining <= LONGEST_EVICTION_WAIT;
+        if !is_short_eviction || !std::mem::take(&mut self.is_allowed) {
+            return false;
+        }
+
+        tracing::info!(?remaining, "a node has evicted keys: waiting for its restart delay");
+        tokio::time::sleep(*remaining).await;
+        true
+    }
 }
 
 pub fn parse_wait(text: &str) -> Result<Wait, String> {

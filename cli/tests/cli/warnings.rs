@@ -47,7 +47,7 @@ fn the_error_names_eviction_as_the_cause_after_the_marker_is_evicted() {
     eventually("the marker is evicted", || !server.exists("redquorum:node"));
     server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
 
-    let output = run(&["--nonblock"]);
+    let output = run(&["--wait", "1s"]);
     assert!(code(&output) == exit::NO_QUORUM && err(&output).contains("evict"), "{output:?}");
 }
 

@@ -1,0 +1,49 @@
+//! The CLI on a server that has evicted keys.
+
+use harness::{Server, ServerSet};
+
+use crate::support::*;
+
+/// A cache that has evicted all its keys with a TTL, and has room again.
+fn evicted_cache() -> ServerSet {
+    let cluster = ServerSet::start_with(1, |_| {
+        Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
+    });
+    evict(&cluster[0]);
+    cluster
+}
+
+fn evict(server: &Server) {
+    server.command(&["SET", "cached", "page", "EX", "600"]);
+    server.command(&["CONFIG", "SET", "maxmemory", "1"]);
+    let is_empty = || server.info("keyspace", "db0").is_none_or(|db| db.contains("expires=0"));
+    eventually("the keys are evicted", is_empty);
+    server.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+}
+
+#[test]
+fn a_cron_job_with_nonblock_runs_after_each_eviction() {
+    let cluster = evicted_cache();
+    for _ in 0..2 {
+        assert_eq!(out(&call(&cluster, "run --nonblock --ttl 5s job -- echo ran", 0)), "ran\n");
+        evict(&cluster[0]);
+    }
+}
+
+#[test]
+fn an_evicted_lock_is_held_for_each_command() {
+    let cluster = evicted_cache();
+    let scratch = Scratch::new();
+    let parts = scratch.path("parts").display().to_string();
+    call(&cluster, &format!("--restart-delay 1s acquire --nonblock --ttl 1s k --parts {parts}"), 0);
+    call(&cluster, &format!("release --parts {parts}"), 0);
+    call(&cluster, &format!("--no-restart-delay acquire --ttl 5m k --parts {parts}"), 0);
+
+    let revoked = call(&cluster, "--no-restart-delay revoke k", 0);
+    let text = out(&revoked) + &err(&revoked);
+    assert!(text.contains("ledger keeps the lock") && !text.contains("redis-cli"), "{text}");
+
+    evict(&cluster[0]);
+    call(&cluster, "--restart-delay 1s run --nonblock --ttl 1s k -- true", exit::HELD);
+    assert_eq!(json(&cluster, "--no-restart-delay status k")["state"], "held");
+}
