@@ -2,6 +2,9 @@
 #![cfg(target_os = "linux")]
 
 use std::process::Command;
+use std::time::Duration;
+
+use harness::Server;
 
 use crate::support::*;
 
@@ -39,4 +42,22 @@ fn each_of_ten_hosts_keeps_one_standby_and_further_starts_leave() {
     let outputs: Vec<_> = standbys.into_iter().map(Running::end).collect();
     assert!(outputs.iter().all(|output| code(output) == 0), "{outputs:?}");
     assert_eq!(outputs.iter().map(out).collect::<String>(), "ran\n");
+}
+
+#[test]
+fn a_standby_outlasts_a_departed_replica() {
+    let cluster = durable_node();
+    let hanging = holding(&cluster, "--once 1 job");
+    let mut standby = spawn(cli(&cluster, &["run", "--once", "1", "job", "--", "echo", "ran"]));
+    standby.wait_for_stderr("waiting for");
+
+    let replica = Server::start();
+    replica.follow(&cluster[0]);
+    standby.wait_for_stderr("replica");
+    replica.stop();
+    stop(hanging);
+
+    assert!(!standby.ends_within(Duration::from_secs(100)), "the replica may have been promoted");
+    assert!(standby.ends_within(Duration::from_secs(100)), "it is never served again");
+    assert_eq!(out(&standby.end()), "ran\n");
 }
