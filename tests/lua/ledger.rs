@@ -50,9 +50,17 @@ fn without_time(mut finding: Finding) -> Finding {
     finding
 }
 
-#[test]
-fn the_script_and_the_store_agree_under_evictions() {
+/// Runs one history, with `from` replaced by `to` in the script. Returns the first difference.
+fn difference(from: &str, to: &str) -> Option<String> {
     let (server, mut store) = (Server::start(), Store::default());
+    let send = |mut words: Vec<Vec<u8>>| {
+        if words[0] == b"EVAL" {
+            let script = String::from_utf8_lossy(&words[1]);
+            assert!(script.contains(from), "the script lacks {from}");
+            words[1] = script.replace(from, to).into_bytes();
+        }
+        server.command(&words)
+    };
     let now = Instant::default().after(LONG);
     let mut random = StdRng::seed_from_u64(0);
     let mut kinds = [0; 3];
@@ -79,10 +87,17 @@ fn the_script_and_the_store_agree_under_evictions() {
         let operation = draw(&mut random, key);
         server.command(&script_command(std::slice::from_ref(&operation)));
         store.execute(&operation, now);
-        let replies = ledger_commands(&operation, LONG).into_iter().map(|it| server.command(&it));
+        // This client does not keep the ledger yet.
+        if random.random_ratio(1, 10) {
+            continue;
+        }
+        let replies = ledger_commands(&operation, LONG).into_iter().map(send);
         let found: Vec<_> = replies.flat_map(|it| ledger_findings(&it)).map(without_time).collect();
         let expected = store.record(0, &operation, LONG, now).1.into_iter().map(without_time);
-        assert_eq!(found, expected.collect::<Vec<_>>(), "step {step}: {operation:?}");
+        let expected: Vec<_> = expected.collect();
+        if found != expected {
+            return Some(format!("step {step}: {operation:?} finds {found:?}, not {expected:?}"));
+        }
 
         for finding in found {
             kinds[match finding {
@@ -93,4 +108,28 @@ fn the_script_and_the_store_agree_under_evictions() {
         }
     }
     assert!(kinds.iter().all(|count| *count > 20), "{kinds:?}");
+    None
+}
+
+#[test]
+fn the_script_and_the_store_agree_under_evictions() {
+    assert_eq!(difference("", ""), None);
+}
+
+#[test]
+fn each_broken_rule_of_the_script_is_noticed() {
+    for (from, to) in [
+        ("if not has_key(key, readers, owner) then", "if false then"),
+        ("if not has_key(key, nil, sub(party, 2)) then", "if false then"),
+        ("== 'R' and index or index + 1", "== 'R' and index or index"),
+        ("== 'R' and index or index + 1", "== 'R' and index + 1 or index + 1"),
+        ("other ~= party and", ""),
+        ("action == 'grant')", "false)"),
+        ("action == 'grant')", "true)"),
+        ("math.max(before, tonumber(least),", "math.max(tonumber(least),"),
+        ("math.max(before, tonumber(least),", "math.max(before,"),
+        ("if token > before then", "if false then"),
+    ] {
+        assert!(difference(from, to).is_some(), "{from} changed to {to}");
+    }
 }

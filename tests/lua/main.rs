@@ -8,7 +8,8 @@
 //!
 //! The scripts are also replayed in Lua 5.4, which some Redis-compatible servers use. Those in
 //! `batch/` are tested only on real servers: they are neither changed nor replayed. Those in
-//! `primitives/` are compared with the store, but not changed.
+//! `primitives/` are compared with the store, but not changed. `ledger.rs` compares the ledger's
+//! script with the store, and changes each of its rules.
 
 #![cfg(unix)]
 
@@ -63,8 +64,8 @@ fn files() -> Vec<File> {
     let mut files: Vec<File> = fs::read_dir(folder)
         .expect("the folder of the scripts")
         .map(|entry| entry.expect("a file").path())
-        // `primitives.rs` and the batching tests on servers cover the scripts of these subfolders.
-        .filter(|path| !path.ends_with("primitives") && !path.ends_with("batch"))
+        // `primitives.rs`, `ledger.rs` and tests on servers cover the scripts of these subfolders.
+        .filter(|path| !["primitives", "batch", "upkeep"].iter().any(|it| path.ends_with(it)))
         .map(|path| {
             let name = path.file_name().expect("a name").to_string_lossy().into_owned();
             File { name, text: fs::read_to_string(path).expect("a script") }

@@ -62,8 +62,8 @@ pub(super) static DONATE_TURN: LazyLock<Source> = script!("primitives/donate_tur
 pub(super) static PROBE: LazyLock<Source> = script!("primitives/probe");
 pub(super) static SCAN: LazyLock<Source> = script!("primitives/scan");
 
-pub(super) static LEDGER: LazyLock<Source> = script!("read_holder", "ledger");
-static FIELDS: LazyLock<Source> = script!("fields");
+pub(super) static LEDGER: LazyLock<Source> = script!("read_holder", "upkeep/ledger");
+static FIELDS: LazyLock<Source> = script!("upkeep/fields");
 
 /// Lists at most so many of a hash's fields.
 pub(crate) fn list_fields(hash: &[u8], most: usize) -> Cmd {
