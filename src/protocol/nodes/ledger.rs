@@ -15,7 +15,6 @@ use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::message::{
     Auxiliary, Found, Holder, Operation, Owner, ReaderAction, Reply, Unknown,
 };
-use crate::protocol::nodes::restart::RestartDelay;
 
 /// When the ledger of a server process began. No grant counts until it is one restart delay old:
 /// by then, every holder has an entry or has expired.
@@ -106,8 +105,8 @@ fn least_token(operation: &Operation) -> Option<u64> {
 }
 
 /// For how long the ledger keeps a token. A client without a restart delay keeps it for the others.
-pub fn token_retention(delay: Option<RestartDelay>) -> Duration {
-    delay.map_or(Duration::from_secs(30), RestartDelay::min_age)
+pub fn token_retention(restart_delay: Option<Duration>) -> Duration {
+    restart_delay.unwrap_or(Duration::from_secs(30))
 }
 
 /// The party whose entry an operation removes.

@@ -112,7 +112,9 @@ impl Pipeline<'_> {
                 prunes: self
                     .trailers
                     .prunes(operations.iter().flat_map(|it| ledger::steps(it)).count()),
-                token_retention: ledger::token_retention(self.settings.delay),
+                token_retention: ledger::token_retention(
+                    self.settings.delay.map(|it| it.min_age()),
+                ),
             };
             let ledger = Ledger { prefix: &self.settings.prefix, run_id: &self.trailers.run_id };
             // The removals come first, for a lock that passes on within this write.

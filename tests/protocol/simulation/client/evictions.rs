@@ -74,7 +74,7 @@ impl World {
 
         let mut birth = server.store.birth(run, now).filter(|_| !is_blind);
         if call.readback.evictions == EvictionCheck::Ledger {
-            let retention = ledger::token_retention(delay);
+            let retention = ledger::token_retention(delay.map(|it| it.min_age()));
             let (born, findings) = server.store.record(run, &call.operation, retention, now);
             let weigh = |reply| {
                 let findings = findings.iter().filter(|_| !is_blind);

@@ -117,7 +117,8 @@ impl World {
         if operation.releases() && self.has(Bug::ReleaseLeavesEntry) {
             return reply;
         }
-        let retention = ledger::token_retention(self.clients[index].judge.rules().delay);
+        let retention =
+            ledger::token_retention(self.clients[index].judge.rules().delay.map(|it| it.min_age()));
         let server = &mut self.servers[server];
         let run = server.ledger_run(self.settings);
         let (birth, findings) = server.store.record(run, operation, retention, self.now);
