@@ -228,6 +228,8 @@ impl World {
         let (key, ttl) = (self.key.clone(), self.clients[index].ttl);
         let operation = match self.clients[index].guard {
             None if self.verdict(index).refusal.is_some() || !self.wants_lock(index) => return,
+            // A token's step would hide a fault in that of the grant.
+            None if self.draw.chance(500) => Operation::Set { key, owner: self.new_owner(), ttl },
             None => {
                 // The clients' clocks differ by less than the restart delay.
                 let candidate = micros(self.now) - 3_000_000 * index as u64;
@@ -268,14 +270,16 @@ impl World {
         let client = &mut self.clients[index];
         let validity = Validity::new(started, client.ttl, Drift::default());
         match operation {
-            Operation::SetFenced { key, owner, .. } => {
+            Operation::Set { key, owner, .. } | Operation::SetFenced { key, owner, .. } => {
                 match client.long_locks.apply(&key, eligibility).weigh(reply, started) {
-                    Reply::Fenced(token) if validity.holds_at(self.now) => {
+                    reply @ (Reply::Granted | Reply::Fenced(_)) if validity.holds_at(self.now) => {
                         client.guard = Some(Guard { owner, validity });
                         client.grants += 1;
                         client.long_locks.handle_acquired(&key);
                         self.note(format!("c{index} holds the lock on s{server}"));
-                        return self.check_token(token);
+                        if let Reply::Fenced(token) = reply {
+                            return self.check_token(token);
+                        }
                     }
                     Reply::Held(_) => self.meet_holder(index, server),
                     _ => {
@@ -311,7 +315,8 @@ impl World {
         let mut store = self.servers[server].store.clone();
         let query = Operation::Inspect { key: self.key.clone() };
         let (_, findings) = store.record(0, &query, Duration::ZERO, self.now);
-        let is_own = |finding: &Finding| matches!(finding, Finding::Rival(holder) if holder.value == HolderValue::Owner(owner));
+        let own = HolderValue::Owner(owner);
+        let is_own = |it: &Finding| matches!(it, Finding::Rival(holder) if holder.value == own);
         if findings.iter().any(is_own) { Err(Violation::EntryLeft) } else { Ok(()) }
     }
 

@@ -25,26 +25,27 @@ use super::engine::runner::env_number;
 const SEEDS: u64 = 4_000;
 
 /// The first history that breaks an invariant, with its last steps.
-fn first_violation(seeds: Range<u64>, bug: Option<Bug>) -> Option<(Violation, String)> {
+fn first_violation(seeds: Range<u64>) -> Option<String> {
     seeds.into_iter().find_map(|seed| {
-        let mut world = World::new(seed, bug);
+        let mut world = World::new(seed, None);
         let violation = world.run().err()?;
-        Some((violation, format!("{}\nseed {seed}: {violation:?}", world.story())))
+        Some(format!("{}\nseed {seed}: {violation:?}", world.story()))
     })
 }
 
 #[test]
 fn clients_are_safe_and_recover_under_every_seed() {
     let first = env_number("REDQUORUM_FROM").unwrap_or(0);
-    if let Some((_, story)) = first_violation(first..first + SEEDS, None) {
+    if let Some(story) = first_violation(first..first + SEEDS) {
         panic!("{story}");
     }
 }
 
 #[test]
 fn every_injected_bug_about_set_ups_is_caught() {
+    // One bug can break several invariants, and some need a rare history.
     let is_missed = |(bug, expected): &&(Bug, Violation)| {
-        first_violation(0..SEEDS, Some(*bug)).is_none_or(|(found, _)| found != *expected)
+        !(0..10 * SEEDS).any(|seed| World::new(seed, Some(*bug)).run() == Err(*expected))
     };
     let missed: Vec<_> = bugs::ALL.iter().filter(is_missed).collect();
     assert!(missed.is_empty(), "{missed:?}");
