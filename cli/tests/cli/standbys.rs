@@ -53,7 +53,9 @@ fn a_standby_outlasts_a_departed_replica() {
 
     let replica = Server::start();
     replica.follow(&cluster[0]);
-    standby.wait_for_stderr("replica");
+    cluster[0].until_replicas(1);
+    // Its probes find the replica meanwhile.
+    assert!(!standby.ends_within(Duration::from_secs(15)), "it stands by");
     replica.stop();
     stop(hanging);
 

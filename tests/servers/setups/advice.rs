@@ -103,7 +103,7 @@ async fn a_handler_that_shows_an_error_gives_its_caller_no_cure() {
         (refused_job(&redlock).await, "has appendonly no", "allow_volatile_records"),
         (redlock.acquire("cart").await.expect_err("data"), "not look like", "give locks a prefix"),
         (of_primary.acquire("k").await.expect_err("refused"), "has 1 replica", "?confirm=1"),
-        (of_cache.try_acquire("k").await.expect_err("evicted"), "has evicted", "eviction=allow"),
+        (of_cache.try_acquire("k").await.expect_err("evicted"), "has evicted", "volatile-lru"),
         (of_full.try_acquire("k").await.expect_err("full"), "is full", "raise maxmemory"),
     ] {
         let short = error.to_string();

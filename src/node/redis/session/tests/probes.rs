@@ -190,8 +190,8 @@ async fn an_idle_client_sends_nothing_between_probes() {
     let commands = commands_after(fixture, Duration::from_secs(290)).await;
 
     assert_eq!(
-        commands[..4],
-        ["INFO replication", "TIME", "INFO server", "SET redquorum:none  XX"]
+        commands[..5],
+        ["INFO replication", "INFO memory", "TIME", "INFO server", "SET redquorum:none  XX"]
     );
-    assert!(commands[4].starts_with("PING ") && commands[5].starts_with("SET k"), "{commands:?}");
+    assert!(commands[5].starts_with("PING ") && commands[6].starts_with("SET k"), "{commands:?}");
 }
