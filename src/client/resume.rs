@@ -17,6 +17,7 @@ use crate::protocol::lock::fencing::Carry;
 use crate::protocol::lock::lease::{Event, Failure};
 use crate::runtime::epoch::Counted;
 use crate::runtime::epoch::watched::Lost;
+use crate::runtime::lease::cause::lost_in_eviction;
 use crate::runtime::lease::resume;
 
 /// # Passing the lock to another process
@@ -220,10 +221,10 @@ impl ResumeRequest {
             }
             // Dropping the driver releases the remaining keys.
             Event::Failed(Failure::Contended) => {
-                return Err(ResumeError::Lost {
-                    key,
-                    report: Report::new(&driver.round(), &epoch.nodes),
-                });
+                let owner = driver.lease().owner();
+                let cause = lost_in_eviction(&driver.round(), owner, epoch);
+                let report = Report::new(&driver.round(), &epoch.nodes).with_cause(cause);
+                return Err(ResumeError::Lost { key, report });
             }
             Event::Failed(Failure::Exhausted { .. }) => return Err(ResumeError::Expired { key }),
             // A lease that is being resumed has no other failures.

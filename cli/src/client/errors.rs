@@ -218,8 +218,8 @@ fn classify(error: &AcquireError) -> (Kind, String) {
 
 fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String {
     // Round up and add a second, since the remaining delay is an estimate.
-    let limit = remaining.map(|left| format!(" {}s", left.as_secs() + 2)).unwrap_or_default();
-    let wait = format!("try again with --wait{limit}");
+    let limit = remaining.map_or("DURATION".into(), |left| format!("{}s", left.as_secs() + 2));
+    let wait = format!("try again with --wait {limit}");
     if report.hint().is_some() {
         format!("{wait}; `redquorum doctor` checks each node")
     } else if !node_errors(report, true).is_empty() {

@@ -7,13 +7,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use redquorum::{LockGuard, LockParts, ResumeError};
+use redquorum::{CauseKind, LockGuard, LockParts, ResumeError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::input::{read_text, unusable};
 use crate::exit::{Failure, Kind};
 use crate::output::Output;
-use crate::output::advice::RAISE_TTL;
+use crate::output::advice::{EVICTION_ADVICE, RAISE_TTL};
 use crate::output::file::AtomicFile;
 use crate::output::format::{millis, sanitize, shell_quote, timestamp};
 use crate::output::json::{self, Event};
@@ -107,6 +107,9 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
         ResumeError::Lost { report, .. } if report.is_revoked() => {
             lost_error(key, "it was revoked")
                 .next("stop the work; `redquorum release` then frees the lock")
+        }
+        ResumeError::Lost { report, .. } if report.cause_kind() == CauseKind::Eviction => {
+            lost_error(key, "a full cache has probably evicted its key").next(EVICTION_ADVICE)
         }
         ResumeError::Lost { .. } => {
             lost_error(key, "a majority of the nodes no longer has its key")

@@ -27,3 +27,7 @@ pub const CORRECT_PREFIX: &str = "check for quoting and Windows line endings, an
 pub const USE_THEIR_NODES: &str = "use their nodes, or give an unrelated job its own --prefix. Only \
                                    if they take other locks, add --allow-other-lists: a lock that \
                                    both take can have two holders";
+
+/// For a holder whose lock was evicted.
+pub const EVICTION_ADVICE: &str = "check what was done under the lock. To keep locks from being \
+                                   evicted, use a server with maxmemory-policy noeviction";

@@ -1,6 +1,7 @@
 //! The CLI on a server that has evicted keys.
 
 use harness::{Server, ServerSet};
+use nix::sys::signal::Signal;
 
 use crate::support::*;
 
@@ -45,5 +46,31 @@ fn an_evicted_lock_is_held_for_each_command() {
 
     evict(&cluster[0]);
     call(&cluster, "--restart-delay 1s run --nonblock --ttl 1s k -- true", exit::HELD);
-    assert_eq!(json(&cluster, "--no-restart-delay status k")["state"], "held");
+    assert_eq!(json(&cluster, "status --no-restart-delay k")["state"], "held");
+    let lost = call(&cluster, &format!("--no-restart-delay extend --parts {parts}"), exit::LOST);
+    assert!(err(&lost).contains("has probably evicted"), "{lost:?}");
+}
+
+#[test]
+fn a_semaphore_with_an_evicted_permit_is_not_free() {
+    let cluster = evicted_cache();
+    let holder = holding(&cluster, "--no-restart-delay --ttl 5m --permits 2 pool");
+    // It must not hear of the loss before `status` has run.
+    holder.signal(Signal::SIGSTOP);
+    evict(&cluster[0]);
+
+    call(&cluster, "--no-restart-delay status --free pool", exit::HELD);
+    holder.signal(Signal::SIGCONT);
+    stop(holder);
+}
+
+#[test]
+fn a_holder_is_told_that_its_lock_was_evicted() {
+    let cluster = evicted_cache();
+    let holder = holding(&cluster, "--ttl 5s job");
+    evict(&cluster[0]);
+
+    let output = holder.end();
+    let text = err(&output);
+    assert!(text.contains("has probably evicted") && !text.contains("find out who"), "{text}");
 }

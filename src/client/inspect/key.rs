@@ -30,8 +30,8 @@ impl Redlock {
     /// [`state`](Inspection::state) says whether that permit is in use, and each reports the
     /// waiters of the whole semaphore.
     ///
-    /// Nodes that cannot probe all slots at once, for example without scripts, are asked for each
-    /// of the 256 possible slots. Dropping the future changes nothing.
+    /// Nodes that cannot probe all slots at once, such as a full cache or a server without scripts,
+    /// are asked for each of the 256 possible slots. Dropping the future changes nothing.
     ///
     /// # Errors
     ///
@@ -68,8 +68,14 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
     let probe = Broadcast::send(epoch, epoch.quorum.all(), key, Auxiliary::Probe(slots.clone()));
     let probed = probe.until(is_probed).await;
 
+    // A probe misses a slot that only a ledger still has.
+    let has_ledger = |node| epoch.node_table.server_info(node).evictions.have_begun();
+    let is_refused = probed.iter().any(|reply| {
+        !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
+    });
+
     let mut taken = Vec::new();
-    if is_probed(&probed) {
+    if is_probed(&probed) && !epoch.quorum.all().any(has_ledger) {
         let shows = |reply: &Reply, slot: usize| {
             matches!(
                 reply,
@@ -78,10 +84,8 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
         };
         taken
             .extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
-    } else if probed.iter().any(|reply| {
-        !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
-    }) {
-        // Some node has refused the probe. Slots are drawn at random, so every one has to be read.
+    } else if is_probed(&probed) || is_refused {
+        // Slots are drawn at random, so every one has to be read.
         let each = join_all(slots.iter().map(|slot| inspect::inspect(epoch, slot))).await;
         for (slot, replies) in each.iter().enumerate() {
             if replies.iter().any(|reply| value_in(reply).is_some()) {

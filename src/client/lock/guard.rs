@@ -295,7 +295,13 @@ impl LockGuard {
         }
 
         let report = Report::new(&driver.round(), &epoch.nodes).of_a_release();
-        let report = report.with_cause(cause::lost_in_failover(&driver.round(), &epoch));
+        let owner = driver.lease().owner();
+        let mut cause = cause::lost_in_failover(&driver.round(), &epoch);
+        let is_missing = released == Released::Gone && matches!(loss, None | Some(Lost::Forgotten));
+        if cause.is_none() && is_missing {
+            cause = cause::lost_in_eviction(&driver.round(), owner, &epoch);
+        }
+        let report = report.with_cause(cause);
         Err(ReleaseError::new(key, report, released, loss, epoch.is_shut_down()))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::faults::describe_fault;
 use crate::node::refusal;
-use crate::protocol::lock::message::{Explanation, ServerMessage, Uncounted};
+use crate::protocol::lock::message::{Explanation, Owner, ServerMessage, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{NodeId, NodeSet};
@@ -40,6 +40,7 @@ pub enum CauseKind {
     RefusedNodes,
     /// The restart delay, unless an eviction has begun it.
     RestartDelay,
+    /// An eviction has begun a restart delay, or has probably taken the holder's key.
     Eviction,
     /// A new primary lacks the holder's key.
     Failover,
@@ -271,4 +272,25 @@ pub(crate) fn lost_in_failover(round: &Round, epoch: &Epoch) -> Option<Cause> {
     let node = round.denied().find(|node| is_lost && has_failed_over(*node))?;
     let observed = format!("{node} has failed over, and its new primary lacks this holder's key");
     Some(Cause::new(CauseKind::Failover, observed))
+}
+
+/// Explains a round in which too few nodes still had `owner`, if one of them evicts keys. A waiter
+/// may have put its own value there since.
+pub(crate) fn lost_in_eviction(round: &Round, owner: Owner, epoch: &Epoch) -> Option<Cause> {
+    let table = &epoch.node_table;
+    let evicts = |node: &NodeId| {
+        let server = table.server_info(*node);
+        let is_delayed = !table.last_verdict(*node).counts_grant(epoch.clock.now());
+        let was_flushed = is_delayed
+            && server.delayed_by.is_some_and(is_flush)
+            && !server.may_have_evicted_marker();
+        server.evictions.have_begun() && !was_flushed
+    };
+    if round.quorum().is_reached_without(round.denied()) || round.is_revoked(owner) {
+        return None;
+    }
+
+    let node = round.denied().find(evicts)?;
+    let observed = format!("{node} is a full cache, and has probably evicted the key");
+    Some(Cause::new(CauseKind::Eviction, observed))
 }

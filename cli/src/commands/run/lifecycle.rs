@@ -32,6 +32,7 @@ use crate::config::duration::Wait;
 use crate::config::hidden_nodes::hide_nodes;
 use crate::config::{Config, RUN_MARKER, TTL};
 use crate::exit::{self, Failure, Kind};
+use crate::output::advice::EVICTION_ADVICE;
 use crate::output::format::{millis, time};
 use crate::output::json::Event;
 use crate::output::{Output, stderr};
@@ -410,10 +411,10 @@ impl Job<'_> {
                 Ok(code)
             }
             Expired { .. } | TakenOver { .. } => {
-                let next = if error.report().cause_kind() == CauseKind::Failover {
-                    supervisor::FAILOVER_ADVICE
-                } else {
-                    "check what the command did; find out who deletes keys on the nodes"
+                let next = match error.report().cause_kind() {
+                    CauseKind::Failover => supervisor::FAILOVER_ADVICE,
+                    CauseKind::Eviction => EVICTION_ADVICE,
+                    _ => "check what the command did; find out who deletes keys on the nodes",
                 };
                 let failure = Failure::from(error);
                 let what = format!(

@@ -177,6 +177,11 @@ impl Driver {
         if let Some(failover) = super::cause::lost_in_failover(round, &self.epoch) {
             return Some(failover);
         }
+        if let Some(eviction) =
+            super::cause::lost_in_eviction(round, self.lease.owner(), &self.epoch)
+        {
+            return Some(eviction);
+        }
         let waited = self.epoch.clock.now().since(round.started());
         let is_overdue = round.tally() == Tally::Pending && waited > self.epoch.timeouts().reply;
         let obstacle = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue));

@@ -29,7 +29,7 @@ use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
 use crate::exit::{Failure, Kind};
-use crate::output::advice::RAISE_TTL;
+use crate::output::advice::{EVICTION_ADVICE, RAISE_TTL};
 use crate::output::format::{millis, time};
 use crate::signals::ctrl_c;
 
@@ -323,6 +323,7 @@ impl<'a> Supervisor<'a> {
                     let cause = self.lock.with_cause(&reason.to_string());
                     let next = match reason {
                         _ if self.lock.has_cause(CauseKind::Failover) => FAILOVER_ADVICE.to_owned(),
+                        _ if self.lock.has_cause(CauseKind::Eviction) => EVICTION_ADVICE.to_owned(),
                         Lost::TakenOver => TAKEOVER_ADVICE.to_owned(),
                         Lost::Forgotten => KEY_MISSING_ADVICE.to_owned(),
                         _ => outage_advice(self.lock.has_cause(CauseKind::Flush)),
