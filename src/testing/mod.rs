@@ -429,9 +429,9 @@ impl MemoryNode {
 
     /// Evicts one key, as a full cache does. Returns whether it existed.
     ///
-    /// The node's first eviction starts a restart delay. From then on it keeps a
-    /// [ledger](crate::docs::hazards#eviction), so an evicted lock stays taken until its holder has
-    /// stopped.
+    /// The node's first eviction starts the restart delay, if the client has one. From then on it
+    /// keeps a [ledger](crate::docs::hazards#eviction), so an evicted lock stays taken until its
+    /// holder has stopped.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -452,15 +452,18 @@ impl MemoryNode {
         self.server.evict(&Key::new(key.as_ref()))
     }
 
-    /// Evicts the ledger itself, as a cache with an `allkeys` policy can. That starts a restart
-    /// delay.
+    /// Evicts the ledger itself, as a cache with an `allkeys` policy can. That starts the restart
+    /// delay, if the client has one.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # use redquorum::{AcquireError, testing::MemoryCluster};
     /// # let cluster = MemoryCluster::new(1);
-    /// # let redlock = cluster.builder().build().await?;
+    /// # use std::time::Duration;
+    /// let redlock = cluster.builder().restart_delay(Duration::from_secs(10)).build().await?;
+    /// drop(redlock.acquire("order:0").await?);
+    ///
     /// cluster.node(0).evict_ledger();
     /// let refused = redlock.try_acquire("order:1").await;
     /// assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })));
