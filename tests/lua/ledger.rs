@@ -43,6 +43,26 @@ fn draw(random: &mut StdRng, key: Key) -> Operation {
     }
 }
 
+/// Now and then evicts the key, its counter or the ledger.
+fn evict(random: &mut StdRng, name: &str, server: &Server, store: &mut Store) {
+    let key = Key::new(name.as_bytes());
+    match random.random_range(0..60) {
+        0..5 => {
+            server.command(&["DEL", name]);
+            store.remove(&key);
+        }
+        5..9 => {
+            server.command(&["DEL", &format!("{{{name}}}:redquorum:fence")]);
+            store.remove_counter(&key);
+        }
+        9 | 10 => {
+            server.command(&["DEL", "redquorum:ledger"]);
+            store.remove_ledger();
+        }
+        _ => {}
+    }
+}
+
 fn without_time(mut finding: Finding) -> Finding {
     if let Finding::Rival(holder) = &mut finding {
         assert!(holder.remaining.take().is_some_and(|left| left > LONG / 2));
@@ -65,25 +85,10 @@ fn difference(from: &str, to: &str) -> Option<String> {
     let mut random = StdRng::seed_from_u64(0);
     let mut kinds = [0; 3];
 
-    for step in 0..3_000 {
+    for step in 0..5_000 {
         let name = KEYS[random.random_range(0..KEYS.len())];
         let key = Key::new(name.as_bytes());
-        match random.random_range(0..40) {
-            0..5 => {
-                server.command(&["DEL", name]);
-                store.remove(&key);
-            }
-            5 => {
-                server.command(&["DEL", &format!("{{{name}}}:redquorum:fence")]);
-                store.remove_counter(&key);
-            }
-            6 => {
-                server.command(&["DEL", "redquorum:ledger"]);
-                store.remove_ledger();
-            }
-            _ => {}
-        }
-
+        evict(&mut random, name, &server, &mut store);
         let operation = draw(&mut random, key);
         server.command(&script_command(std::slice::from_ref(&operation)));
         store.execute(&operation, now);
@@ -91,12 +96,16 @@ fn difference(from: &str, to: &str) -> Option<String> {
         if random.random_ratio(1, 10) {
             continue;
         }
+        evict(&mut random, name, &server, &mut store);
         let replies = ledger_commands(&operation, LONG).into_iter().map(send);
         let found: Vec<_> = replies.flat_map(|it| ledger_findings(&it)).map(without_time).collect();
         let expected = store.record(0, &operation, LONG, now).1.into_iter().map(without_time);
         let expected: Vec<_> = expected.collect();
         if found != expected {
             return Some(format!("step {step}: {operation:?} finds {found:?}, not {expected:?}"));
+        }
+        if server.exists(name) != store.holder(operation.key(), now).is_some() {
+            return Some(format!("step {step}: after {operation:?}, only one has the key"));
         }
 
         for finding in found {
