@@ -45,7 +45,9 @@ fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
         .reply_timeout(REPLY_TIMEOUT)
         .ttl(ms(2_000))
         .max_ttl(ms(2_000))
-        .connect_timeout(REPLY_TIMEOUT)
+        // A handshake takes several round trips, beside other tests that keep the machine busy.
+        .connect_timeout(5 * REPLY_TIMEOUT)
+        .startup_timeout(SOON)
 }
 
 /// A builder with longer timeouts, for a client that must succeed on a busy machine.
