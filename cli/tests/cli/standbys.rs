@@ -47,8 +47,8 @@ fn each_of_ten_hosts_keeps_one_standby_and_further_starts_leave() {
 #[test]
 fn a_standby_outlasts_a_departed_replica() {
     let cluster = durable_node();
-    let hanging = holding(&cluster, "--once 1 job");
-    let mut standby = spawn(cli(&cluster, &["run", "--once", "1", "job", "--", "echo", "ran"]));
+    let hanging = holding(&cluster, "job");
+    let mut standby = spawn(cli(&cluster, &["run", "--wait=forever", "job", "--", "echo", "ran"]));
     standby.wait_for_stderr("waiting for");
 
     let replica = Server::start();

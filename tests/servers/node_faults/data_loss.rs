@@ -565,8 +565,9 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
 
     server.kill9();
     server.restart();
+    // No time is known while the client checks the address.
     clients::until_votes(&old, |seen| {
-        matches!(seen[0], Outcome::Granted | Outcome::TooYoung { .. })
+        matches!(seen[0], Outcome::Granted | Outcome::TooYoung { remaining: Some(_) })
     })
     .await;
     assert!(
