@@ -35,7 +35,8 @@ pub struct Client {
     /// A command that the server has executed, while the readings behind it are still due.
     pub write: Option<Write>,
     long_locks: LongLocks,
-    /// When it last saw a rival's lock with two thirds of a long TTL left.
+    /// When it last saw a rival's lock with two thirds of a long TTL left, unless it has had the
+    /// lock since.
     pub met_long_lock: Instant,
     /// How many replicas the server had at the last probe.
     pub saw_replicas: u8,
@@ -276,6 +277,7 @@ impl World {
                         client.guard = Some(Guard { owner, validity });
                         client.grants += 1;
                         client.long_locks.handle_acquired(&key);
+                        client.met_long_lock = Instant::default();
                         self.note(format!("c{index} holds the lock on s{server}"));
                         if let Reply::Fenced(token) = reply {
                             return self.check_token(token);
