@@ -35,7 +35,8 @@ def declarations(page: str) -> Iterator[str]:
     """The item of a page, its members, and its trait implementations."""
     page = page.partition('id="blanket-implementations"')[0]
     for markup in re.findall(r'<pre class="rust item-decl">(.*?)</pre>', page, re.DOTALL):
-        item = text(markup)
+        # An extensible variant may gain hidden fields, since its patterns already need `..`.
+        item = re.sub(r"(#\[non_exhaustive\] \w+ \{[^{}]*), /\* private fields \*/ \}", r"\1 }", text(markup))
         head, _, body = item.partition("{")
         # Only an extensible type may gain members.
         if "non_exhaustive" in head or "private fields" in body:
