@@ -390,18 +390,18 @@ fn is_work(pid: Pid) -> bool {
 }
 
 #[cfg(all(test, target_os = "linux"))]
-mod tests {
+pub(super) mod tests {
     use std::os::unix::process::CommandExt;
     use std::process::Command;
 
     use super::*;
 
     /// Spawns a process in its own group. It exits after a minute if the test fails to kill it.
-    fn unrelated() -> std::process::Child {
+    pub fn unrelated() -> std::process::Child {
         Command::new("sleep").arg("60").process_group(0).spawn().expect("a process")
     }
 
-    fn id(child: &std::process::Child) -> Pid {
+    pub fn id(child: &std::process::Child) -> Pid {
         Pid::from_raw(i32::try_from(child.id()).expect("a process id"))
     }
 

@@ -125,21 +125,12 @@ impl Marked {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use std::os::unix::process::CommandExt;
     use std::process::Command;
     use std::time::{Duration, Instant};
 
+    use super::super::group::tests::{id, unrelated};
     use super::*;
     use crate::config::RUN_MARKER;
-
-    /// Spawns a process in its own group. It exits after a minute if the test fails to kill it.
-    fn unrelated() -> std::process::Child {
-        Command::new("sleep").arg("60").process_group(0).spawn().expect("a process")
-    }
-
-    fn id(child: &std::process::Child) -> Pid {
-        Pid::from_raw(i32::try_from(child.id()).expect("a process id"))
-    }
 
     /// Invariant: without a pidfd, a process is killed only if its start time matches.
     #[test]
