@@ -192,6 +192,59 @@ async fn a_lock_takes_no_further_round_trip() {
     assert_eq!((proxy.round_trips() - before) / 50, 4);
 }
 
+/// The round trips of both clients from a release to the waiter's grant. It is the median of
+/// several, since probes and polls fall into some.
+async fn round_trips_of_a_hand_over(server: &Server) -> u64 {
+    let proxy = Proxy::start(server);
+    let clients = [long_holder(proxy.url()).await, long_holder(proxy.url()).await];
+    let observer = long_holder(server.url()).await;
+    let mut guard = clients[0].acquire("hot").await.expect("free");
+    proxy.replies(Mode::Delay(clients::ms(10)));
+
+    let mut counts = Vec::new();
+    for waiter in clients.iter().cycle().skip(1).take(21) {
+        let release = async {
+            clients::until_waiting(&observer, "hot", 1).await;
+            eventually(SOON, "the waiter is idle", || is_idle(&proxy)).await;
+            let before = proxy.round_trips();
+            drop(guard);
+            before
+        };
+        let (next, before) = tokio::join!(waiter.acquire("hot").into_future(), release);
+        counts.push(proxy.round_trips() - before);
+        guard = next.expect("handed over");
+    }
+    counts.sort_unstable();
+    counts[counts.len() / 2]
+}
+
+fn is_idle(proxy: &Proxy) -> bool {
+    let before = proxy.round_trips();
+    std::thread::sleep(clients::ms(30));
+    proxy.round_trips() == before
+}
+
+#[tokio::test]
+async fn nor_does_a_hand_over() {
+    let (server, _, _) = full_cache().await;
+    let without_ledger = round_trips_of_a_hand_over(&Server::start()).await;
+
+    assert_eq!(without_ledger, 2, "the release and the claim");
+    assert_eq!(round_trips_of_a_hand_over(&server).await, without_ledger);
+}
+
+#[tokio::test]
+async fn a_release_needs_no_reply_to_remove_its_entry() {
+    let (server, _, rival) = full_cache().await;
+    let proxy = Proxy::start(&server);
+    let holder = long_holder(proxy.url()).await;
+    let guard = holder.acquire("k").await.expect("free");
+
+    proxy.replies(Mode::Hold);
+    drop((guard, holder));
+    drop(rival.acquire("k").await.expect("long before the entry expires"));
+}
+
 #[tokio::test]
 async fn a_release_that_is_cut_off_leaves_no_entry() {
     let (server, _, rival) = full_cache().await;
