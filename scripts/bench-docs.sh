@@ -32,7 +32,7 @@ built=$SECONDS
 [ "$1" != --build ] || exit 0
 
 rm -rf "$figures"
-peers --bench sick-node --bench calls --bench peers --bench overload -- "$@"
+peers --bench sick-node --bench calls --bench peers --bench overload --bench full-cache -- "$@"
 scripts/bench-previous.sh "$@"
 own -- capacity "$@"
 

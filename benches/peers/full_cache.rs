@@ -15,6 +15,7 @@ use harness::Server;
 use redquorum_bench::locker::Locker;
 use redquorum_bench::measure::runtime;
 use redquorum_bench::ours::{How, Ours};
+use redquorum_bench::page::publish;
 use redquorum_bench::results::median;
 use redquorum_bench::settings::{Settings, step};
 use redquorum_bench::table::{Table, count};
@@ -56,8 +57,7 @@ fn run() -> Fallible<()> {
         is_over.store(true, Relaxed);
         table
     })?;
-    println!("{table}");
-    Ok(())
+    Ok(publish("full-cache", &table)?)
 }
 
 fn write_page(server: &Server, number: u32) {
