@@ -34,21 +34,32 @@ pub const SIGNALLED: u8 = 128;
 /// Standard output was closed by its reader. The same code as for SIGPIPE.
 pub const BROKEN_PIPE: u8 = SIGNALLED + 13;
 
-/// The table of exit codes for `--help`, the man pages and the documentation.
+/// The table of exit codes for `--help` and the man pages.
 pub const CODES: [(&str, &str); 16] = [
     ("0", "success; with `run`, the command ended with 0"),
-    ("1", "`doctor` found a warning"),
-    ("2", "`doctor` found a danger for locks"),
+    ("1", "`doctor` found a warning; `demo` failed a check"),
+    ("2", "`doctor` found a danger for locks; `demo` could not start"),
     ("64", "wrong usage"),
-    ("69", "no quorum: too few nodes reply or can vote"),
+    (
+        "69",
+        "no quorum: too few nodes reply, accept the login or can vote; a damaged fencing counter",
+    ),
     ("70", "internal error"),
-    ("71", "the operating system refused something"),
+    ("71", "the operating system refused something; under `run`, a prompt cannot get the terminal"),
     ("75", "another client holds the lock (`run --held-code` sets another code)"),
-    ("76", "the lock was lost; `run` stopped the command before the validity ended"),
-    ("78", "the configuration cannot be used; a job's clock, zone or schedule is wrong"),
+    (
+        "76",
+        "the lock was lost or revoked, and `run` has stopped its command; `revoke` found no holder",
+    ),
+    (
+        "78",
+        "the configuration or the nodes are unusable or unsafe; the lock's name has other data;
+         a job's clock, zone or name is wrong, or its nodes keep no records; `list` or `revoke`
+         lacks a permission; `list` would disturb a full cache",
+    ),
     ("79", "`run --attempts` found the attempts used up"),
-    ("80", "`status --succeeded-within` found no such success"),
-    ("124", "`run --max-hold` stopped the command"),
+    ("80", "`status --succeeded-within` found a failed period, or no such success"),
+    ("124", "`run --max-hold` stopped the command, or what it had left behind"),
     ("126", "the command cannot be run"),
     ("127", "the command was not found"),
     ("128+n", "signal n ended the command, or redquorum"),

@@ -21,9 +21,38 @@
 //! # }
 //! ```
 //!
-//! [The manual](crate::docs::service_tests) covers faults, paused time, and why these nodes must
-//! not serve in production. As a template, `tests/memory/users_service.rs` in the repository has a
-//! small service with all its tests.
+//! [The manual](crate::docs::service_tests) says why these nodes must not serve in production. As a
+//! template, `tests/memory/users_service.rs` in the repository has a small service with all its
+//! tests.
+//!
+//! # Faults
+//!
+//! Select nodes with the cluster's `node(i)`, `minority()` or `majority()`. [`MemoryNode`] has more
+//! faults than these:
+//!
+//! | Method | Effect |
+//! | --- | --- |
+//! | [`hang`](MemoryNode::hang) | The node stops replying, like a paused server |
+//! | [`crash`](MemoryNode::crash) | The node closes its connections, and refuses new ones |
+//! | [`delay`](MemoryNode::delay) | The node replies slowly |
+//! | [`heal`](MemoryNode::heal) | The node recovers from those three faults |
+//! | [`wipe`](MemoryNode::wipe) | The node loses all its keys |
+//!
+//! - To play a holder that has crashed, take its guard `without_keep_alive()`. Otherwise the lock
+//!   is renewed, and a test that awaits its expiry never ends.
+//! - To make `has_quorum()` false, use `crash`. A client that sends no requests does not notice
+//!   `hang`.
+//! - Build a new client in each test, because it stops with the Tokio runtime that built it.
+//!
+//! # A paused clock
+//!
+//! Prefer these nodes for a test that pauses Tokio's clock. A client of real servers works there
+//! too, because its own thread keeps real time. But so do the servers, which has these effects:
+//!
+//! - Sleeping expires no lock.
+//! - Your own timeouts fire early, because Tokio's clock jumps ahead whenever the test awaits a
+//!   server.
+//! - A client built with `on_current_runtime()` can fail, because its timeouts fire early too.
 
 use std::fmt;
 use std::sync::Arc;

@@ -53,11 +53,17 @@ impl QuickStart {
             let mut command = redquorum(CURRENT);
             command.args(found[1].split_whitespace());
             command.env("REDQUORUM_NODES", &self.nodes).env("PATH", self.folder.path());
+            command.env("REDQUORUM_PREFIX", prefix());
             commands.push(command);
         }
         assert!(!commands.is_empty(), "the README has no `redquorum {subcommand}`");
         commands
     }
+}
+
+/// The prefix that the README gives its command lines.
+fn prefix() -> &'static str {
+    README.lines().find_map(|line| line.strip_prefix("export REDQUORUM_PREFIX=")).expect("a prefix")
 }
 
 fn has_ended(program: &mut Running) -> bool {
@@ -94,7 +100,7 @@ fn status_line(text: &str) -> String {
 #[ignore = "make compat"]
 fn the_readme_program_waits_for_the_readmes_command_lines() {
     for node_count in [1, 5] {
-        let servers = ServerSet::start(node_count);
+        let servers = ServerSet::with_prefix(node_count, prefix());
         let quick_start = QuickStart::new(servers.urls().join(","));
         for run in quick_start.command_lines("run") {
             let mut holder = hold(run);

@@ -5,7 +5,7 @@ use redquorum::{Once, Redlock};
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 async fn start_refreshing(redlock: Redlock) -> anyhow::Result<()> {
-    redlock.check_job("lock:refresh").await?;
+    redlock.check_job("refresh").await?;
     tokio::spawn(keep_rates_fresh(redlock));
     Ok(())
 }
@@ -24,11 +24,11 @@ async fn keep_rates_fresh(redlock: Redlock) {
 
 async fn refresh_if_due(redlock: Redlock, now: SystemTime) -> anyhow::Result<Once<()>> {
     let period = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / INTERVAL.as_secs();
-    let job = redlock.lock("lock:refresh").once_per(period.to_string(), 3 * INTERVAL);
+    let job = redlock.lock("refresh").once_per(period.to_string(), 3 * INTERVAL);
     job.without_waiting().run(async |_guard| refresh_rates().await).await
 }
 
-// The code above is the sample of `docs/jobs.md`, without its stand-in for the work.
+// The code above is the sample of `docs/reference/jobs.md`, without its stand-in for the work.
 
 async fn refresh_rates() -> anyhow::Result<()> {
     crate::bad_record::process();
@@ -38,7 +38,7 @@ async fn refresh_rates() -> anyhow::Result<()> {
 #[test]
 fn the_page_shows_this_sample() {
     let (sample, _) = include_str!("every_interval.rs").split_once("\n//").expect("the comment");
-    assert!(include_str!("../../docs/jobs.md").contains(sample));
+    assert!(include_str!("../../docs/reference/jobs.md").contains(sample));
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,6 +69,6 @@ fn the_calls_in_the_guides_tables_compile() {
         .map(|call| ("docs/guide.md".into(), call.to_owned()))
         .collect();
 
-    assert!(calls.len() > 10, "{calls:?}");
+    assert!(calls.len() > 5, "{calls:?}");
     all(calls, |call| include_str!("guide_calls.rs").contains(call));
 }

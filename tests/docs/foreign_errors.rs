@@ -24,7 +24,7 @@ impl From<WorkError> for StatusCode {
 
 async fn pay_invoice(redlock: &Redlock, id: u64) -> Result<(), StatusCode> {
     let work = async move |_guard| pay_if_unpaid(id).await.map_err(WorkError::Work);
-    Ok(redlock.lock(format!("lock:invoice:{id}")).run_to_completion(work).await?)
+    Ok(redlock.lock(format!("invoice:{id}")).run_to_completion(work).await?)
 }
 
 // The code above is the sample of `docs/errors.md`, without its stand-in for the work.

@@ -11,7 +11,7 @@ const LONGEST_STEP: Duration = Duration::from_secs(5);
 async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: CancellationToken) {
     while !shutdown.is_cancelled() {
         let stop = shutdown.clone();
-        let request = redlock.election("lock:outbox").campaign(&host);
+        let request = redlock.election("outbox").campaign(&host);
         let leading = request.run_to_completion(async move |leadership| {
             // The task turns a panic into an error. Unlike `tokio::spawn`, it ends with this work.
             let mut task = JoinSet::new();
@@ -51,7 +51,7 @@ fn the_page_shows_this_sample() {
 /// Waits until this host leads, and returns its term.
 async fn term_of(observer: &Redlock, host: &str) -> u64 {
     for _ in 0..600 {
-        let leader = observer.election("lock:outbox").leader().await.ok().flatten();
+        let leader = observer.election("outbox").leader().await.ok().flatten();
         if let Some(leader) = leader.filter(|leader| leader.value == host) {
             return leader.term;
         }

@@ -5,12 +5,13 @@ use std::path::Path;
 use super::*;
 
 /// The links from the manual into the maintainers' notes. Each backs a claim, and no task needs it.
-const EVIDENCE: [(&str, &str); 5] = [
+const EVIDENCE: [(&str, &str); 6] = [
     ("README.md", "docs/testing.md#platforms"),
     ("docs/fencing.md", "design/mechanisms.md#fencing"),
     ("docs/safety.md", "design.md#2-rules"),
     ("docs/safety.md", "testing.md"),
     ("docs/servers.md", "testing.md#hosted-services"),
+    ("docs/troubleshooting.md", "design/waiting.md"),
 ];
 
 fn is_for_maintainers(path: &Path) -> bool {
@@ -43,6 +44,28 @@ fn the_readme_links_to_each_page_of_the_manual() {
     let manual = manual.map(|path| path.display().to_string());
 
     none(manual.filter(|path| !readme.contains(&format!("]({path}"))).collect());
+}
+
+/// A new caveat belongs on a page for looking things up.
+#[test]
+fn the_path_to_production_stays_short() {
+    let path = ["README.md", "docs/guide.md", "docs/jobs.md", "docs/production.md"].map(read);
+    let definition = regex(r"(?m)^\[[^\]]+\]: .*");
+    let words = definition.replace_all(&path.concat(), "").split_whitespace().count();
+
+    assert!(words <= 5_600, "{words} words");
+}
+
+#[test]
+fn each_sample_that_builds_a_client_gives_it_a_prefix() {
+    let mut samples = found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone());
+    // A program that moves from another library must keep its keys.
+    samples.retain(|(path, code)| {
+        !path.ends_with("migrating.md") && regex("Redlock::(builder|connect)").is_match(code)
+    });
+
+    assert!(samples.len() > 4, "{samples:?}");
+    all(samples, |code| code.contains(".prefix("));
 }
 
 #[test]

@@ -109,7 +109,7 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
                 .next("stop the work; `redquorum release` then frees the lock")
         }
         ResumeError::Lost { report, .. } if report.cause_kind() == CauseKind::Eviction => {
-            lost_error(key, "a full cache has probably evicted its key").next(EVICTION_ADVICE)
+            lost_error(key, "a server has probably evicted its key").next(EVICTION_ADVICE)
         }
         ResumeError::Lost { .. } => {
             lost_error(key, "a majority of the nodes no longer has its key")

@@ -24,10 +24,13 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 /// Lists the held locks.
 ///
 /// It scans every node, which needs the SCAN permission and takes longer on a large database. Locks
-/// of other libraries are not listed; `status` shows them by name.
+/// of other libraries are not listed; `status` shows them by name. The same goes for a lock that a
+/// full cache has evicted.
 ///
-/// On a full cache, a scan of all keys can get the hot ones evicted. It is then refused with 78,
-/// unless you give a prefix or the start of the names.
+/// If the server also holds other data, give a prefix or the start of the names. Otherwise `list`
+/// reads all your strings, which marks them as recently used unless the server has CLIENT NO-TOUCH.
+/// A full LRU or LFU cache would then evict its hot keys, so there `list` exits with 78, unless the
+/// address has ?eviction=allow.
 ///
 /// While too few nodes vote, as after a restart, held locks may be missing. It then shows what it
 /// has found, and exits with 69.

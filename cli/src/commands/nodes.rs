@@ -43,6 +43,12 @@ pub struct Args {
 const NODES_LONG: &str = "\
 Shows each node's state, version, vote and round-trip time
 
+It tries a lock on each node, and exits with 69 if too few nodes vote. A node in its restart delay \
+does not vote. `nodes`, `status` and `doctor` then show that delay, and for how long the node has \
+had its data; with -v they always do. The CLI's delay is 10 s, or 30 s on a group. If your \
+service's TTL or delay is longer, pass it as --restart-delay, or a vote can show that your service \
+does not count yet.
+
 The nodes are looked for in this order; the first place that names any is used:
   1. --nodes, repeated or with commas
   2. REDQUORUM_NODES, with commas or blanks

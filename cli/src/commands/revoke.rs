@@ -28,7 +28,9 @@ use crate::output::{Output, json};
 /// A value that redquorum did not write is refused with exit code 64, because another library's
 /// lock looks just like your application's data, such as a session token. To revoke such a lock,
 /// read its value with GET, and give it as --holder. `revoke` then overwrites it, and prints
-/// commands that restore it.
+/// commands that restore it. No output repeats such a value, since it may be a secret.
+///
+/// For a read lock, it only prints commands that delete it, and exits with 64.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 \

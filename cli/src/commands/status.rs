@@ -30,7 +30,14 @@ use crate::output::table::{Table, cell, plain};
 /// periods.
 ///
 /// A lock is called held or free only if a majority of the nodes says so. Otherwise its state is
-/// unknown, and the exit code is 69. Waiters that were killed count until the next release.
+/// unknown, and the exit code is 69. A known state gives 0, whether held or free.
+///
+/// A lock's queue is on a single node. So if any node does not reply, the waiters are "not known",
+/// or "at least" so many. `list` and `watch` then show ? or 1+, and the JSON sets may_miss_waiters.
+/// Waiters that were killed count until the next release, and those without the queue never.
+///
+/// This command, `watch`, `list` and `revoke` also take a semaphore's name. It counts as held if
+/// any permit is in use. NAME:slot:N names a single permit.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// For scripts: exits with 0 if the lock is free, with 75 if it or any permit is held, with 69

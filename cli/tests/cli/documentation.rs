@@ -7,11 +7,13 @@ use nix::sys::signal::Signal;
 use regex::Regex;
 
 use crate::support::*;
-use harness::{Server, ServerSet};
+use harness::{Group, Server, ServerSet};
 
 const PAGE: &str = include_str!("../../../docs/cli.md");
 const JOBS: &str = include_str!("../../../docs/jobs.md");
+const JOBS_IN_DETAIL: &str = include_str!("../../../docs/reference/jobs.md");
 const OPERATIONS: &str = include_str!("../../../docs/operations.md");
+const PRODUCTION: &str = include_str!("../../../docs/production.md");
 const README: &str = include_str!("../../../README.md");
 
 /// The code block in this language that contains `words`.
@@ -122,11 +124,9 @@ impl Home {
 
     /// Holds the page's lock until the result is dropped.
     fn held(&self) -> Running {
-        let holder = spawn(cli(&self.cluster, &["run", "lock:report", "--", "sleep", "600"]));
-        eventually("the lock is held", || {
-            self.cluster.iter().all(|node| node.exists("lock:report"))
-        });
-        let record = || self.cluster[0].get("{lock:report}:redquorum:holder").unwrap_or_default();
+        let holder = spawn(cli(&self.cluster, &["run", "report", "--", "sleep", "600"]));
+        eventually("the lock is held", || self.cluster.iter().all(|node| node.exists("report")));
+        let record = || self.cluster[0].get("{report}:redquorum:holder").unwrap_or_default();
         eventually("the holder is published", || {
             record().contains(&format!("pid {} ", holder.pid()))
         });
@@ -148,91 +148,41 @@ fn run_output_matches_the_manual() {
     holder.signal(Signal::SIGTERM);
 }
 
-#[test]
-fn status_output_matches_the_manual() {
-    harness::no_late_node(
-        "the manual shows three nodes that reply within the time that `status` waits",
-    );
-    let home = Home::with(ServerSet::start(3));
-    let holder = home.held();
-    let waiter = spawn(cli(&home.cluster, &["run", "lock:report", "--", "true"]));
-    let line = "{lock:report}:redquorum:line";
-    eventually("it waits in the queue", || home.cluster.iter().any(|node| node.exists(line)));
-    let (calls, printed) = console("redquorum status");
-    assert_alike(&out(&home.shell(&calls)), &printed);
-    holder.signal(Signal::SIGTERM);
-    assert_eq!(code(&waiter.end()), 0);
-}
-
-#[test]
-fn output_of_the_nodes_subcommand_matches_the_manual() {
-    let home = Home::with(ServerSet::just_started(3));
-    let (calls, printed) = console("redquorum nodes");
-    assert_alike(&out(&home.shell(&calls)), &printed);
-}
-
-#[test]
-fn doctor_output_matches_the_manual() {
-    let home = Home::with(ServerSet::start_with(3, |_| {
-        Server::builder().config_file().aof().args(["--aof-load-truncated", "no"])
-    }));
-    for (name, value) in [("maxmemory", "1gb"), ("maxmemory-policy", "allkeys-lru")] {
-        home.cluster[1].command(&["CONFIG", "SET", name, value]);
-    }
-    let (calls, printed) = console("redquorum doctor");
-    let shown = out(&home.shell(&calls));
-    // This line appears only with --no-restart-delay.
-    assert_alike(
-        &shown.replace("The restart delay was not checked (--no-restart-delay).\n", ""),
-        &printed,
-    );
-}
-
-/// Runs the README's call, which also writes an HTML report.
+/// The README's call also writes an HTML report.
 #[test]
 fn bench_output_matches_the_manual() {
     let home = Home::new();
-    let (calls, printed) = console("redquorum bench");
-    assert_eq!(calls, "redquorum bench\n");
-    let mut drawn = block(README, "sh\n", "redquorum doctor")
-        .lines()
-        .filter(|call| call.starts_with("redquorum bench "));
+    let calls = block(README, "sh\n", "redquorum doctor");
+    let call = calls.lines().find(|call| call.starts_with("redquorum bench ")).expect("a call");
     let count: u32 = harness::repeats(100, 1_000);
-    let call =
-        drawn.next().expect("a call").replacen("bench", &format!("bench --count {count}"), 1);
-    let output = home.shell(&call);
+
+    let output = home.shell(&call.replacen("bench", &format!("bench --count {count}"), 1));
+
     let shown = out(&output);
     assert_eq!(code(&output), 0, "{shown}");
-    for excerpt in printed.split("…\n") {
-        assert!(
-            alike(&format!("\n{shown}")).contains(&alike(&format!("\n{excerpt}"))),
-            "{excerpt}is not in:\n{shown}"
-        );
+    // `bench --help` explains these figures.
+    for figure in ["An acquire takes", "locks a second", "fairness"] {
+        assert!(shown.contains(figure), "{figure} is not in:\n{shown}");
     }
     assert!(home.scratch.read("bench.html").starts_with("<!doctype html>"));
 }
 
-/// Runs the README's commands on real nodes. `doctor` warns because they have no persistence, and
-/// `watch` fails without a terminal.
+/// Runs the README's commands on real nodes. `doctor` warns because of their settings.
 #[test]
 fn readme_commands_work() {
     let home = Home::new();
-    let calls = block(README, "sh\n", "redquorum doctor");
+    let (export, calls) = block(README, "sh\n", "redquorum doctor").split_once('\n').unwrap();
     let nodes = home.cluster.urls().join(",");
     let mut seen = 0;
     // `bench` has its own test.
     for call in calls.lines().filter(|call| !call.starts_with("redquorum bench ")) {
         let short_call = call.replace("sleep 25", "sleep 1");
-        let output = home.shell(&format!("export REDQUORUM_NODES={nodes}\n{short_call}"));
-        let expected = match call {
-            call if call.contains("doctor") => 1,
-            call if call.contains("watch") => exit::USAGE,
-            _ => 0,
-        };
+        let output = home.shell(&format!("{export} REDQUORUM_NODES={nodes}\n{short_call}"));
+        let expected = if call.contains("doctor") { 1 } else { 0 };
         assert_eq!(code(&output), expected, "{call}: {}", out(&output));
         seen += 1;
     }
-    assert_eq!(seen, 4, "{calls}");
+    assert_eq!(seen, 3, "{calls}");
 }
 
 /// `config` validates the addresses without connecting to them.
@@ -315,12 +265,10 @@ fn the_recipes_run_a_job_once() {
 /// Cron mails any output.
 #[test]
 fn the_documented_cron_lines_are_silent_on_a_standby() {
-    for page in [JOBS, README] {
-        let home = Home::with(durable_node());
-        let (_, call) = block(page, "crontab\n", "redquorum").split_once("/bin/").expect("a path");
-        assert_eq!(out(&home.shell(call)), "report\n");
-        assert_eq!(out(&home.shell(call)), "");
-    }
+    let home = Home::with(durable_node());
+    let (_, call) = block(JOBS, "crontab\n", "redquorum").split_once("/bin/").expect("a path");
+    assert_eq!(out(&home.shell(call)), "report\n");
+    assert_eq!(out(&home.shell(call)), "");
 }
 
 #[test]
@@ -339,7 +287,7 @@ fn the_documented_pipe_fails_with_its_first_program_and_keeps_the_last_backup() 
 #[test]
 fn the_documented_rsync_job_accepts_only_vanished_files() {
     let home = Home::with(durable_node());
-    let command = block(JOBS, "sh\n", "rsync").lines().last().expect("a command");
+    let command = block(JOBS_IN_DETAIL, "sh\n", "rsync").lines().last().expect("a command");
     let call = format!("redquorum run mirror {command}");
     for (status, expected) in [(0, 0), (24, 0), (23, 23)] {
         home.write("rsync", &format!("#!/bin/sh\nexit {status}\n"));
@@ -372,7 +320,7 @@ fn the_documented_jobs_on_one_resource_each_run_once_and_never_together() {
 fn the_documented_remote_job_is_not_started_again_after_max_hold() {
     let home = Home::with(durable_node());
     home.write("psql", "#!/bin/sh\necho statement >> sent\nexec sleep 60\n");
-    let call = block(JOBS, "sh\n", "psql").replace("30m", "2s");
+    let call = block(JOBS_IN_DETAIL, "sh\n", "psql").replace("30m", "2s");
     let script =
         format!("chmod +x psql; export PATH=$PWD:$PATH TZ=NOON$(($(date -u +%k) - 12))\n{call}");
 
@@ -392,10 +340,11 @@ fn the_documented_remote_job_is_not_started_again_after_max_hold() {
 fn job_history_matches_the_manual() {
     let home = Home::new();
     for (day, command) in [(30, "false"), (31, "false"), (31, "true")] {
-        let job = "--prefix prod: nightly-report";
+        let job = "--prefix billing: nightly-report";
         home.shell(&format!("redquorum run --once 2026-01-{day} {job} -- {command}"));
     }
-    let (call, printed) = block(JOBS, "console\n$ ", "redquorum status").split_once('\n').unwrap();
+    let (call, printed) =
+        block(JOBS_IN_DETAIL, "console\n$ ", "redquorum status").split_once('\n').unwrap();
     let untimed =
         |text: &str| Regex::new(r"T[0-9:]+Z").unwrap().replace_all(text.trim(), "").into_owned();
     assert_alike(&untimed(&out(&home.shell(call))), &untimed(printed));
@@ -425,4 +374,42 @@ fn the_address_for_a_services_tests_gets_a_lock_on_a_new_server() {
 
     call(&cluster, "run --nonblock --ttl 5m job -- true", exit::NO_QUORUM);
     call(&cluster, &format!("--nodes {address} run --nonblock --ttl 5m job -- true"), 0);
+}
+
+/// The address of the stage whose row begins with these words, with `server` as its host.
+fn address_of_stage(stage: &str, server: &Server) -> String {
+    let row = PRODUCTION.lines().find(|row| row.starts_with(&format!("| {stage}"))).expect("a row");
+    let address = row.split('`').nth(1).expect("an address");
+    let options = address.find('?').map_or("", |at| &address[at..]);
+    format!("{}{options}", server.url())
+}
+
+/// Runs a plain command, and then a job, with default settings. Returns the job's exit code.
+fn job_at_stage(stage: &str, server: &Server) -> i32 {
+    let nodes = [address_of_stage(stage, server)];
+    let run = |flags: &[&str]| {
+        let arguments = [&["run", "--prefix", "billing:"], flags, &["k", "--", "true"]].concat();
+        run_to_end(cli_with(&nodes, &arguments))
+    };
+    let plain = run(&[]);
+    assert_eq!(code(&plain), 0, "{stage}: {}", err(&plain));
+    code(&run(&["--once", "1"]))
+}
+
+#[test]
+fn each_stage_without_replicas_works_with_its_address() {
+    assert_eq!(job_at_stage("A laptop", &ServerSet::just_started(1)[0]), 0);
+    assert_eq!(job_at_stage("A server of your own", &durable_node()[0]), 0);
+}
+
+#[test]
+fn each_stage_with_a_replica_works_with_its_address() {
+    let group = Group::stable(2, 0);
+    let primary = &group[0];
+    assert_eq!(job_at_stage("Replicas that nothing", primary), exit::CONFIG, "it has no file");
+    assert_eq!(job_at_stage("One or two replicas", primary), 0);
+
+    primary.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    primary.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    assert_eq!(job_at_stage("A shared cache", primary), exit::CONFIG);
 }

@@ -18,8 +18,8 @@ use crate::runtime::epoch::watched::Lost;
 ///
 /// ```no_run
 /// async fn report(nodes: &str) -> Result<(), redquorum::Error> {
-///     let redlock = redquorum::Redlock::connect(nodes).await?;
-///     redlock.acquire("lock:report").await?.release().await?;
+///     let redlock = redquorum::Redlock::builder().node_list(nodes).prefix("app:").build().await?;
+///     redlock.acquire("report").await?.release().await?;
 ///     Ok(())
 /// }
 /// ```
@@ -56,7 +56,8 @@ pub enum Error {
     /// A setting or request is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
-    /// The lock was lost while it was in use.
+    /// The lock was lost while it was in use. Stop the work.
+    /// [Troubleshooting](crate::docs::troubleshooting#a-lock-was-lost) has each reason's cure.
     #[error(fmt = lost)]
     #[non_exhaustive]
     Lost {
@@ -81,7 +82,8 @@ pub enum Error {
     )]
     NoRuntime,
     /// The runtime shut down during [`run_to_completion`](crate::LockRequest::run_to_completion).
-    /// The work may be half done.
+    /// The work may be half done, and its lock is left to expire. To avoid that, call
+    /// [`close`](crate::Redlock::close) before the runtime ends.
     #[error(
         "the work under lock \"{key}\" may be unfinished, because its Tokio runtime has shut down"
     )]

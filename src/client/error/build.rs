@@ -108,7 +108,7 @@ pub enum BuildError {
     },
     /// The running clients use different node lists, usually because this client missed a
     /// reconfiguration. It could hold a lock at the same time as one of them, so configure it with
-    /// their lists.
+    /// their lists. An unrelated service needs a prefix of its own.
     ///
     /// If the difference is intended, use
     /// [`RedlockBuilder::allow_other_lists`](crate::RedlockBuilder::allow_other_lists).
@@ -126,7 +126,7 @@ pub enum BuildError {
          has them, and so has `runtime::Builder` with `enable_all()`)"
     )]
     NoRuntime,
-    /// The client's thread could not be started.
+    /// The client's thread could not be started. Raise the limit on threads.
     #[error("the operating system gave the client no thread: {0}")]
     NoThread(String),
     /// A root certificate, the client certificate or its key cannot be used.
@@ -136,9 +136,12 @@ pub enum BuildError {
         /// Which input is unusable, and why.
         reason: String,
     },
-    /// The addresses do not fit the servers' replication: they name Sentinels, replicas or an
-    /// unknown group, or a server cannot provide `confirm`. See
+    /// The addresses do not fit the servers' replication: they name Sentinels, an unknown group, or
+    /// several servers of one group, or a server cannot provide `confirm`. See
     /// [`docs::failover`](crate::docs::failover).
+    ///
+    /// The address of a single replica is accepted, since it may lead to the primary after a
+    /// failover. Until then, requests use up their wait, and say that the node is a replica.
     #[error("{reason}")]
     #[non_exhaustive]
     Topology {
@@ -162,7 +165,8 @@ pub enum BuildError {
         address: String,
     },
     /// The prefix has text that programs read differently from an env file, so other clients may
-    /// have got another prefix from the same line. See
+    /// have got another prefix from the same line. Stop the clients that run with it, and correct
+    /// it, or see
     /// [`RedlockBuilder::allow_unusual_prefix`](crate::RedlockBuilder::allow_unusual_prefix).
     #[error(
         "the prefix {prefix:?} has {found}, so a client that reads it differently can hold the \
@@ -177,7 +181,8 @@ pub enum BuildError {
         found: &'static str,
     },
     /// The client has refused so many nodes that no quorum remains, because their set-up could give
-    /// a lock two holders. See [`docs::hazards`](crate::docs::hazards).
+    /// a lock two holders. The message names the cure. See also
+    /// [troubleshooting](crate::docs::troubleshooting#a-node-is-refused).
     #[error("{reason}")]
     #[non_exhaustive]
     UnsafeNodes {

@@ -150,7 +150,7 @@ impl Redlock {
 /// ```
 ///
 /// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL
-/// without your knowledge.
+/// without your knowledge, and `close` waits for it.
 ///
 /// # Compile errors
 ///
@@ -171,10 +171,10 @@ impl Redlock {
 ///
 /// # Fairness
 ///
-/// Waiters get the lock in order of arrival, across processes, with
-/// [a few exceptions](crate::docs::troubleshooting#a-waiter-is-overtaken): for example, a newcomer
-/// can win between a release and the next waiter's claim. With
-/// [`RedlockBuilder::without_wait_queue`] there is no order.
+/// Waiters normally get the lock in order of arrival, across processes, but do not rely on that for
+/// correctness. A newcomer can win just after a release, and the order can change when a node fails
+/// or a waiter gives up. With [`RedlockBuilder::without_wait_queue`] there is no order. The design
+/// lists [all exceptions](crate::docs::design::waiting#exceptions-to-the-order).
 ///
 /// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
 #[must_use = "a request does nothing until it is awaited"]
@@ -212,7 +212,9 @@ impl<G> LockRequest<G> {
 /// # Waiting
 impl<G> LockRequest<G> {
     /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the
-    /// limit and may end after it.
+    /// limit and may end after it: by the quorum timeout of 2 s if a majority hangs, and for
+    /// `lock_all` by up to one TTL. For a hard deadline, also
+    /// [limit your caller's time](crate::docs::time_limits#limit-only-your-callers-time).
     pub fn wait(mut self, limit: Duration) -> Self {
         self.target.options.wait = Some(Wait::AtMost(limit));
         self

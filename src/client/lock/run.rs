@@ -14,6 +14,9 @@ impl<G: Guard> LockRequest<G> {
     /// handler that writes, use [`run_to_completion`](LockRequest::run_to_completion). With either,
     /// commit inside the work, or the next holder may read the old data.
     ///
+    /// Do not use it to fill a cache from a handler either. If callers hang up sooner than the
+    /// entry is computed, each hang-up cancels the work, and the cache is never filled.
+    ///
     /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`,
     /// `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. Put another
     /// crate's error, such as axum's `StatusCode`,

@@ -10,8 +10,7 @@ impl Redlock {
     /// records. Call it at start-up. Otherwise the first failure comes when the job is first due.
     ///
     /// ```no_run
-    /// # async fn example(nodes: &str) -> Result<(), redquorum::Error> {
-    /// let redlock = redquorum::Redlock::connect(nodes).await?;
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::Error> {
     /// redlock.check_job("billing").await?;
     /// # Ok(())
     /// # }

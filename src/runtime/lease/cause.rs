@@ -291,6 +291,6 @@ pub(crate) fn lost_in_eviction(round: &Round, owner: Owner, epoch: &Epoch) -> Op
     }
 
     let node = round.denied().find(evicts)?;
-    let observed = format!("{node} is a full cache, and has probably evicted the key");
+    let observed = format!("{node} has evicted keys before, and has probably evicted this one");
     Some(Cause::new(CauseKind::Eviction, observed))
 }

@@ -48,11 +48,16 @@ const UNCONFIRMED_RELEASES: &str =
 ///
 /// With --rate, requests start on a schedule instead, and latency counts from the scheduled start.
 /// Use that to measure an outage or an overload, since a stall then delays every request that is
-/// due.
+/// due. Such a run goes on during an outage, counts the failed requests, and exits with 0.
+///
+/// The fairness (Jain's index) is 1 if all contenders got the lock equally often. If it is well
+/// below 1, run `doctor`: the clients may lack an ACL permission that the queue needs.
 ///
 /// With several nodes, it also predicts the latency without each node, and gives a lower bound for
-/// the TTL. Ctrl-C or TERM ends it with a partial report. It uses keys of its own, and deletes
-/// them.
+/// the TTL. That leaves no time for a pause of your process, so choose a much longer TTL.
+///
+/// Ctrl-C or TERM ends it with a partial report. It uses keys of its own, and deletes them, but
+/// leaves those on an unreachable node to expire.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 \
                         --contenders 16 --html bench.html\n  redquorum bench --rate 200 \

@@ -44,7 +44,16 @@ use survey::{NodeView, Survey};
 ///
 /// It changes no settings, and writes only test locks and the keys that every client writes. Some
 /// findings come with a command. Read its `cost` first: it can affect every application on that
-/// server. For persistence and ACLs, it names the manual's steps instead.
+/// server. For persistence and ACLs, it names the manual's steps instead, since a wrong order of
+/// steps can lose data.
+///
+/// It also examines a primary's replicas, and the Sentinels or cluster nodes in the address. If a
+/// server forbids a safety check, it gives the warning `unchecked`. It cannot detect a restored
+/// backup: only clients that were running at the time warn of that.
+///
+/// The text leaves out findings that only follow from another one. They still count for the exit
+/// code, and --json has them all. A finding marked `wait` ends by itself, as on new servers, but
+/// counts until then.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks fail or are in danger"

@@ -12,6 +12,7 @@ use jiff::tz::TimeZone;
 use super::calendar::crontab::Crontab;
 use super::calendar::period::{Every, Period, parse_id, parse_retention};
 use super::calendar::zone::{local_zone, parse_zone};
+use super::help::{MORE, TRAILER};
 use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::Access;
 use crate::config::duration::{WaitArgs, parse_duration};
@@ -46,7 +47,7 @@ use crate::exit::Failure;
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = MORE,
-    after_long_help = RUN_EXAMPLES,
+    after_long_help = TRAILER,
     override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>..."
 )]
 pub struct Args {
@@ -345,22 +346,6 @@ const JOBS: &str = "Scheduled jobs";
 fn no_key() -> Failure {
     Failure::usage("the name of the lock is missing").next("redquorum run KEY -- COMMAND")
 }
-
-const MORE: &str = "\
-Example: redquorum run --schedule @daily lock:billing -- ./billing.sh
---help has the rest: semaphores, readers, signals, TLS and exit codes.";
-
-const RUN_EXAMPLES: &str = "\
-Examples:
-  redquorum run lock:backup -- tar czf /backup/data.tgz /data
-  redquorum run --wait 0 lock:billing -- ./billing.sh          # not twice at a time
-  redquorum run --wait forever lock:leader -- ./serve.sh       # stand by
-  redquorum run --schedule @daily lock:bill -- ./bill.sh       # once a day
-  redquorum run --fenced lock:job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
-
-Exit codes: the command's own, 128+n if signal n ended it, and of redquorum:
-  75 held by another   69 no quorum   76 lost   79 no attempt left
-  124 --max-hold   64 usage   78 wrong set-up, clock or zone   126, 127 not run";
 
 /// A value parser that accepts any string, but lists the common signals for shell completion.
 #[derive(Clone, Copy, Debug)]

@@ -9,11 +9,12 @@
 //! | `period_checks` | Refuses a start that would be skipped or repeated by mistake |
 //! | `standby` | Keeps one standby for each period on a host |
 //! | `job` | The settings of one run |
-//! | `args` | The flags |
+//! | `args`, `help` | The flags, and the text below them |
 //! | `process`, `calendar` | The command's processes; the period of a run |
 
 mod args;
 mod calendar;
+mod help;
 #[cfg(unix)]
 mod job;
 #[cfg(unix)]

@@ -19,7 +19,7 @@
 //! # Cases that need another command line
 //!
 //! The command runs in its own process group, and job control knows only one group for each job.
-//! `docs/cli.md` has the cases of `setsid` and `timeout`.
+//! `run --help` has the cases of `setsid` and `timeout`.
 //!
 //! | Case | What happens | What to do |
 //! | --- | --- | --- |

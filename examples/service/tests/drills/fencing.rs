@@ -24,7 +24,7 @@ async fn deposit(
     id: i64,
     cents: i64,
 ) -> anyhow::Result<()> {
-    let request = redlock.lock(format!("lock:account:{id}")).fenced();
+    let request = redlock.lock(format!("account:{id}")).fenced();
     let deposited = request.run_to_completion(async move |guard| {
         let token = guard.fencing_token().expect("the lock is fenced").as_u64() as i64;
         let row = database.query_opt(READ, &[&id, &token]).await?.context("too late to read")?;

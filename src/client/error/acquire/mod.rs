@@ -35,10 +35,23 @@ use crate::runtime::lease::cause::CauseKind;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # HTTP status
+///
+/// | Error | Suggested status |
+/// | --- | --- |
+/// | [`is_contention`](Self::is_contention) | 423 |
+/// | [`is_overload`](Self::is_overload) | 429 or 503 |
+/// | `NoQuorum`, `NodesTooYoung`, `TooSlow`, `PeriodUnknown`, `StartUnrecorded`, `Closed` | 503 |
+/// | `TimedOut` | As for its field `last` |
+/// | `AttemptsExhausted` | 409 |
+/// | `Invalid` | 400 if your caller chose the name, otherwise 500 |
+/// | `NotALock`, `VolatileRecords`, `RuntimeEnded`, `TokensExhausted`, `NoRandomness` | 500, since no retry helps |
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Another client holds the lock, is about to, or waits for it. Try again later.
+    /// Another client holds the lock, is about to, or waits for it, or a semaphore is full. Try
+    /// again later.
     Held {
         /// The key on the servers. For a semaphore, that of the last slot tried.
         key: Key,
@@ -74,8 +87,8 @@ pub enum AcquireError {
         /// Each node's reply.
         report: Report,
     },
-    /// A quorum granted the lock, but too little validity was left by then. Use a longer TTL or
-    /// closer nodes.
+    /// A quorum granted the lock, but too little validity was left by then. Use closer nodes,
+    /// or [raise the TTL](crate::docs::operations#raise-a-ttl).
     TooSlow {
         /// The key on the servers.
         key: Key,
@@ -112,7 +125,7 @@ pub enum AcquireError {
     /// The operating system provided no random bytes for the lock's value. Nothing was sent.
     NoRandomness(String),
     /// Too few nodes replied for [`once_per`](crate::LockRequest::once_per) to know whether the
-    /// period is done. The job did not run.
+    /// period is done. The job did not run. This can end even `wait_forever`, so try again.
     #[non_exhaustive]
     PeriodUnknown {
         /// The key on the servers.
@@ -121,7 +134,8 @@ pub enum AcquireError {
         nodes: NodeTroubles,
     },
     /// The job has not succeeded in this period, and has used up its
-    /// [`attempts`](crate::OnceRequest::attempts).
+    /// [`attempts`](crate::OnceRequest::attempts), possibly in processes that were killed. Alert
+    /// someone: `redquorum status` shows the history.
     #[non_exhaustive]
     AttemptsExhausted {
         /// The key on the servers.
@@ -132,7 +146,7 @@ pub enum AcquireError {
         last: Option<Box<JobRun>>,
     },
     /// The job did not run, because no quorum recorded its start while the lock was valid. The
-    /// attempt may still count.
+    /// attempt may still count. This can end even `wait_forever`, so try again.
     #[non_exhaustive]
     StartUnrecorded {
         /// The key on the servers.
@@ -196,11 +210,16 @@ impl AcquireError {
     /// is then a [`NoQuorum`](Self::NoQuorum), or a [`TimedOut`](Self::TimedOut) with one, although
     /// the nodes may be healthy. Shed load instead of retrying at once.
     ///
+    /// If a process asks for more locks than the nodes can grant, the client holds the excess back,
+    /// so that the nodes still have time to renew held locks. That needs no setting. But each such
+    /// request costs CPU time. If your process runs short of it, refuse excess calls before you ask
+    /// for the lock, for example with a `tokio::sync::Semaphore`.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// match redlock.try_acquire("report").await {
     ///     Ok(guard) => guard.release().await?,
-    ///     Err(error) if error.is_overload() => println!("503 Service Unavailable"),
+    ///     Err(error) if error.is_overload() => println!("429 Too Many Requests"),
     ///     Err(error) => return Err(error.into()),
     /// }
     /// # Ok(())

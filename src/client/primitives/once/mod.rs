@@ -125,7 +125,7 @@ impl LockRequest {
     /// duplicates.
     ///
     /// A failure passes to each instance in turn, so your timer must
-    /// [outlive an error or a panic](crate::docs::jobs#every-n-minutes).
+    /// [outlive an error or a panic](crate::docs::reference::jobs#every-n-minutes).
     ///
     /// Work that may stop at any `await` can use [`run`](OnceRequest::run) instead of
     /// [`begin`](OnceRequest::begin). [Scheduled jobs](crate::docs::jobs#from-rust) has more.

@@ -45,7 +45,7 @@ pub struct Groups {
     /// The most by which a replica's clock differs from that of the first primary.
     pub skew: u64,
     pub has_failed_over: bool,
-    /// Whether a server that missed a job's record has had a majority. `docs/jobs.md` promises
+    /// Whether a server that missed a job's record has had a majority. `docs/safety.md` promises
     /// nothing then.
     pub may_have_lost_records: bool,
 }
