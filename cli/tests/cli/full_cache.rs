@@ -36,8 +36,8 @@ fn an_evicted_lock_is_held_for_each_command() {
     let cluster = evicted_cache();
     let scratch = Scratch::new();
     let parts = scratch.path("parts").display().to_string();
-    call(&cluster, &format!("--restart-delay 1s acquire --nonblock --ttl 1s k --parts {parts}"), 0);
-    call(&cluster, &format!("release --parts {parts}"), 0);
+    let first = scratch.path("first").display().to_string();
+    call(&cluster, &format!("acquire --nonblock --ttl 3s first --parts {first}"), 0);
     call(&cluster, &format!("--no-restart-delay acquire --ttl 5m k --parts {parts}"), 0);
 
     let revoked = call(&cluster, "--no-restart-delay revoke k", 0);
@@ -45,7 +45,7 @@ fn an_evicted_lock_is_held_for_each_command() {
     assert!(text.contains("ledger keeps the lock") && !text.contains("redis-cli"), "{text}");
 
     evict(&cluster[0]);
-    call(&cluster, "--restart-delay 1s run --nonblock --ttl 1s k -- true", exit::HELD);
+    call(&cluster, "run --nonblock --ttl 3s k -- true", exit::HELD);
     assert_eq!(json(&cluster, "status --no-restart-delay k")["state"], "held");
     let lost = call(&cluster, &format!("--no-restart-delay extend --parts {parts}"), exit::LOST);
     assert!(err(&lost).contains("has probably evicted"), "{lost:?}");

@@ -294,6 +294,9 @@ async fn many_locks_are_renewed_on_a_server_that_is_out_of_memory() {
     server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
 
-    try_join_all(guards.iter_mut().map(|guard| guard.extend(LONG))).await.expect("renewed");
+    // On a busy machine, all at once could keep the server from replying for a whole timeout.
+    for chunk in guards.chunks_mut(500) {
+        try_join_all(chunk.iter_mut().map(|guard| guard.extend(LONG))).await.expect("renewed");
+    }
     assert!(!matches!(holder.nodes()[0].vote, NodeVote::TooYoung { .. }));
 }

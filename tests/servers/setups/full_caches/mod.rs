@@ -67,7 +67,7 @@ impl Cache {
         let mut holders: Vec<_> = (0..PROCESSES).map(|_| Holder::start(&url, &journal)).collect();
 
         let fill = async {
-            self.until(&journal, |tally| tally.holds > 0 || self.evictions() > 0).await;
+            self.until(&journal, || self.evictions() > 0 || journal.tally().holds > 0).await;
             for number in 0.. {
                 self.write(&format!("page:{number}"));
                 tokio::time::sleep(self.turnover / PAGES).await;
@@ -89,10 +89,12 @@ impl Cache {
         journal.tally()
     }
 
-    async fn until(&self, journal: &Journal, is_done: impl Fn(&Tally) -> bool) {
+    /// Looks rarely, since a tally takes time from the application's writes.
+    async fn until(&self, journal: &Journal, is_done: impl Fn() -> bool) {
         let mut poller = Poller::new(Duration::from_secs(90));
-        while !is_done(&journal.tally()) {
+        while !is_done() {
             assert!(poller.again().await, "{}: {:?}", self.policy, journal.tally());
+            tokio::time::sleep(ms(250)).await;
         }
     }
 }
@@ -165,7 +167,7 @@ fn assert_safe(cache: &Cache, tally: &Tally) {
 async fn assert_keeps_granting(policy: &'static str, start: Start, turnover: Duration) {
     let cache = Cache::start(policy, start, turnover);
     let end = async |journal: &Journal| {
-        cache.until(journal, |_| cache.evictions() > 0).await;
+        cache.until(journal, || cache.evictions() > 0).await;
         let redlock = client([cache.server.url()]).await;
         assert_serves(&redlock).await;
 
@@ -175,7 +177,8 @@ async fn assert_keeps_granting(policy: &'static str, start: Start, turnover: Dur
             tokio::time::sleep(ms(20)).await;
         }
         assert!(refused <= 2, "{policy}: {refused} of 200 free locks were refused");
-        cache.until(journal, |it| it.holds >= 100 && it.names == 6 && it.crashes >= 2).await;
+        let is_enough = |it: Tally| it.holds >= 100 && it.names == 6 && it.crashes >= 2;
+        cache.until(journal, || is_enough(journal.tally())).await;
     };
     assert_safe(&cache, &cache.run("", end).await);
 }
@@ -184,9 +187,9 @@ async fn assert_keeps_granting(policy: &'static str, start: Start, turnover: Dur
 async fn assert_stays_safe(policy: &'static str, start: Start) {
     let cache = Cache::start(policy, start, SECOND);
     let end = async |journal: &Journal| {
-        cache.until(journal, |tally| tally.holds > 0).await;
+        cache.until(journal, || journal.tally().holds > 0).await;
         let before = cache.evictions();
-        cache.until(journal, |_| cache.evictions() > before + 5 * u64::from(PAGES)).await;
+        cache.until(journal, || cache.evictions() > before + 5 * u64::from(PAGES)).await;
     };
     assert_safe(&cache, &cache.run("", end).await);
 }
@@ -216,6 +219,6 @@ async fn a_cache_that_evicts_the_ledger_too_is_safe() {
 #[tokio::test]
 async fn the_same_work_gets_two_holders_with_eviction_allow() {
     let cache = Cache::start("volatile-ttl", Start::Full, SECOND);
-    let end = async |journal: &Journal| cache.until(journal, |tally| tally.overlaps > 0).await;
+    let end = async |journal: &Journal| cache.until(journal, || journal.tally().overlaps > 0).await;
     assert!(cache.run("?eviction=allow", end).await.overlaps > 0);
 }
