@@ -187,7 +187,7 @@ fn the_clients_folders_import_only_from_lower_ones() {
 #[test]
 fn the_modules_of_the_run_command_import_only_from_lower_ones() {
     let rows = [
-        "process calendar",
+        "process calendar help",
         "args",
         "job",
         "period_checks standby",

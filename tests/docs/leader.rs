@@ -13,7 +13,7 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
         let stop = shutdown.clone();
         let request = redlock.election("outbox").campaign(&host);
         let leading = request.run_to_completion(async move |leadership| {
-            // The task turns a panic into an error. Unlike `tokio::spawn`, it ends with this work.
+            // The task turns a panic into an error. It is aborted when the `JoinSet` is dropped.
             let mut task = JoinSet::new();
             task.spawn(async move { lead(&leadership, &stop).await });
             task.join_next().await.context("no task")??

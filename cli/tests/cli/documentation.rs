@@ -124,9 +124,13 @@ impl Home {
 
     /// Holds the page's lock until the result is dropped.
     fn held(&self) -> Running {
-        let holder = spawn(cli(&self.cluster, &["run", "report", "--", "sleep", "600"]));
-        eventually("the lock is held", || self.cluster.iter().all(|node| node.exists("report")));
-        let record = || self.cluster[0].get("{report}:redquorum:holder").unwrap_or_default();
+        let arguments = ["run", "--prefix", "app:", "report", "--", "sleep", "600"];
+        let holder = spawn(cli(&self.cluster, &arguments));
+        eventually("the lock is held", || {
+            self.cluster.iter().all(|node| node.exists("app:report"))
+        });
+        let record =
+            || self.cluster[0].get("app:{app:report}:redquorum:holder").unwrap_or_default();
         eventually("the holder is published", || {
             record().contains(&format!("pid {} ", holder.pid()))
         });
@@ -138,12 +142,12 @@ impl Home {
 /// that.
 #[test]
 fn run_output_matches_the_manual() {
-    let home = Home::new();
+    let home = Home::with(ServerSet::with_prefix(5, "app:"));
     let (calls, printed) = console("redquorum run");
     let (first, second) = calls.split_once('\n').expect("two calls");
-    let fenced = home.shell(first);
+    let fenced = home.shell(&format!("REDQUORUM_PREFIX=app: {first}"));
     let holder = home.held();
-    let refused = home.shell(second);
+    let refused = home.shell(&format!("REDQUORUM_PREFIX=app: {second}"));
     assert_alike(&(out(&fenced) + &out(&refused)), &printed);
     holder.signal(Signal::SIGTERM);
 }

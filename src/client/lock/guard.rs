@@ -155,7 +155,8 @@ impl LockGuard {
     /// - before the first byte of a release is sent. It then yields [`Lost::Released`], which is no
     ///   failure.
     ///
-    /// After a loss, the remaining keys stay until the guard is released or dropped.
+    /// After a loss, the remaining keys stay until the guard is released or dropped. So drop it, or
+    /// the next holder waits until their TTL ends.
     ///
     /// It does not depend on a reply from any node. The future does not borrow the guard, so it can
     /// move to another task. Dropping it has no effect.

@@ -9,8 +9,8 @@
 //! | `period_checks` | Refuses a start that would be skipped or repeated by mistake |
 //! | `standby` | Keeps one standby for each period on a host |
 //! | `job` | The settings of one run |
-//! | `args`, `help` | The flags, and the text below them |
-//! | `process`, `calendar` | The command's processes; the period of a run |
+//! | `args` | The flags |
+//! | `process`, `calendar`, `help` | The command's processes; the period of a run; the text below the flags |
 
 mod args;
 mod calendar;

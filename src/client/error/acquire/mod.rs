@@ -59,8 +59,9 @@ pub enum AcquireError {
         report: Report,
     },
     /// The lock's key has a value that can be no lock's, such as a counter or JSON text. Give
-    /// locks a prefix, or names of their own. Redis 6.2 and Kvrocks name no value when they
-    /// refuse a lock, so a request can get [`Held`](Self::Held) there instead, even if it waits.
+    /// locks a prefix, or names of their own. Redis 6.2 and Kvrocks do not return the key's value
+    /// when they refuse a lock, so a request can get [`Held`](Self::Held) there instead, even if it
+    /// waits.
     #[non_exhaustive]
     NotALock {
         /// The key on the servers.
