@@ -60,6 +60,15 @@ fn a_full_cache_gets_one_finding_and_no_command() {
 
     assert_in_order(&report.text, &["server of their own", "every application", "fail"]);
     assert!(report.headlines == 1 && !report.text.contains("redis-cli"), "{}", report.text);
+    assert_eq!(report.code, 1, "its locks work, so it is no danger");
+
+    let allowed = doctor(&[server.url() + "?eviction=allow"], &["--only", "memory-full"]);
+    assert_in_order(&allowed.text, &["second holder", "remove eviction=allow"]);
+    assert_eq!(allowed.code, exit::DANGER);
+
+    // None of its keys has a TTL.
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    server.command(&["CONFIG", "SET", "maxmemory", "4mb"]);
     assert_eq!(doctor(&[server.url()], &["--only", "memory-full"]).code, exit::DANGER);
 }
 

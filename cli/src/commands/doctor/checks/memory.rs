@@ -33,9 +33,17 @@ const WHY_IF_ALLOWED: &str = "with eviction=allow, a lock that it evicts can get
                               It can also evict a job's records, so scheduled jobs are refused if \
                               most nodes can evict";
 
-/// The finding, with the explanation that fits the node's address.
-fn explained(finding: Finding, endpoint: &Endpoint) -> Finding {
-    if endpoint.node.allows_eviction() { finding.because(WHY_IF_ALLOWED) } else { finding }
+const FIX_IF_ALLOWED: &str = "remove eviction=allow from every client, cron jobs included. While \
+                              one has it, any evicted lock can get a second holder. Clients of \
+                              0.3.0 or newer go on locking without it";
+
+/// The finding, with the explanation and the fix that fit the node's address.
+fn explained(mut finding: Finding, endpoint: &Endpoint) -> Finding {
+    if !endpoint.node.allows_eviction() {
+        return finding;
+    }
+    finding.fix = Fix::advise(FIX_IF_ALLOWED);
+    finding.because(WHY_IF_ALLOWED)
 }
 
 /// Says how much of its `maxmemory` the server uses, if that is 90 % or more.
@@ -51,11 +59,12 @@ fn high_usage(server: &ServerInfo) -> Option<String> {
 
 /// It has no command, because `noeviction` would make writes fail at once, and a cache grows to any
 /// `maxmemory`.
-fn full_cache_fix() -> Fix {
-    Fix::advise(
-        "move the locks to a server of their own, with maxmemory-policy noeviction. Do not set \
-         that here while this server is so full: the writes of every application on it would fail",
-    )
+fn full_cache_fix(opening: &str) -> Fix {
+    Fix::advise(format!(
+        "{opening}move the locks to a server of their own, with maxmemory-policy noeviction. Do \
+         not set that here while this server is so full: the writes of every application on it \
+         would fail"
+    ))
     .note(Note::ChangeNodes)
 }
 
@@ -64,7 +73,8 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
         let policy = active_eviction(server)?;
         if let Some(usage) = high_usage(server) {
             let what = format!("has maxmemory-policy {policy}, and {usage}");
-            return Some(explained(Finding::new(what, full_cache_fix()), endpoint));
+            let fix = full_cache_fix("if you can accept that, pass --ignore eviction. Otherwise ");
+            return Some(explained(Finding::new(what, fix), endpoint));
         }
 
         let fix = Fix::advise(
@@ -92,14 +102,17 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn memory_full(survey: &Survey) -> Vec<Finding> {
-    let findings = each_server(survey, |_, endpoint, server| {
+    let findings = each_server(survey, |index, endpoint, server| {
         let usage = high_usage(server)?;
         if let Some(policy) = active_eviction(server) {
+            // A cache is normally full, and its ledger keeps the locks safe.
+            let has_outage = survey.probes.get(index).is_some_and(|node| node.outage.is_some());
+            if !has_outage && !endpoint.node.allows_eviction() {
+                return None;
+            }
             let what = format!("has maxmemory-policy {policy}, and {usage}");
-            let finding = Finding::new(what, with_counters(full_cache_fix(), server)).because(
-                "at 100 %, it evicts keys, which can be held locks. Their holders are then told of \
-                 the loss. Scheduled jobs are refused if most nodes can evict",
-            );
+            let finding = Finding::new(what, with_counters(full_cache_fix(""), server))
+                .because("it refuses new locks whenever it finds no key that it may evict");
             return Some(explained(finding, endpoint));
         }
 

@@ -303,7 +303,6 @@ fn advice_to_use_other_servers_says_how_to_change_the_nodes() {
         ("eviction", cache("100")),
         ("eviction", cache("1000")),
         ("eviction-armed", cache("0")),
-        ("memory-full", cache("100")),
         ("memory-full", small_machine),
         ("has-replicas", with_info(&[("role", "master")])),
         ("has-replicas", with_info(&[("role", "master"), ("connected_slaves", "1")])),
