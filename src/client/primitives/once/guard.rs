@@ -36,8 +36,8 @@ impl OnceGuard {
 
     /// Records the period as done, and returns whether a quorum confirmed it. It retries for the
     /// lock's remaining validity, and on a
-    /// [replicated group](crate::docs::reference::jobs#on-a-replicated-group) for 10 s more. If the future is
-    /// dropped, the period may or may not be recorded.
+    /// [replicated group](crate::docs::reference::jobs#on-a-replicated-group) for 10 s more. If the
+    /// future is dropped, the period may or may not be recorded.
     ///
     /// Call it after the job's last step. If the lock runs out during these retries, the work was
     /// still covered, so [`release`](Self::release) reports no loss.
