@@ -184,12 +184,12 @@ async fn a_lock_takes_no_further_round_trip() {
     assert_serves(&redlock).await;
 
     proxy.replies(Mode::Delay(clients::ms(1)));
-    let before = proxy.round_trips();
     for _ in 0..100 {
         redlock.acquire("k").await.expect("free").release().await.expect("released");
     }
     // Probes take a few of their own.
-    assert_eq!((proxy.round_trips() - before) / 50, 4);
+    let round_trips = proxy.round_trips();
+    assert!((200..250).contains(&round_trips), "{round_trips}");
 }
 
 /// The round trips of both clients from a release to the waiter's grant. It is the median of
