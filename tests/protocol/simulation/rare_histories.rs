@@ -82,6 +82,15 @@ fn a_late_probe_reply_hides_no_rollback() {
     );
 }
 
+/// The nodes' young ledgers have recorded the extension before its key is evicted.
+#[test]
+fn an_eviction_during_an_extension_leaves_its_votes_valid() {
+    assert_passes(
+        39_504_272_733_936,
+        &["c2 o2: NotExtended", "s0 executes extend o2: Granted", "Evict", "c2 o2: Extended"],
+    );
+}
+
 #[test]
 fn a_release_skips_a_client_whose_reservation_has_expired() {
     assert_passes(

@@ -364,7 +364,8 @@ pub fn forgotten_votes_end(
     // Clocks may be wrong by a hundredth of that.
     let forgotten = world.plan.longest_ttl().duration().as_nanos() as u64 * 98 / 100;
     let counts = |server: &&Server| {
-        let lost = server.forgot(key).filter(|lost| *lost < round.started);
+        // An eviction is dated back to the ledger's birth, even if it follows the round's start.
+        let lost = server.forgot(key).filter(|_| server.lost(key) < Some(round.started));
         let is_intact = lost.is_none_or(|lost| lost + forgotten <= round.started);
         (is_intact && !server.membership.is_replica)
             || server.membership.demoted >= Some(round.started)
