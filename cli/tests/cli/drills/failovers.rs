@@ -168,10 +168,13 @@ fn locks_resume_after_a_failover_with_a_full_synchronisation() {
     let drill = start_with_long_ttl(&group);
 
     group.fail_over();
-    let successor = until_replaced(&group, 0);
+    let successor = &group[until_replaced(&group, 0)];
+    // The old primary still grants locks until its last replica has left.
+    eventually("a full synchronisation begins", || {
+        successor.info("stats", "sync_full").is_some_and(|count| count != "0")
+    });
 
     drill.assert_locks_resume();
-    assert_ne!(group[successor].info("stats", "sync_full").as_deref(), Some("0"));
     drill.finish();
 }
 
