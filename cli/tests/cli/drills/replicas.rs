@@ -39,7 +39,8 @@ fn replica_restarts_and_resetstat_do_not_pause_locks() {
 fn backups_and_reconnections(servers: usize) {
     let group = Group::with_defaults(servers, 0);
     let drill = start(&group);
-    group.until_uptime(Duration::from_secs(15));
+    // The delay of 33 s, and what a client deducts from an uptime for rounding and drift.
+    group.until_uptime(Duration::from_secs(35));
 
     for _ in 0..2 {
         group[0].command(&["CLIENT", "KILL", "TYPE", "replica"]);
