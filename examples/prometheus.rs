@@ -1,14 +1,14 @@
 //! Metrics for Prometheus: a worker takes a lock again and again, and an endpoint shows the counts.
 //!
 //! ```sh
-//! cargo run --features testing,metrics --example prometheus
+//! cargo run --features testing,metrics-0-25 --example prometheus
 //! curl http://127.0.0.1:9464/metrics    # in another shell
 //! ```
 //!
 //! With `ONCE=1` it prints them once and ends.
 //!
-//! This uses `metrics-exporter-prometheus` 0.18. For 0.19, enable the feature `metrics-0-25`
-//! instead of `metrics`.
+//! This uses `metrics-exporter-prometheus` 0.19. For 0.18, enable the feature `metrics` instead of
+//! `metrics-0-25`.
 
 mod common;
 

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# What must pass before a release, in addition to .ci/run. `scripts/test-release.sh msrv peers` runs only the named parts.
+# What must pass before a release, in addition to .ci/run. `scripts/test-release.sh features peers` runs only the named parts.
 #
 #   features    the library compiles with each feature alone, and with all together; a merge checks only
 #               no features, and all except `tls-aws-lc-rs`
 #   late_node   the server and CLI suites pass with one node late
 #   peers       the benchmarks of other clients compile
-#   msrv        both crates compile with Rust 1.88
 #   platforms   both crates compile for Windows and macOS
 
 set -uo pipefail
@@ -42,24 +41,13 @@ check_peers() {
     cargo clippy --locked --manifest-path benches/peers/Cargo.toml --target-dir "$target/lint" --all-targets -- -D warnings
 }
 
-# with_rust VERSION PACKAGES COMMAND...: runs a command with another toolchain.
-with_rust() {
-    local prefix packages
-    read -ra packages <<<"$2"
-    prefix=$(conda_prefix "rust=$1" "${packages[@]}")
-    PATH=$prefix/bin:$PATH CARGO_TARGET_DIR=target/rust-$1 "${@:3}"
-}
-
-check_msrv() {
-    with_rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" "" cargo check --locked --all-features "${published[@]}"
-}
-
 # Without TLS, because ring needs a C compiler for the target.
 check_platforms() {
     local targets=(x86_64-pc-windows-msvc aarch64-apple-darwin)
-    with_rust 1.96 "${targets[*]/#/rust-std-}" cargo check --locked --keep-going "${published[@]}" "${targets[@]/#/--target=}" \
+    rustup target add "${targets[@]}"
+    CARGO_TARGET_DIR=$target/lint cargo check --locked --keep-going "${published[@]}" "${targets[@]/#/--target=}" \
         --no-default-features --features redquorum/blocking,redquorum/metrics
 }
 
-[ $# != 0 ] || set -- features peers msrv platforms late_node
+[ $# != 0 ] || set -- features peers platforms late_node
 run_steps check "$@"

@@ -131,7 +131,7 @@ need_test_programs() {
 # compiled_dependencies FOLDER: lists the files of other projects' crates in a target directory.
 compiled_dependencies() {
     find "$1" \( -name '*redquorum*' -o -name incremental -o -name packaging -o -name release \) -prune -o -type f \
-        \( -path '*/.fingerprint/*' -o -path '*/build/*' -o -path '*/deps/lib*' \) -print
+        -path '*/build/*' -print
 }
 
 # The library's features, one on each line.

@@ -8,10 +8,7 @@ use std::process::Command;
 
 /// Cargo gives a test no path to an example.
 fn program(name: &str) -> PathBuf {
-    // target/debug/deps/examples-0123456789abcdef
-    let this = std::env::current_exe().expect("this program");
-    let program =
-        this.ancestors().nth(2).expect("a folder for this profile").join("examples").join(name);
+    let program = harness::profile_folder().join("examples").join(name);
     assert!(program.exists(), "the example {name} is not built: run `cargo build --examples`");
     program
 }

@@ -28,7 +28,7 @@ jobs:
           fetch-depth: 0 # make compat builds the previous release
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
-      - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt && rustup default 1.100
       # As root: set-up installs packages, and some tests create namespaces or run the CLI as another user.
       - run: chmod o+x "$HOME" && sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make ${{ matrix.target }}
 
@@ -39,7 +39,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: brew install valkey
       - run: scripts/portable.sh --package redquorum-portable-tests
 
@@ -56,7 +56,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: chmod o+x "$HOME" && sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make ${{ matrix.target }}
 
   # Supported versions that conda-forge lacks, built from their source.
@@ -75,7 +75,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: |
           git clone --depth 1 --branch ${{ matrix.branch }} https://github.com/${{ matrix.repository }} "$RUNNER_TEMP/server"
           make -C "$RUNNER_TEMP/server" -j "$(nproc)" BUILD_TLS=yes

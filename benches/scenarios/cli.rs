@@ -24,8 +24,8 @@ fn build() -> io::Result<PathBuf> {
             cargo.env_remove(name);
         }
     }
-    let built =
-        std::env::current_exe()?.ancestors().nth(2).map(|profile| profile.join("redquorum"));
-    let succeeded = cargo.status()?.success();
-    built.filter(|_| succeeded).ok_or_else(|| io::Error::other("the CLI could not be built"))
+    if !cargo.status()?.success() {
+        return Err(io::Error::other("the CLI could not be built"));
+    }
+    Ok(harness::profile_folder().join("redquorum"))
 }

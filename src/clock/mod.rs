@@ -162,7 +162,7 @@ impl Clock {
             let forward = &steady.forward;
             let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
             let sum = |before: u64| Some(before.saturating_add(nanos));
-            let _ = forward.nanos.fetch_update(Ordering::AcqRel, Ordering::Acquire, sum);
+            let _ = forward.nanos.try_update(Ordering::AcqRel, Ordering::Acquire, sum);
             // Count after adding, so that a thread which sees the new count also sees the
             // correction.
             forward.times.fetch_add(1, Ordering::AcqRel);

@@ -75,7 +75,7 @@ impl Backlog {
         let earlier_backlog = state.admission.backlog();
         let result = change(&mut state.admission);
 
-        let mut admitted = SmallVec::<[Waker; 2]>::new();
+        let mut admitted = SmallVec::<Waker, 2>::new();
         while let Some(ticket) = state.admission.poll_admitted() {
             admitted.extend(state.take_waker(ticket));
         }

@@ -18,7 +18,7 @@ use crate::sync::{AtomicBool, AtomicU64, Mutex, MutexGuard};
 /// The initial capacity, which fits one round of most clients.
 const USUAL_NODES: usize = 5;
 
-pub(crate) type Answers = SmallVec<[Answer; USUAL_NODES]>;
+pub(crate) type Answers = SmallVec<Answer, USUAL_NODES>;
 
 /// The replies that a driver has not taken yet, bounded by the calls that it has made. Every held
 /// lock has a mailbox, so an empty one must be small.

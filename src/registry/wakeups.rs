@@ -125,7 +125,7 @@ impl Wakeups {
         let was_due = due(&waiters.cohorts);
         let changed = change(&mut waiters.cohorts);
         let is_due_earlier = due(&waiters.cohorts) < was_due;
-        let mut told = SmallVec::<[(Arc<Mailbox>, Signal); 4]>::new();
+        let mut told = SmallVec::<(Arc<Mailbox>, Signal), 4>::new();
         while let Some((owner, signal)) = waiters.cohorts.poll_signal() {
             told.extend(waiters.mailboxes.get(&owner).map(|mailbox| (mailbox.clone(), signal)));
         }

@@ -38,12 +38,7 @@ use releases::CURRENT;
 /// The folder with the programs of a version, and with the sources of the previous release.
 fn folder(version: &str) -> PathBuf {
     match version {
-        CURRENT => std::env::current_exe()
-            .expect("this program")
-            .ancestors()
-            .nth(2)
-            .expect("target/debug")
-            .into(),
+        CURRENT => harness::profile_folder(),
         _ => std::env::var_os("REDQUORUM_PREVIOUS").expect("run `make compat`").into(),
     }
 }

@@ -34,23 +34,23 @@ const CRATES: [&str; 15] = [
 pub fn libraries() -> Vec<String> {
     let messages =
         fs::read_to_string(folder(CURRENT).join("../artifacts.json")).expect("cargo's messages");
-    let library = |line| {
+    let mut arguments = Vec::new();
+    for line in messages.lines() {
         let message: Value = serde_json::from_str(line).expect("JSON");
-        let (name, file) = (message["target"]["name"].as_str()?, message["filenames"][0].as_str()?);
-        // The tests also build a newer exporter than the examples use.
-        if name == "metrics_exporter_prometheus"
-            && !message["package_id"].as_str()?.contains("@0.18.")
-        {
-            return None;
+        let Some(file) = message["filenames"][0].as_str() else { continue };
+        let name = message["target"]["name"].as_str().expect("a name");
+        // Each crate has a folder of its own.
+        let folder = Path::new(file).parent().expect("a folder");
+        arguments.push(format!("-Ldependency={}", folder.display()));
+
+        // The tests build two exporters. The previous release's examples use the older one.
+        let is_newer_exporter = name == "metrics_exporter_prometheus"
+            && !message["package_id"].as_str().expect("an ID").contains("@0.18.");
+        if CRATES.contains(&name) && file.ends_with(".rlib") && !is_newer_exporter {
+            arguments.push(format!("--extern={name}={file}"));
         }
-        (CRATES.contains(&name) && file.ends_with(".rlib"))
-            .then(|| format!("--extern={name}={file}"))
-    };
-    messages
-        .lines()
-        .filter_map(library)
-        .chain([format!("-L{}/deps", folder(CURRENT).display())])
-        .collect()
+    }
+    arguments
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {

@@ -343,7 +343,7 @@ fn read_data(kind: &[u8], data: Vec<Value>) -> Data {
     });
     let mut texts: Vec<Vec<u8>> = texts.collect();
     let pairs = |texts: Vec<Vec<u8>>| -> Vec<(Vec<u8>, Vec<u8>)> {
-        texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+        texts.as_chunks().0.iter().map(|[name, value]| (name.clone(), value.clone())).collect()
     };
     match kind {
         b"string" => {

@@ -267,6 +267,7 @@ fn a_server_speaks_tls() {
         return;
     }
     // With all features there are two providers, and the `redis` crate would choose neither.
+    #[expect(deprecated, reason = "ring is the provider of the feature `tls`")]
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let server = Server::builder().just_started().tls().start();
     let ca = std::fs::read(server.ca()).expect("the authority's certificate");

@@ -34,6 +34,7 @@ pub struct PartsFile {
 
 /// Saves a held lock to the file, and returns its remaining validity. If writing fails, the error
 /// includes the parts so that the caller can release the lock.
+#[expect(clippy::result_large_err, reason = "it is called once in a process")]
 pub async fn save_parts(
     guard: LockGuard,
     draft: AtomicFile,

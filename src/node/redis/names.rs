@@ -16,9 +16,9 @@ use crate::protocol::lock::message::{
 
 /// The name of a key's fencing counter. Every fenced acquire builds it once per node, so short
 /// names avoid allocating.
-pub(super) fn counter(key: &[u8], prefix: &[u8]) -> SmallVec<[u8; 96]> {
+pub(super) fn counter(key: &[u8], prefix: &[u8]) -> SmallVec<u8, 96> {
     let mut name = SmallVec::new();
-    write_auxiliary_key(key, prefix, COUNTER_SUFFIX, |part| name.extend_from_slice(part));
+    write_auxiliary_key(key, prefix, COUNTER_SUFFIX, |part| name.extend(part));
     name
 }
 
@@ -46,9 +46,9 @@ fn add(cmd: &mut Cmd, key: &[u8], prefix: &[u8], suffix: &[u8]) {
 
 /// The prefix of the wake-up channels, to which a client ID is appended. Every hand-over needs it,
 /// so short prefixes avoid allocating.
-pub(super) fn channels(prefix: &[u8]) -> SmallVec<[u8; 64]> {
-    let mut name = SmallVec::from_slice(prefix);
-    name.extend_from_slice(b"redquorum:wake:");
+pub(super) fn channels(prefix: &[u8]) -> SmallVec<u8, 64> {
+    let mut name = SmallVec::from(prefix);
+    name.extend(b"redquorum:wake:");
     name
 }
 

@@ -138,7 +138,7 @@ impl NodeTable {
     pub(crate) fn quorum_round_trip(&self) -> Duration {
         let known =
             self.quorum.all().filter_map(|node| Some((self.round_trip(node).smoothed()?, node)));
-        let mut round_trips: SmallVec<[_; 8]> = known.collect();
+        let mut round_trips: SmallVec<_, 8> = known.collect();
         self.quorum.reached_at_in_place(NodeSet::EMPTY, &mut round_trips).unwrap_or_default()
     }
 

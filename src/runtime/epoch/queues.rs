@@ -17,7 +17,7 @@ impl Epoch {
     /// The nodes that may keep the queue of a key, if the client uses queues.
     pub(crate) fn ranks(&self, key: &Key) -> Option<Ranks> {
         self.config.in_queue.then(|| {
-            let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
+            let names: SmallVec<_, 8> = self.nodes.iter().map(Node::name).collect();
             let ranks = rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues());
             match self.waiter_hints.avoidance() {
                 Some(mut avoided_nodes) => {

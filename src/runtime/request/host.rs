@@ -41,7 +41,7 @@ use crate::runtime::query::broadcast::Broadcast;
 const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
 
 /// The held leases of a request, which have no guards yet.
-pub(crate) type Leases = SmallVec<[Box<Driver>; 1]>;
+pub(crate) type Leases = SmallVec<Box<Driver>, 1>;
 
 /// Why a request ended without the lock.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ pub(crate) enum NotAcquired {
 pub(super) struct RequestHost {
     epoch: Arc<Epoch>,
     metrics_kind: metrics::Kind,
-    leases: SmallVec<[Option<RunningLease>; 1]>,
+    leases: SmallVec<Option<RunningLease>, 1>,
     /// Makes `close` wait for the newest owner. It is created with that owner, and then moves to
     /// the owner's lease or waiter.
     counted: Option<Counted>,

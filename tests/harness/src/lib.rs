@@ -70,3 +70,10 @@ pub fn top() -> &'static Path {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.ancestors().nth(2).expect("it is two folders down")
 }
+
+/// The folder in which cargo puts the programs of this profile, such as `target/debug`.
+pub fn profile_folder() -> std::path::PathBuf {
+    // target/debug/build/PACKAGE/HASH/out/PROGRAM
+    let this = std::env::current_exe().expect("this program");
+    this.ancestors().nth(5).expect("a folder for this profile").into()
+}

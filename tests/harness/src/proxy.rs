@@ -473,7 +473,7 @@ impl Connection {
 
         let Shared { upstream, former_upstream, former_connections, .. } = &*self.shared;
         let is_former =
-            former_connections.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+            former_connections.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
         let port = if is_former { former_upstream } else { upstream };
         port.load(Relaxed)
     }
@@ -652,7 +652,7 @@ impl<'a> Pump<'a> {
             if self.framer.between_replies() {
                 let count_down = |left: u64| left.checked_sub(1);
                 self.swallowing = first != b'>'
-                    && self.shared.losses.fetch_update(Relaxed, Relaxed, count_down).is_ok();
+                    && self.shared.losses.try_update(Relaxed, Relaxed, count_down).is_ok();
                 if self.swallowing {
                     // Forward the bytes that precede the dropped reply first.
                     self.admit(&std::mem::take(&mut passing))?;

@@ -347,8 +347,8 @@ impl World {
     /// Advances time to this step.
     fn pass(&mut self, next: &mut State, step: u8) -> Result<(), Violation> {
         self.transitions.record(|| format!("a step later ({step})"));
-        for node in 0..NODES {
-            next.words[node] = self.transitions.pass(next.words[node], step);
+        for word in &mut next.words[..NODES] {
+            *word = self.transitions.pass(*word, step);
         }
         for client in 0..self.clients() {
             let summary = *self.summary(next, client);

@@ -77,7 +77,7 @@ struct TooLarge;
 struct Scanner {
     limits: Limits,
     /// The number of elements still expected in each enclosing aggregate, outermost first.
-    aggregates: SmallVec<[u64; 8]>,
+    aggregates: SmallVec<u64, 8>,
     state: State,
     /// The estimated memory use of the current reply so far.
     size: usize,
@@ -96,7 +96,7 @@ enum State {
     /// Inside the header line of a value of type `kind`; `text` is the part read so far. A bulk
     /// string's header is not forwarded until it is complete, because its length may have to be
     /// rewritten.
-    Header { kind: u8, text: SmallVec<[u8; MAX_HEADER_LEN]>, after_cr: bool },
+    Header { kind: u8, text: SmallVec<u8, MAX_HEADER_LEN>, after_cr: bool },
     /// In the body of a string, with this many bytes left, including the final `\r\n`.
     Body(usize),
     /// In the body of an overlong string: forward `forward` more bytes, then discard `discard`
@@ -140,7 +140,7 @@ impl Scanner {
                     let length = rest_of_line(bytes, after_cr);
                     let (line, after) = bytes.split_at(length);
                     let room = MAX_HEADER_LEN.saturating_sub(text.len());
-                    text.extend_from_slice(&line[..length.min(room)]);
+                    text.extend(&line[..length.min(room)]);
                     let line_ended = *after_cr && line.ends_with(b"\n");
 
                     match (*kind, line_ended) {

@@ -109,8 +109,7 @@ impl Pipeline<'_> {
 
         let prefix = &self.settings.prefix;
         let mut form = if batch == Batch::Sets { Form::Set } else { Form::Digest };
-        let operations: SmallVec<[_; MAX_BATCH]> =
-            calls.iter().filter_map(Call::operation).collect();
+        let operations: SmallVec<_, MAX_BATCH> = calls.iter().filter_map(Call::operation).collect();
         if batch == Batch::Counters {
             for operation in &operations {
                 form = command::form(operation, self.capabilities);

@@ -311,7 +311,7 @@ impl<'a> Pipeline<'a> {
         while let Some(reply) = replies.next() {
             match self.pending.front() {
                 Some(&Pending::Call(_, form)) if form.commands() > 1 => {
-                    let rest: SmallVec<[Value; 3]> =
+                    let rest: SmallVec<Value, 3> =
                         replies.by_ref().take(form.commands() - 1).collect();
                     if !rest.iter().all(is_count) {
                         return Err(OutOfSync);

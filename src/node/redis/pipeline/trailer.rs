@@ -101,7 +101,7 @@ impl Pipeline<'_> {
         }
 
         let start = self.pending.iter().rposition(Pending::is_end).map_or(0, |end| end + 1);
-        let operations: SmallVec<[_; 8]> =
+        let operations: SmallVec<_, 8> =
             self.pending.range(start..).filter_map(Pending::operation).collect();
         let readback = self.readback.behind(operations.iter().copied());
         let mut trailer = Trailer { readback, ..Trailer::default() };

@@ -205,7 +205,7 @@ impl Info {
                 pairs.iter().map(|(name, value)| (text(name), text(value))).collect()
             }
             Value::Array(flat) => {
-                flat.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
+                flat.as_chunks().0.iter().map(|[name, value]| (text(name), text(value))).collect()
             }
             _ => return,
         };

@@ -93,7 +93,7 @@ pub(crate) fn number(hello: &Value) -> Option<u64> {
     let value = match hello {
         Value::Map(fields) => fields.iter().find(|(name, _)| is_id(name)).map(|(_, value)| value),
         Value::Array(fields) => {
-            fields.chunks_exact(2).find(|field| is_id(&field[0])).map(|field| &field[1])
+            fields.as_chunks().0.iter().find(|[name, _]| is_id(name)).map(|[_, value]| value)
         }
         _ => None,
     };

@@ -176,9 +176,8 @@ impl Owner {
     /// The value on the server: 32 upper-case hex digits.
     pub fn to_hex(self) -> OwnerHex {
         let mut hex = [0; 32];
-        for (byte, pair) in self.0.iter().zip(hex.chunks_exact_mut(2)) {
-            pair[0] = byte >> 4;
-            pair[1] = byte & 15;
+        for (byte, pair) in self.0.iter().zip(hex.as_chunks_mut().0) {
+            *pair = [byte >> 4, byte & 15];
         }
         // Unlike a table of digits, this compiles to a few vector instructions.
         for digit in &mut hex {
@@ -196,8 +195,8 @@ impl Owner {
         };
         let hex: &OwnerHex = hex.try_into().ok()?;
         let mut bytes = [0; 16];
-        for (byte, pair) in bytes.iter_mut().zip(hex.chunks_exact(2)) {
-            *byte = digit(pair[0])? * 16 + digit(pair[1])?;
+        for (byte, &[high, low]) in bytes.iter_mut().zip(hex.as_chunks().0) {
+            *byte = digit(high)? * 16 + digit(low)?;
         }
         Some(Self(bytes))
     }

@@ -68,7 +68,7 @@ impl Cache {
 
         let fill = async {
             self.until(&journal, || self.evictions() > 0 || journal.tally().holds > 0).await;
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 self.write(&format!("page:{number}"));
                 tokio::time::sleep(self.turnover / PAGES).await;
             }
