@@ -24,6 +24,10 @@ use crate::commands::{Command, dispatch};
 use crate::exit::{Failure, Kind};
 use crate::output::{Output, Verbosity, stderr};
 
+// Only the slow suite uses these. Without it, cargo would report them as unused.
+#[cfg(test)]
+use {boon as _, harness as _, metrics_exporter_prometheus as _};
+
 /// How long to wait at exit for queued messages to reach stderr. No lock is held by then.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
