@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use super::format::Printable;
+use super::printable::Printable;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::HolderValue;
 use crate::protocol::primitives::holder::HolderRecord;

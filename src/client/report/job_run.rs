@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use super::format::Printable;
+use super::printable::Printable;
 use crate::protocol::primitives::once::Run;
 
 /// One attempt to run a job. Its times are those of the runner's clock.

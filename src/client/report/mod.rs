@@ -8,5 +8,6 @@ pub(crate) mod holder;
 pub(crate) mod inspection;
 pub(crate) mod job_run;
 pub(crate) mod outcome;
+mod printable;
 pub(crate) mod replies;
 pub(crate) mod status;

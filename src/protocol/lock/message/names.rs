@@ -137,19 +137,6 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Printable UTF-8 as it is; control characters, invisible characters and other bytes escaped.
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for run in self.0.chunk_by(|a, b| a.is_ascii() == b.is_ascii()) {
-            match std::str::from_utf8(run) {
-                Ok(text) if !text.is_ascii() => write!(f, "{}", text.escape_debug())?,
-                _ => write!(f, "{}", run.escape_ascii())?,
-            }
-        }
-        Ok(())
-    }
-}
-
 /// The random value that one attempt writes under the key: 128 bits from the operating system. Once
 /// a release of an owner has been sent, that owner is never written again (rule 2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
