@@ -47,13 +47,24 @@ impl Cache {
 
         let cache = Self { server, policy, turnover };
         if start == Start::Full {
-            (0..PAGES + 10).for_each(|number| cache.write(&format!("old:{number}")));
+            for number in 0..PAGES + 10 {
+                let page = format!("old:{number}");
+                cache.write(&page);
+                cache.set_age(&page, turnover * PAGES.saturating_sub(number) / PAGES);
+            }
         }
         cache
     }
 
     fn write(&self, page: &str) {
         let _ = self.server.try_command(&["SET", page, &"x".repeat(PAGE_LEN), "EX", "600"]);
+    }
+
+    /// If all pages were new, LRU would choose the marker, which only each probe touches.
+    fn set_age(&self, page: &str, age: Duration) {
+        let script = "local data = redis.call('DUMP', KEYS[1]) \
+            return data and redis.call('RESTORE', KEYS[1], 600000, data, 'REPLACE', 'IDLETIME', ARGV[1])";
+        self.server.command(&["EVAL", script, "1", page, &age.as_secs().to_string()]);
     }
 
     fn evictions(&self) -> u64 {
@@ -171,12 +182,12 @@ async fn assert_keeps_granting(policy: &'static str, start: Start, turnover: Dur
         let redlock = client([cache.server.url()]).await;
         assert_serves(&redlock).await;
 
-        let mut refused = 0;
+        let mut refused = Vec::new();
         for number in 0..200 {
-            refused += u32::from(redlock.lock(format!("k{number}")).wait(TTL / 4).await.is_err());
+            refused.extend(redlock.lock(format!("k{number}")).wait(TTL / 4).await.err());
             tokio::time::sleep(ms(20)).await;
         }
-        assert!(refused <= 2, "{policy}: {refused} of 200 free locks were refused");
+        assert!(refused.len() <= 2, "{policy}: {} of 200 refused: {:#}", refused.len(), refused[0]);
         let is_enough = |it: Tally| it.holds >= 100 && it.names == 6 && it.crashes >= 2;
         cache.until(journal, || is_enough(journal.tally())).await;
     };
