@@ -81,9 +81,12 @@ impl Sample {
     /// limit.
     pub fn judge(self, others: &[Self], now: Option<Self>) -> CheckResult {
         let is_thorough = others.len() >= CONNECTIONS / 2;
+        // Between the two samples, a cache may have got a marker and evicted it again.
+        let may_be_evicted = self.marker == MarkerSeen::Absent
+            && !others.iter().any(|other| differ(self.replication, other.replication));
         match self.compare(others) {
             Servers::One | Servers::Several => CheckResult::Passed { is_thorough },
-            Servers::Independent if now != Some(self) => CheckResult::Unclear,
+            Servers::Independent if now != Some(self) || may_be_evicted => CheckResult::Unclear,
             Servers::Independent if is_thorough && !others.contains(&self) => {
                 CheckResult::Elsewhere
             }
@@ -155,6 +158,16 @@ mod tests {
         assert_eq!(own.judge(&[], Some(own)), passed(false));
         assert_eq!(own.judge(&[own, other], Some(own)), CheckResult::Refused);
         assert_eq!(own.judge(&[own, other], Some(other)), CheckResult::Unclear);
+    }
+
+    #[test]
+    fn a_marker_that_is_evicted_twice_shows_no_second_server() {
+        let rewritten = primary("a");
+        let own = Sample { marker: MarkerSeen::Absent, ..rewritten };
+        assert_eq!(own.judge(&[own, rewritten], Some(own)), CheckResult::Unclear);
+
+        let other = Sample { replication: Some(Id::of(b"another history")), ..rewritten };
+        assert_eq!(own.judge(&[own, other], Some(own)), CheckResult::Refused);
     }
 
     #[test]
