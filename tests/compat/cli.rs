@@ -250,6 +250,13 @@ const CALLS: &[(&str, i32)] = &[
     ("run -v --max-hold 1s --grace 1m s -- sleep 60", 124),
     ("run --once daily t -- true", 64),
     ("--config three acquire u --parts parts", 64),
+    ("run --once Monday v -- true", 64),
+    ("run -v --once Monday --retention 1d v -- true", 0),
+    ("run -v --once 1 --max-hold 3s w -- sh leftover.sh", 124),
+    ("run -v --once 1 w -- true", 79),
+    ("status w", 0),
+    ("run -v x -- setsid false", 1),
+    ("--config three doctor --only conflicting-list", 0),
 ];
 
 fn all_output(version: &str) -> BTreeSet<String> {
@@ -319,6 +326,7 @@ fn output(version: &str) -> BTreeSet<String> {
         let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", servers.urls());
         std::fs::write(folder.path().join(name), config).expect("written");
     }
+    std::fs::write(folder.path().join("leftover.sh"), "(sleep 60; true) &").expect("written");
     // Some fields of `bench` are null with a single node.
     let three = ServerSet::start(3);
     std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls()))

@@ -13,11 +13,14 @@ use regex::Regex;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::caches::{cache, evict};
 use crate::keys::{Key, Snapshot};
 use crate::releases::{CURRENT, FIRST, PREVIOUS, SECOND, THIRD, formats, is_since, previous_name};
 use crate::{Running, program, redquorum, stdout};
 
 const KEYS: &str = "keys.jsonl";
+/// What is left on a second server, which has evicted the locks.
+const CACHE_KEYS: &str = "cache-keys.jsonl";
 const CONFIG: &str = "config.toml";
 /// The library's `LockParts` of the fenced lock `job`, which has no prefix.
 const LOCK_PARTS: &str = "lock-parts.json";
@@ -37,14 +40,18 @@ retry-delay = ["5ms", "90ms"]
 probe-interval = "10s"
 "#;
 
+/// A job's script that succeeds, and leaves work behind.
+const LEFTOVER_SCRIPT: &str = "(sleep 60; true) &";
+
 /// The scenario's calls that end, each with its exit code.
-const CALLS: [(&str, i32); 7] = [
+const CALLS: [(&str, i32); 8] = [
     ("run --fenced counted -- true", 0),
     ("acquire saved --parts parts-file.json", 0),
     ("acquire revoked --parts revoked.json", 0),
     ("revoke revoked", 0),
     ("run --once monday --retention 1d daily -- true", 0),
-    ("run --once tuesday --attempts 1 daily -- false", 1),
+    ("run --once tuesday --retention 1d --attempts 1 daily -- false", 1),
+    ("run --once 1 --max-hold 5s closed -- sh leftover.sh", 124),
     ("run --schedule @yearly --zone UTC yearly -- true", 0),
 ];
 
@@ -69,9 +76,8 @@ struct Site {
 
 impl Site {
     /// `config` has `NODE` in place of the server's address.
-    fn new(config: &str) -> Self {
-        let (server, folder) =
-            (Server::builder().aof().start(), tempfile::tempdir().expect("a folder"));
+    fn new(server: Server, config: &str) -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
         // Its marker is the harness's own.
         server.command(&["DEL", "redquorum:node"]);
         fs::write(folder.path().join(CONFIG), config.replace("NODE", &server.url()))
@@ -109,19 +115,39 @@ impl Site {
 
     /// Lets the previous release play the scenario.
     fn play(&mut self) {
+        fs::write(self.folder.path().join("leftover.sh"), LEFTOVER_SCRIPT).expect("written");
         for (arguments, code) in CALLS {
             self.call(PREVIOUS, &format!("--no-restart-delay {arguments}"), code);
         }
         for (arguments, key) in RUNS {
-            let mut run = self
-                .cli(PREVIOUS, &format!("--no-restart-delay run --wait 10m {arguments} -- cat"));
-            self.running.push(Running(
-                run.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("started"),
-            ));
-            eventually_blocking(TIMEOUT, key, || self.server.exists(key));
+            self.start_run(arguments, key);
         }
         self.client(PREVIOUS, "export");
     }
+
+    /// Starts a holder or waiter of the previous release, and waits for the key that shows it.
+    fn start_run(&mut self, arguments: &str, key: &str) {
+        let mut run =
+            self.cli(PREVIOUS, &format!("--no-restart-delay run --wait 10m {arguments} -- cat"));
+        self.running.push(Running(
+            run.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("started"),
+        ));
+        eventually_blocking(TIMEOUT, key, || self.server.exists(key));
+    }
+}
+
+/// What a cache keeps of a holder, a reader and a token of the previous release: its ledger.
+fn evicted_cache() -> Snapshot {
+    let mut site = Site::new(cache(), SETTINGS);
+    evict(&site.server);
+    site.call(PREVIOUS, "--no-restart-delay run --fenced counted -- true", 0);
+    site.call(PREVIOUS, "--no-restart-delay acquire saved --parts saved.json", 0);
+    site.start_run("--shared read", "app:{app:read}:redquorum:readers");
+
+    // A reader that noticed the eviction would remove its entry.
+    site.running.clear();
+    evict(&site.server);
+    Snapshot::take(&site.server)
 }
 
 /// The term record that the previous release writes to the primary of a group.
@@ -135,9 +161,9 @@ fn term_record() -> Key {
 }
 
 /// The files of a sample, from the previous release.
-fn sample() -> [(&'static str, String); 4] {
+fn sample() -> [(&'static str, String); 5] {
     let term = term_record();
-    let mut site = Site::new(SETTINGS);
+    let mut site = Site::new(Server::builder().aof().start(), SETTINGS);
     site.play();
     let mut snapshot = Snapshot::take(&site.server);
     // A holder's record is written in the background, so only timing decides whether a lock that
@@ -156,6 +182,7 @@ fn sample() -> [(&'static str, String); 4] {
         |name| clock.replace(&site.file(name), r#""clock":"another machine""#).into_owned() + "\n";
     [
         (KEYS, snapshot.to_text()),
+        (CACHE_KEYS, evicted_cache().to_text()),
         (CONFIG, SETTINGS.to_owned()),
         (LOCK_PARTS, parts(LOCK_PARTS)),
         (PARTS_FILE, parts(PARTS_FILE)),
@@ -203,7 +230,7 @@ fn for_each_format(check: fn(&str)) {
 #[ignore = "make compat"]
 fn the_stored_data_of_every_format_is_understood() {
     for_each_format(|format| {
-        let site = Site::new(&recorded_file(format, CONFIG));
+        let site = Site::new(Server::builder().aof().start(), &recorded_file(format, CONFIG));
         Snapshot::from_text(&recorded_file(format, KEYS)).restore(&site.server);
 
         assert_locks_are_understood(&site, format);
@@ -213,6 +240,10 @@ fn the_stored_data_of_every_format_is_understood() {
         }
         if is_since(format, "0.1.1") {
             assert_job_records_are_understood(&site, format);
+        }
+        if is_since(format, "0.3.0") {
+            site.call(CURRENT, "run --once 1 closed -- true", 79);
+            assert_ledger_is_understood(format);
         }
     });
 }
@@ -274,4 +305,19 @@ fn assert_job_records_are_understood(site: &Site, format: &str) {
     if is_since(format, "0.1.2") {
         assert_eq!(history("yearly"), [r#"1 "succeeded""#]);
     }
+}
+
+/// The server has none of the locks' keys. It grants one only if the ledger's birth is understood.
+fn assert_ledger_is_understood(format: &str) {
+    let site = Site::new(cache(), &recorded_file(format, CONFIG));
+    Snapshot::from_text(&recorded_file(format, CACHE_KEYS)).restore(&site.server);
+
+    site.call(CURRENT, "run --wait 0 free -- true", 0);
+    site.call(CURRENT, "run --wait 0 saved -- true", 75);
+    site.call(CURRENT, "run --wait 0 --shared read -- true", 0);
+    site.call(CURRENT, "run --wait 0 --writer read -- true", 75);
+
+    // The recorded token is a day ahead, and its counter is evicted. So no token would exceed it.
+    site.call(CURRENT, "run --wait 0 --fenced free -- true", 0);
+    site.call(CURRENT, "run --wait 0 --fenced counted -- true", 69);
 }

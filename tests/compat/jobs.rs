@@ -50,21 +50,24 @@ fn job_attempts_and_history_are_shared_across_versions() {
 
 #[test]
 #[ignore = "make compat"]
-fn the_previous_release_reads_a_period_that_a_leftover_has_closed() {
-    let cluster = ServerSet::durable(3);
-    let code = |version, flags: &str, script| {
-        let mut command = redquorum(version);
-        command.env("REDQUORUM_NODES", cluster.urls().join(","));
-        command.args(["run", "--once", "1"]).args(flags.split_whitespace());
-        command.args(["job", "--", "sh", "-c", script]).output().expect("it starts").status.code()
-    };
-    assert_eq!(code(CURRENT, "--max-hold 5s", "(sleep 60; true) &"), Some(124));
+fn a_period_that_a_leftover_has_closed_is_closed_across_versions() {
+    for [one, other] in BOTH_WAYS {
+        let cluster = ServerSet::durable(3);
+        let code = |version, flags: &str, script| {
+            let mut command = redquorum(version);
+            command.env("REDQUORUM_NODES", cluster.urls().join(","));
+            command.args(["run", "--once", "1"]).args(flags.split_whitespace());
+            let output = command.args(["job", "--", "sh", "-c", script]).output();
+            output.expect("it starts").status.code()
+        };
+        assert_eq!(code(one, "--max-hold 5s", "(sleep 60; true) &"), Some(124), "{one}");
 
-    assert_eq!(code(PREVIOUS, "--attempts 3", "true"), Some(79));
-    assert_eq!(code(PREVIOUS, "--again", "false"), Some(1));
-    assert_eq!(code(CURRENT, "", "true"), Some(79));
-    assert_eq!(code(PREVIOUS, "--again", "true"), Some(0));
-    assert_eq!(code(CURRENT, "", "false"), Some(0));
+        assert_eq!(code(other, "", "true"), Some(79), "{other}");
+        assert_eq!(code(other, "--again", "false"), Some(1), "{other}");
+        assert_eq!(code(one, "", "true"), Some(79), "{one}");
+        assert_eq!(code(other, "--again", "true"), Some(0), "{other}");
+        assert_eq!(code(one, "", "false"), Some(0), "{one}");
+    }
 }
 
 /// A version that named a schedule's period differently would run the job again.

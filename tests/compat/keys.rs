@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 const DAY_MS: i64 = 86_400_000;
 
+const LEDGER_SUFFIX: &str = "redquorum:ledger";
+
 /// The milliseconds of a Unix time, and the digits after them: microseconds, or a flag.
 const TIME: &str = r"(?<before>\b|\bw|\bp)(?<ms>[12]\d{12})(?<after>\d{0,3})\b";
 
@@ -73,6 +75,19 @@ impl Key {
     }
 }
 
+/// Gives a restored ledger's birth to this run of the server, and moves it from a day ahead to a
+/// day back. The ledger would otherwise begin anew.
+fn adopt_ledger(server: &Server, ledger: &str) {
+    let birth = strings(server, &["ZPOPMIN", ledger]);
+    let [member, score] = &birth[..] else { panic!("an empty ledger") };
+
+    let run_id = server.info("server", "run_id").expect("a run ID");
+    let member = Regex::new("[0-9a-f]{40}").expect("a pattern").replace(member, run_id);
+    // The score is minus the time.
+    let score = score.parse::<i64>().expect("a time") + 2 * DAY_MS;
+    server.command(&["ZADD", ledger, &score.to_string(), &member]);
+}
+
 impl Snapshot {
     pub fn take(server: &Server) -> Self {
         let mut names = server.keys();
@@ -91,8 +106,12 @@ impl Snapshot {
     pub fn restore(&self, server: &Server) {
         let age_ms = unix_ms() - self.unix_ms;
         for key in &self.keys {
-            let is_of_lock = key.name.contains('{');
+            let is_ledger = key.name.ends_with(LEDGER_SUFFIX);
+            let is_of_lock = is_ledger || key.name.contains('{');
             key.restore(server, if is_of_lock { age_ms + DAY_MS } else { age_ms - DAY_MS });
+            if is_ledger {
+                adopt_ledger(server, &key.name);
+            }
         }
     }
 

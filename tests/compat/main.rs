@@ -5,7 +5,7 @@
 //! | Check | The current version must | Modules |
 //! | --- | --- | --- |
 //! | Stored data | Read the keys, `LockParts` and configuration file of each format | `formats` |
-//! | A mixed fleet | Share locks, queues and jobs with the previous release, in both directions | `fleet`, `groups`, `jobs`, `peers`, `primitives`, `queues` |
+//! | A mixed fleet | Share locks, queues and jobs with the previous release, in both directions | `caches`, `fleet`, `groups`, `jobs`, `peers`, `primitives`, `queues` |
 //! | Documented programs | Compile that release's examples, and the Rust blocks of its README and manual | `source` |
 //! | Interfaces | Have that release's declarations, features, flags, configuration keys, exit codes and JSON fields | `source`, `cli` |
 //!
@@ -14,6 +14,7 @@
 //! `readme`, `guide`, `samples` and `recipes` test today's documents, with the same libraries.
 
 mod breaks;
+mod caches;
 mod cli;
 mod fleet;
 mod formats;

@@ -43,10 +43,10 @@ pub fn libraries() -> Vec<String> {
         let folder = Path::new(file).parent().expect("a folder");
         arguments.push(format!("-Ldependency={}", folder.display()));
 
-        // The tests build two exporters. The previous release's examples use the older one.
-        let is_newer_exporter = name == "metrics_exporter_prometheus"
-            && !message["package_id"].as_str().expect("an ID").contains("@0.18.");
-        if CRATES.contains(&name) && file.ends_with(".rlib") && !is_newer_exporter {
+        // The tests build two exporters. The previous release's examples use the newer one.
+        let is_older_exporter = name == "metrics_exporter_prometheus"
+            && message["package_id"].as_str().expect("an ID").contains("@0.18.");
+        if CRATES.contains(&name) && file.ends_with(".rlib") && !is_older_exporter {
             arguments.push(format!("--extern={name}={file}"));
         }
     }

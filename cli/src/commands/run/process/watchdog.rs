@@ -49,6 +49,8 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_SCAN_LEAD_TIME: Duration = Duration::from_millis(50);
 
 /// Identifies the command to the watchdog, and says how to stop it.
+///
+/// If an upgrade has replaced the executable, it can come from the previous release's `run`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Target {
     pub group: i32,
@@ -60,12 +62,9 @@ pub struct Target {
     pub mark: String,
     /// The signal for a graceful stop.
     pub signal: i32,
-    /// Whether only the group leader gets that signal. An older `run` omits this if an upgrade has
-    /// replaced its executable.
-    #[serde(default)]
+    /// Whether only the group leader gets that signal.
     pub signals_leader_only: bool,
     /// Whether the processes that have left the session go on, because the command has succeeded.
-    #[serde(default)]
     pub spares_detached: bool,
     /// The time between that signal and SIGKILL.
     pub grace: Duration,
