@@ -5,6 +5,7 @@ use std::time::Duration;
 use clients::{SOON, connected, held_on_all, ms};
 use harness::{LogCapture, Proxy, Server, ServerSet, eventually};
 use redquorum::Redlock;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 #[tokio::test]
@@ -50,4 +51,28 @@ async fn two_closes_that_are_far_apart_are_no_idle_timeout() {
     close_while_idle().await;
 
     assert!(!logs.text().contains("closed while idle"), "{}", logs.text());
+}
+
+/// The work goes on until its last validity ends. By then the restart is no longer recent.
+#[tokio::test]
+async fn a_lost_lock_keeps_the_cause_from_the_moment_of_its_loss() {
+    let server = Server::start();
+    let redlock = connected(Redlock::builder().node(server.url())).await;
+
+    let (sender, kept) = oneshot::channel();
+
+    let call = redlock.lock("report").run_to_completion(async |guard| {
+        server.wipe();
+        guard.lost().await;
+        let at_the_loss = guard.extension_failure();
+        drop(sender.send((server, guard, at_the_loss)));
+        std::future::pending::<anyhow::Result<()>>().await
+    });
+    let error = call.await.unwrap_err().to_string();
+    let (server, guard, at_the_loss) = kept.await.unwrap();
+    let delay = Duration::from_secs(12);
+    eventually(SOON + delay, "the restart delay ends", || server.uptime() > delay).await;
+
+    assert!(error.contains("has lost the key in a restart"), "{error}");
+    assert_eq!(guard.extension_failure(), at_the_loss);
 }

@@ -37,7 +37,9 @@ impl Driver {
         let why =
             self.watched.lost_by(self.epoch.clock.now()).filter(|why| *why != Lost::Released)?;
         self.is_loss_logged = true;
-        Some(Loss { why, cause: self.extension_failure() })
+        let cause = self.extension_failure();
+        self.loss_cause = cause.clone().map(Box::new);
+        Some(Loss { why, cause })
     }
 
     /// Logs a loss that was found only when the guard was released or dropped.

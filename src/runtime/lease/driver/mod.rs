@@ -65,6 +65,9 @@ pub(crate) struct Driver {
     counted: Option<Counted>,
     is_registered: bool,
     is_loss_logged: bool,
+    /// The cause that was logged with the loss. The evidence for it fades, such as a server's
+    /// short uptime.
+    loss_cause: Option<Box<Cause>>,
     /// Why the last extension failed.
     obstacle: Option<Obstacle>,
     /// A node on which another value kept an extension from its quorum, and which has lacked the
@@ -91,6 +94,7 @@ impl Driver {
             counted: None,
             is_registered: false,
             is_loss_logged: false,
+            loss_cause: None,
             obstacle: None,
             displaced_on: None,
             epoch,
@@ -173,6 +177,10 @@ impl Driver {
 
     /// Why the last extension failed, or the present one is overdue.
     pub(crate) fn extension_failure(&self) -> Option<Cause> {
+        if let Some(cause) = &self.loss_cause {
+            return Some(Cause::clone(cause));
+        }
+
         let round = self.lease.round();
         if let Some(failover) = super::cause::lost_in_failover(round, &self.epoch) {
             return Some(failover);
