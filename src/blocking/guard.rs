@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use super::runtime::Runtime;
 use crate::client::error::{ExtendError, ReleaseError};
+use crate::client::lock::guard::enclosing::HeldLocks;
 use crate::client::lock::guard_trait::{Guard, first_loss};
+use crate::client::lock::scope::Scope;
 use crate::client::lock::work::release_after_work;
 use crate::client::parts::LockParts;
 use crate::client::report::replies::Report;
@@ -45,6 +47,12 @@ pub struct LockGuard<G = crate::LockGuard> {
     inner: G,
     // Declared last, so that the release is queued before the thread is told to stop.
     runtime: Arc<Runtime>,
+}
+
+impl<G: Guard> HeldLocks for LockGuard<G> {
+    fn held_locks(&self) -> &[crate::LockGuard] {
+        self.inner.locks()
+    }
 }
 
 impl<G: Guard> LockGuard<G> {
@@ -107,7 +115,7 @@ impl<G: Guard> LockGuard<G> {
     /// ```
     pub fn lost(&self, timeout: Duration) -> Option<Lost> {
         // The clock needs no runtime. So a call that does not wait works in a forked process, too.
-        if let Some((_, lost)) = first_loss(&self.inner) {
+        if let Some((_, lost)) = first_loss(self.inner.locks()) {
             return Some(lost);
         }
         if timeout.is_zero() {
@@ -163,8 +171,14 @@ impl<G: Guard> LockGuard<G> {
         self.release_by(Guard::release)
     }
 
-    pub(super) fn release_after_work(self) -> Result<(), ReleaseError> {
-        self.release_by(release_after_work)
+    /// Runs the work, so that a `run_to_completion` on which it blocks keeps this lock.
+    pub(super) fn run<T>(self: &Arc<Self>, work: impl FnOnce(&Self) -> T) -> T {
+        Scope::new(self.clone()).enter(|| work(self))
+    }
+
+    /// Releases the lock, unless inner work still has the guard.
+    pub(super) fn release_after_work(self: Arc<Self>) -> Result<(), ReleaseError> {
+        Arc::into_inner(self).map_or(Ok(()), |guard| guard.release_by(release_after_work))
     }
 
     fn release_by(

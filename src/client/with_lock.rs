@@ -1,6 +1,7 @@
 //! Work under a lock whose result stays apart from the lock's error.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use crate::client::lock::work::{finish, watched};
 use crate::client::{Guard, LockGuard, LockRequest, Redlock, WithLockError};
@@ -120,6 +121,7 @@ impl<G: Guard> LockRequest<G> {
         let guard = self.acquire_renewed().await?;
         // Boxed for the same reason as in `run`.
         Box::pin(async move {
+            let guard = Arc::new(guard);
             let ended = watched(&guard, work(&guard)).await;
             finish(guard, ended).await
         })
@@ -171,6 +173,7 @@ impl<G: Guard> LockRequest<G> {
         let guard = self.acquire_renewed().await?;
         // Boxed for the same reason as in `run`.
         Box::pin(async move {
+            let guard = Arc::new(guard);
             let ended = watched(&guard, work(&guard)).await;
             finish(guard, ended).await
         })

@@ -1,8 +1,8 @@
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use anyhow::Context;
+use futures::FutureExt;
 use redquorum::{Leadership, Redlock};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -13,10 +13,9 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
         let stop = shutdown.clone();
         let request = redlock.election("outbox").campaign(&host);
         let leading = request.run_to_completion(async move |leadership| {
-            // The task turns a panic into an error. It is aborted when the `JoinSet` is dropped.
-            let mut task = JoinSet::new();
-            task.spawn(async move { lead(&leadership, &stop).await });
-            task.join_next().await.context("no task")??
+            // A panic becomes an error, so that this loop goes on.
+            let result = AssertUnwindSafe(lead(&leadership, &stop)).catch_unwind().await;
+            result.unwrap_or_else(|_| anyhow::bail!("the leader's work has panicked"))
         });
 
         // At shutdown, a standby stops here. A leader's work goes on until `lead` returns.

@@ -10,6 +10,7 @@ mod holder_names;
 mod interface;
 mod metric_units;
 mod metrics;
+mod nested;
 mod nodes;
 mod one_node;
 mod primitives;

@@ -2,17 +2,18 @@
 
 use std::future::poll_fn;
 use std::panic::resume_unwind;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use futures::FutureExt;
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
 use tracing::Instrument;
 
-use super::guard_trait::Guard;
-use super::work::{loss, release_after_work, released, unless_held, within_last_validity};
+use super::guard_trait::{Guard, first_loss};
+use super::last_validity::while_exclusive;
+use super::scope::{Scope, keep_enclosing_locks};
+use super::work::{finish, loss, unless_held};
 use crate::client::error::Error;
 use crate::client::{LockGuard, LockRequest};
 use crate::protocol::lock::message::Key;
@@ -52,9 +53,6 @@ impl<G: Guard> LockRequest<G> {
     /// If the work returns another crate's error, such as axum's `StatusCode`,
     /// [put it into a type of your own](crate::docs::errors#another-crates-error-type).
     ///
-    /// The work keeps only this lock. Inside [`run`](Self::run), a caller that hangs up still frees
-    /// the outer one.
-    ///
     /// If you limit your open requests with a [`tokio::sync::Semaphore`], move the permit into the
     /// work. It is then kept until the work ends, even if the caller hangs up.
     ///
@@ -81,9 +79,24 @@ impl<G: Guard> LockRequest<G> {
     /// The call then returns the loss, and discards the work's result. So record a receipt, such
     /// as a payment's ID, inside the work.
     ///
+    /// # Inside other work
+    ///
+    /// If work under another lock polls this call, the inner work keeps that lock too, and each one
+    /// around it. That holds for locks of any client, and for every call that takes a closure.
+    ///
+    /// - The outer call does not wait for inner work that it has dropped, as by a timeout. It
+    ///   returns, and logs a warning with both keys. Its lock is released when the inner work ends.
+    /// - The inner work is dropped when the last validity of any of these locks ends, so its guard
+    ///   shows the earliest deadline. The error then names that lock. The locks within that one are
+    ///   left to expire, since a write may be on its way.
+    /// - What counts is who polls the call when it gets its lock. So a shared future, or a server
+    ///   that runs in the work's own task, inherits the locks of that work. A call in
+    ///   [`tokio::spawn`] inherits none, and neither does one in `on_main` below.
+    /// - A guard that you hold yourself is not inherited. Move it into the work that needs it.
+    ///
     /// # If the work hangs
     ///
-    /// It keeps its lock. **Stop the work where it runs:** for PostgreSQL, set `statement_timeout`,
+    /// It keeps its locks. **Stop the work where it runs:** for PostgreSQL, set `statement_timeout`,
     /// as [time limits](Self#time-limits) shows. A Tokio timeout inside the work, or
     /// [`max_hold`](Self::max_hold), would free the lock while the statement goes on.
     ///
@@ -94,7 +107,7 @@ impl<G: Guard> LockRequest<G> {
     /// deadline of `close` loses its lock. A closing client grants no more locks, so take all that
     /// the work needs before it starts.
     ///
-    /// A runtime that ends drops the work. A write may still be on its way, so the lock is left to
+    /// A runtime that ends drops the work. A write may still be on its way, so its locks are left to
     /// expire, as after a crash, and `close` returns `false`.
     ///
     /// actix-web ends its workers' runtimes, and the work on them, before you can call `close`. So
@@ -123,14 +136,15 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// - [`Error::Acquire`], or [`Error::NoRuntime`] outside a Tokio runtime: the work did not
     ///   start.
-    /// - [`Error::Lost`]: the lock ended before the work did, whatever the work returned.
+    /// - [`Error::Lost`]: the lock ended before the work did, whatever the work returned. Or an
+    ///   enclosing lock ended, and the work was dropped.
     /// - [`Error::Interrupted`]: the runtime shut down, and dropped the work.
     /// - Otherwise the work's own error, which may be that of an [inner lock](Self::run).
     ///
     /// # Panics
     ///
     /// If the work panics. The client then releases the lock. The panic ends a loop around this
-    /// call, unless you [catch it with a task](crate::docs::guide#keep-one-instance-active).
+    /// call, unless you [catch it](crate::docs::guide#keep-one-instance-active).
     ///
     /// # Cancellation safety
     ///
@@ -217,6 +231,7 @@ where
     T: Send + 'static,
     E: From<Error> + Send + 'static,
 {
+    keep_enclosing_locks(guard.locks());
     let key = guard.locks()[0].key().clone();
     let slot = Arc::new(ResultSlot { key, state: Mutex::new(Completion::Unfinished) });
     let task = {
@@ -248,54 +263,23 @@ async fn complete_and_release<G: Guard, F: Future>(
     work: impl FnOnce(Arc<G>) -> F,
 ) -> Result<F::Output, Error> {
     // A busy runtime may start the task after the lock has ended.
-    check_held(&guard)?;
+    check_held(guard.locks())?;
     let guard = Arc::new(guard);
     let output = {
-        let work = pin!(work(guard.clone()));
-        leaving_lock_if_dropped(&*guard, pin!(within_last_validity(&*guard, work))).await
+        let mut scope = Scope::new(guard.clone());
+        let mut work = pin!(work(guard.clone()));
+        let work = pin!(poll_fn(|cx| scope.enter(|| work.as_mut().poll(cx))));
+        while_exclusive(guard.locks(), work).await?
     };
-    let Some(output) = output else { return Err(loss(&*guard)) };
-    check_held(&*guard)?;
+    check_held(guard.locks())?;
 
-    // Otherwise the last clone releases the lock when it is dropped.
-    let Some(guard) = Arc::into_inner(guard) else { return Ok(output) };
-    Ok(released(release_after_work(guard).await, output)?)
+    // This also drops the enclosing guards, so that their calls can release them and await that.
+    Ok(finish(guard, Ok(output)).await?)
 }
 
-fn check_held(guard: &impl Guard) -> Result<(), Error> {
-    if guard.is_valid() { Ok(()) } else { Err(loss(guard)) }
-}
-
-/// Polls the work. If its runtime drops it, it may have a write on its way, so its lock is left to
-/// expire, as after a crash. Work that panics is dropped within its poll, and frees the lock.
-fn leaving_lock_if_dropped<F: Future>(
-    guard: &impl Guard,
-    mut work: Pin<&mut F>,
-) -> impl Future<Output = F::Output> {
-    let mut watch = CutOffWatch { locks: guard.locks(), is_suspended: false };
-    poll_fn(move |cx| watch.poll(work.as_mut(), cx))
-}
-
-struct CutOffWatch<'a> {
-    locks: &'a [LockGuard],
-    is_suspended: bool,
-}
-
-impl CutOffWatch<'_> {
-    fn poll<F: Future>(&mut self, work: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.is_suspended = false;
-        let poll = work.poll(cx);
-        self.is_suspended = poll.is_pending();
-        poll
-    }
-}
-
-impl Drop for CutOffWatch<'_> {
-    fn drop(&mut self) {
-        if self.is_suspended {
-            self.locks.iter().for_each(|lock| lock.watched().note_cut_off());
-        }
-    }
+/// An enclosing lock's loss is no failure of work that has finished. Its own call reports it.
+fn check_held(locks: &[LockGuard]) -> Result<(), Error> {
+    if first_loss(locks).is_none() { Ok(()) } else { Err(loss(locks)) }
 }
 
 /// Passes the result from the task to its caller, and logs a failure that the caller never took.

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::future::{Either, join_all};
-use futures::stream::FuturesUnordered;
+use futures::future::join_all;
 
-use super::guard::LockGuard;
+use super::guard::enclosing::HeldLocks;
+use super::guard::{LockGuard, any_lost};
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::clock::Process;
 use crate::protocol::lock::message::Key;
@@ -62,24 +61,15 @@ impl Guard for LockGuard {
     }
 }
 
-pub(super) fn any_lost(
-    locks: &[LockGuard],
-    process: Process,
-) -> impl Future<Output = Lost> + Send + Sync + use<> {
-    match locks {
-        [lock] => Either::Left(lock.lost_in(process)),
-        locks => {
-            // Unlike `select_all`, this polls only the futures that were woken.
-            let mut losses: FuturesUnordered<_> =
-                locks.iter().map(|lock| lock.lost_in(process)).collect();
-            Either::Right(async move { losses.next().await.unwrap_or(Lost::Released) })
-        }
+impl<G: Guard> HeldLocks for G {
+    fn held_locks(&self) -> &[LockGuard] {
+        self.locks()
     }
 }
 
-/// A key of this guard that is no longer held, and why.
-pub(crate) fn first_loss(guard: &impl Guard) -> Option<(&Key, Lost)> {
-    guard.locks().iter().find_map(|lock| Some((lock.key(), lock.lost_now()?)))
+/// One of these keys that is no longer held, and why.
+pub(crate) fn first_loss(locks: &[LockGuard]) -> Option<(&Key, Lost)> {
+    locks.iter().find_map(|lock| Some((lock.key(), lock.lost_now()?)))
 }
 
 /// Extends all locks at once. A loss outranks other errors.

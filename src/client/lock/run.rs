@@ -1,5 +1,7 @@
 //! Work under a lock that returns a `Result`.
 
+use std::sync::Arc;
+
 use super::guard_trait::Guard;
 use super::work::{finish, loss_cause, unless_held, watched};
 use crate::client::LockRequest;
@@ -34,6 +36,17 @@ impl<G: Guard> LockRequest<G> {
     ///     })
     ///     .await?;
     /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Write the closure in place, as above. If it is first stored in a variable, Rust cannot infer
+    /// that it takes the guard by a reference of any lifetime, and reports that its implementation
+    /// is "not general enough":
+    ///
+    /// ```compile_fail
+    /// # async fn example(redlock: redquorum::Redlock) {
+    /// let work = async |_guard| std::io::Result::Ok(());
+    /// redlock.lock("report").run(work).await;
     /// # }
     /// ```
     ///
@@ -79,7 +92,9 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future drops the work and releases the lock in the background.
+    /// Dropping the future drops the work and releases the lock in the background. If the work has
+    /// called [`run_to_completion`](Self::run_to_completion#inside-other-work), the lock stays
+    /// until that inner work has ended.
     pub async fn run<T, E: From<Error>>(
         self,
         work: impl AsyncFnOnce(&G) -> Result<T, E>,
@@ -141,7 +156,8 @@ async fn run_and_release<G: Guard, T, E: From<Error>>(
     guard: G,
     work: impl AsyncFnOnce(&G) -> Result<T, E>,
 ) -> Result<T, E> {
+    let guard = Arc::new(guard);
     let ended = watched(&guard, work(&guard)).await;
-    let cause = if ended.is_err() { loss_cause(&guard) } else { None };
+    let cause = if ended.is_err() { loss_cause(guard.locks()) } else { None };
     finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
 }

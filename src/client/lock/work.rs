@@ -1,16 +1,19 @@
 //! Watching work under a guard, and judging its result by the lock's fate.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 
-use super::guard_trait::{Guard, any_lost, first_loss};
+use super::guard::{LockGuard, any_lost};
+use super::guard_trait::{Guard, first_loss};
+use super::scope::Scope;
 use crate::client::error::{AcquireError, Error};
 use crate::client::{ReleaseError, WithLockError};
 use crate::clock::Process;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::Explanation;
-use crate::runtime::epoch::watched::{LOSS_LEAD_TIME, Lost};
+use crate::runtime::epoch::watched::Lost;
 use crate::runtime::lease::cause::CauseKind;
 
 /// The guard for work that may be skipped; `None` if somebody else has the lock.
@@ -24,12 +27,14 @@ pub(crate) fn unless_held<G>(acquired: Result<G, AcquireError>) -> Result<Option
 
 /// Polls the work as long as the lock is held. The guard must be new.
 pub(crate) async fn watched<T>(
-    guard: &impl Guard,
+    guard: &Arc<impl Guard>,
     work: impl Future<Output = T>,
 ) -> Result<T, WithLockError<T>> {
+    let mut scope = Scope::new(guard.clone());
     let mut work = pin!(work);
-    let mut lost = pin!(any_lost(guard.locks(), Process::HasClientTasks));
-    let clock = &guard.locks()[0].epoch().clock;
+    let locks = guard.locks();
+    let mut lost = pin!(any_lost(locks, Process::HasClientTasks));
+    let clock = &locks[0].epoch().clock;
     let mut valid_until = Instant::default();
 
     poll_fn(|cx| {
@@ -39,105 +44,67 @@ pub(crate) async fn watched<T>(
             Poll::Ready(reason) => Some(reason),
             // With several keys, only the earliest deadline is compared. `lost` reports any other
             // end.
-            Poll::Pending if guard.locks().len() > 1 && clock.now() < valid_until => None,
+            Poll::Pending if locks.len() > 1 && clock.now() < valid_until => None,
             Poll::Pending => {
-                if guard.locks().len() > 1 {
+                if locks.len() > 1 {
                     valid_until = clock.now().after(guard.remaining());
                 }
-                first_loss(guard).map(|(_, reason)| reason)
+                first_loss(locks).map(|(_, reason)| reason)
             }
         };
         if let Some(reason) = reason {
-            return Poll::Ready(Err(lost_to(guard, reason, None)));
+            return Poll::Ready(Err(lost_to(locks, reason, None)));
         }
 
-        work.as_mut().poll(cx).map(|output| judge(guard, output))
+        scope.enter(|| work.as_mut().poll(cx)).map(|output| judge(locks, output))
     })
     .await
 }
 
-/// Polls the work until the last validity that its guard has shown ends. Nobody else gets the lock
-/// before then, so short work still finishes after a loss. Returns `None` if the work has not, and
-/// the guard is then lost.
-pub(super) async fn within_last_validity<T>(
-    guard: &impl Guard,
-    mut work: Pin<&mut impl Future<Output = T>>,
-) -> Option<T> {
-    let clock = &guard.locks()[0].epoch().clock;
-    let mut deadline = last_deadline(guard);
-    let mut process = Process::HasClientTasks;
-    loop {
-        let stop_at = deadline.before(LOSS_LEAD_TIME);
-        let mut timer = pin!(clock.wake_at(stop_at, process));
-        let output = poll_fn(|cx| {
-            // After a pause, this task may be polled before any timer has fired.
-            if clock.now() >= stop_at {
-                return Poll::Ready(None);
-            }
-            if let Poll::Ready(output) = work.as_mut().poll(cx) {
-                return Poll::Ready(Some(output));
-            }
-            timer.as_mut().poll(cx).map(|()| None)
-        });
-        if let Some(output) = output.await {
-            return Some(output);
-        }
-
-        // Make the expiry final before reading the deadline again, so that no renewal undoes it.
-        for lock in guard.locks() {
-            lock.watched().expire_by(deadline);
-        }
-        let renewed = last_deadline(guard);
-        if renewed <= deadline {
-            return None;
-        }
-        deadline = renewed;
-        process = Process::MayHaveForked;
-    }
-}
-
-fn last_deadline(guard: &impl Guard) -> Instant {
-    guard.locks().iter().map(|lock| lock.watched().last_deadline()).min().unwrap_or_default()
-}
-
 /// Checks the lock once more after the work has finished. Its last step may have outlasted the lock
 /// while blocking the renewal and all timers.
-pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError<T>> {
-    match first_loss(guard) {
-        Some((_, reason)) => Err(lost_to(guard, reason, Some(output))),
+pub(crate) fn judge<T>(locks: &[LockGuard], output: T) -> Result<T, WithLockError<T>> {
+    match first_loss(locks) {
+        Some((_, reason)) => Err(lost_to(locks, reason, Some(output))),
         None => Ok(output),
     }
 }
 
 /// The error for a guard that is lost, with the cause.
-pub(super) fn loss(guard: &impl Guard) -> Error {
-    let reason = first_loss(guard).map_or(Lost::Expired, |(_, reason)| reason);
-    Error::from(lost_to::<()>(guard, reason, None)).caused_by(loss_cause(guard))
+pub(super) fn loss(locks: &[LockGuard]) -> Error {
+    let reason = first_loss(locks).map_or(Lost::Expired, |(_, reason)| reason);
+    Error::from(lost_to::<()>(locks, reason, None)).caused_by(loss_cause(locks))
 }
 
 /// Why a lost key of this guard was not renewed.
-pub(crate) fn loss_cause(guard: &impl Guard) -> Option<Explanation> {
-    let mut lost = guard.locks().iter().filter(|lock| !lock.is_valid());
+pub(crate) fn loss_cause(locks: &[LockGuard]) -> Option<Explanation> {
+    let mut lost = locks.iter().filter(|lock| lock.lost_now().is_some());
     lost.find_map(|lock| lock.extension_cause()?.explanation)
 }
 
-fn lost_to<T>(guard: &impl Guard, reason: Lost, output: Option<T>) -> WithLockError<T> {
-    let key = first_loss(guard).map_or(guard.locks()[0].key(), |(key, _)| key).clone();
+fn lost_to<T>(locks: &[LockGuard], reason: Lost, output: Option<T>) -> WithLockError<T> {
+    let key = first_loss(locks).map_or(locks[0].key(), |(key, _)| key).clone();
     WithLockError::Lost { key, reason, output }
 }
 
 /// Releases the lock after the work, and combines both results.
 pub(crate) async fn finish<T>(
-    guard: impl Guard,
+    guard: Arc<impl Guard>,
     ended: Result<T, WithLockError<T>>,
 ) -> Result<T, WithLockError<T>> {
     let output = ended?;
+    // Otherwise inner work or a clone has the guard, and the last of them releases the lock.
+    let Some(guard) = Arc::into_inner(guard) else { return Ok(output) };
     released(release_after_work(guard).await, output)
 }
 
 /// Releases the lock as its request asked. The release of a lost lock is always awaited, so that
 /// the loss is reported.
 pub(crate) async fn release_after_work(guard: impl Guard) -> Result<(), ReleaseError> {
+    if guard.locks()[0].watched().is_cut_off() {
+        // Inner work may have a write on its way. The guard's drop leaves the lock to expire.
+        return Ok(());
+    }
     if guard.locks()[0].releases_in_background() && guard.is_valid() {
         for lock in guard.locks() {
             lock.queue_release().await;

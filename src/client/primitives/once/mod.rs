@@ -4,7 +4,7 @@ mod guard;
 mod lock;
 
 use std::fmt::Display;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 pub use self::guard::OnceGuard;
@@ -347,7 +347,7 @@ impl OnceRequest {
         describe: fn(&E) -> String,
     ) -> Result<Once<T>, E> {
         let guard = match self.begin().await.map_err(Error::from)? {
-            OnceStart::Due(guard) => guard,
+            OnceStart::Due(guard) => Arc::new(guard),
             OnceStart::AlreadyDone => return Ok(Once::AlreadyDone),
             OnceStart::InProgress => return Ok(Once::InProgress),
         };

@@ -1,13 +1,19 @@
 //! The caller's handle on a held lock.
 
+pub(crate) mod enclosing;
+
 use std::fmt;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::future::Either;
+use futures::stream::FuturesUnordered;
 use tracing::Instrument;
 
+use self::enclosing::Enclosing;
 use super::span::if_enabled;
 use crate::client::boxed::SyncBoxFuture;
 use crate::client::error::{ExtendError, ReleaseError};
@@ -63,6 +69,9 @@ pub struct LockGuard {
     owner: Owner,
     token: Option<FencingToken>,
     epoch: Arc<Epoch>,
+    /// The guards around a nested `run_to_completion`. Declared last, so that they are dropped
+    /// after this one's lease.
+    enclosing: OnceLock<Arc<Enclosing>>,
 }
 
 impl LockGuard {
@@ -80,6 +89,7 @@ impl LockGuard {
             lease: LeaseHandle::new(&running.renewer, driver, renew_to),
             gate: None,
             epoch: running.epoch.clone(),
+            enclosing: OnceLock::new(),
         }
     }
 
@@ -105,17 +115,21 @@ impl LockGuard {
         self.lease.watched()
     }
 
-    pub(super) fn lost_in(
-        &self,
-        process: Process,
-    ) -> impl Future<Output = Lost> + Send + Sync + use<> {
+    /// Resolves when this lock is lost, whatever becomes of the enclosing ones.
+    fn lost_in(&self, process: Process) -> impl Future<Output = Lost> + Send + Sync + use<> {
         self.watched().lost(self.epoch.clock.clone(), process)
     }
 
-    /// Why the lock is lost, or `None` while it is valid.
+    /// Why this lock is lost, or `None` while it is valid. It ignores the enclosing ones.
     pub(crate) fn lost_now(&self) -> Option<Lost> {
         let now = self.epoch.clock.now();
         self.watched().report(now).lost_by(now)
+    }
+
+    fn own_remaining(&self) -> Duration {
+        let now = self.epoch.clock.now();
+        let validity = self.watched().report(now).validity();
+        validity.map_or(Duration::ZERO, |validity| validity.remaining(now))
     }
 
     /// The shared state of the epoch in which this lock was acquired.
@@ -153,7 +167,8 @@ impl LockGuard {
     /// - when an extension finds that the lock is lost, or the check that follows data loss on a
     ///   node;
     /// - before the first byte of a release is sent. It then yields [`Lost::Released`], which is no
-    ///   failure.
+    ///   failure;
+    /// - in a nested `run_to_completion`, when an enclosing lock is lost.
     ///
     /// After a loss, the remaining keys stay until the guard is released or dropped. So drop it, or
     /// the next holder waits until their TTL ends.
@@ -173,12 +188,14 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + use<> {
-        self.lost_in(Process::MayHaveForked)
+        any_lost(std::slice::from_ref(self), Process::MayHaveForked)
     }
 
     /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
     ///
-    /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms).
+    /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms). In a
+    /// [nested `run_to_completion`](crate::LockRequest::run_to_completion#inside-other-work), it is
+    /// the shortest of this lock's and the enclosing locks'.
     ///
     /// It can serve as the timeout of a read. A write that times out may still take effect, so it
     /// needs a [fencing token](Self::fencing_token).
@@ -193,9 +210,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn remaining(&self) -> Duration {
-        let now = self.epoch.clock.now();
-        let validity = self.watched().report(now).validity();
-        validity.map_or(Duration::ZERO, |validity| validity.remaining(now))
+        self.with_enclosing().map(Self::own_remaining).min().unwrap_or_default()
     }
 
     /// The fencing token, if the request asked for one
@@ -443,6 +458,23 @@ impl LockGuard {
     pub fn extension_cause(&self) -> Option<cause::Cause> {
         self.lease.with_driver(Driver::extension_failure)?
     }
+}
+
+/// Resolves when any lock of one guard is lost, or any that encloses them.
+pub(super) fn any_lost(
+    locks: &[LockGuard],
+    process: Process,
+) -> impl Future<Output = Lost> + Send + Sync + use<> {
+    if let [lock] = locks
+        && lock.enclosing_guards().is_empty()
+    {
+        return Either::Left(lock.lost_in(process));
+    }
+
+    // Unlike `select_all`, this polls only the futures that were woken.
+    let all = locks[0].with_enclosing().chain(&locks[1..]);
+    let mut losses: FuturesUnordered<_> = all.map(|lock| lock.lost_in(process)).collect();
+    Either::Right(async move { losses.next().await.unwrap_or(Lost::Released) })
 }
 
 impl fmt::Debug for LockGuard {

@@ -1,0 +1,114 @@
+//! Which locks the work that is being polled runs under, so that a nested `run_to_completion` can
+//! keep them.
+//!
+//! A scope is on its thread's stack only during a poll. So an inner call finds the locks of whoever
+//! polls it, and a future that moves to another task takes none along.
+
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Weak};
+
+use super::guard::LockGuard;
+use super::guard::enclosing::{Enclosing, HeldLocks};
+
+thread_local! {
+    /// The outermost first.
+    static ENTERED: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
+}
+
+/// One call's work under its guard. Drop it after the work, and before the guard is released.
+pub(crate) struct Scope {
+    /// `None` while it is in [`ENTERED`].
+    frame: Option<Frame>,
+}
+
+struct Frame {
+    guard: Arc<dyn HeldLocks>,
+    /// The inner calls that have started here. Those that have not ended keep the guard.
+    inner_calls: Vec<Weak<Enclosing>>,
+}
+
+impl Scope {
+    pub(crate) fn new(guard: Arc<dyn HeldLocks>) -> Self {
+        Self { frame: Some(Frame { guard, inner_calls: Vec::new() }) }
+    }
+
+    /// Runs one poll of the work, or all of a blocking work.
+    pub(crate) fn enter<T>(&mut self, step: impl FnOnce() -> T) -> T {
+        let _entered = Entered::new(self);
+        step()
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        if let Some(frame) = &self.frame
+            && !frame.inner_calls.is_empty()
+        {
+            frame.warn_of_remaining_work();
+        }
+    }
+}
+
+/// Takes the frame back, also after a panic.
+struct Entered<'a>(&'a mut Scope);
+
+impl<'a> Entered<'a> {
+    fn new(scope: &'a mut Scope) -> Self {
+        // This fails only in a thread that is ending, which starts no inner call either.
+        let _ = ENTERED.try_with(|frames| frames.borrow_mut().extend(scope.frame.take()));
+        Self(scope)
+    }
+}
+
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        if self.0.frame.is_none() {
+            self.0.frame = ENTERED.try_with(|frames| frames.borrow_mut().pop()).ok().flatten();
+        }
+    }
+}
+
+impl Frame {
+    fn add_inner_call(&mut self, call: &Arc<Enclosing>) {
+        // A leader may make inner calls for years.
+        if self.inner_calls.len() == self.inner_calls.capacity() {
+            self.inner_calls.retain(|call| call.strong_count() > 0);
+            self.inner_calls.reserve(self.inner_calls.len());
+        }
+        self.inner_calls.push(Arc::downgrade(call));
+    }
+
+    /// Nothing else shows why a lock stays held after its call has ended. A lost lock has its own
+    /// warning.
+    fn warn_of_remaining_work(&self) {
+        let locks = self.guard.held_locks();
+        let Some(inner) = self.inner_calls.iter().find_map(Weak::upgrade) else { return };
+        if !locks.iter().all(LockGuard::is_valid) {
+            return;
+        }
+
+        // The outer work may have panicked. A subscriber's panic would then abort the process.
+        let _ = catch_unwind(AssertUnwindSafe(|| {
+            tracing::warn!(
+                key = %locks[0].key(), inner_key = %inner.inner_key(),
+                "inner work outlasts its outer call, and keeps the outer lock until it ends"
+            );
+        }));
+    }
+}
+
+/// Makes the new guard of an inner call keep the guards of the work that is being polled.
+pub(super) fn keep_enclosing_locks(locks: &[LockGuard]) {
+    let _ = ENTERED.try_with(|frames| {
+        let mut frames = frames.borrow_mut();
+        if frames.is_empty() {
+            return;
+        }
+
+        let callers = frames.iter().map(|frame| &frame.guard);
+        let enclosing = Arc::new(Enclosing::new(locks[0].key().clone(), callers));
+        frames.iter_mut().for_each(|frame| frame.add_inner_call(&enclosing));
+        locks.iter().for_each(|lock| lock.enclose_in(&enclosing));
+    });
+}
