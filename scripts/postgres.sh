@@ -4,6 +4,7 @@
 #   scripts/postgres.sh find         prints the folder of its programs: REDQUORUM_POSTGRES, the system's, or one that it fetches
 #   scripts/postgres.sh init FOLDER  only creates FOLDER/data, which `run` otherwise does
 #   scripts/postgres.sh run FOLDER   becomes a server for the user `postgres`, with its data and its only socket in FOLDER
+#   scripts/postgres.sh start FOLDER starts the same server as a daemon, with pg_ctl
 
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -67,11 +68,16 @@ run() {
     exec "${launch[@]}" "$programs/postgres" -D data -k "$PWD" -p 5432 -c listen_addresses= -c fsync=off
 }
 
+start() {
+    init "$1"
+    "${launch[@]}" "$programs/pg_ctl" start -D data -l log -o "-k '$PWD' -p 5432 -c listen_addresses= -c fsync=off"
+}
+
 case ${1:-}:$# in
 find:1) find_programs ;;
-init:2 | run:2) "$1" "$2" ;;
+init:2 | run:2 | start:2) "$1" "$2" ;;
 *)
-    echo "usage: scripts/postgres.sh find | init FOLDER | run FOLDER" >&2
+    echo "usage: scripts/postgres.sh find | init FOLDER | run FOLDER | start FOLDER" >&2
     exit 2
     ;;
 esac

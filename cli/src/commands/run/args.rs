@@ -24,10 +24,11 @@ use crate::exit::Failure;
 /// forwarded to the command's process group.
 ///
 /// What the command leaves behind must not work without the lock. After a success, the lock is held
-/// until its background jobs have ended. After a failure, `run` stops them, and names them. In a
-/// script, start the server that needs the lock with `exec`, and a service that must outlive the
-/// script as `setsid -f ./service > service.log 2>&1`. Such a service ends too only if the script
-/// crashes or is stopped. If you cannot change the script, write -- setsid ./script.
+/// until its background jobs have ended. After a failure, `run` stops them with their descendants,
+/// and names them. In a script, start the server that needs the lock with `exec`, and a service
+/// that must outlive the script as `setsid -f ./service > service.log 2>&1`. Such a service ends
+/// too only if the script crashes or is stopped. If you cannot change the script, write -- setsid
+/// ./script.
 ///
 /// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So
 /// put them into the command: -- bash -o pipefail -c './dump | gzip > db.tmp && mv db.tmp db.gz'.

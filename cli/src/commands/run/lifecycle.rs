@@ -302,6 +302,7 @@ impl Job<'_> {
             signal: self.signal as i32,
             signals_leader_only: self.args.signal_main_only,
             spares_detached: false,
+            claimed_sessions: Vec::new(),
             grace: self.deadlines.time_to_kill(),
             key: self.output.json.then(|| self.args.key.clone()),
         };

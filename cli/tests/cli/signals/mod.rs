@@ -29,6 +29,7 @@
 //! | Ctrl-Z under `--wait-for-all`, after the main process has ended | The remaining processes are suspended, but `run` is not. The lock stays held, and the shell does not return | Send `CONT` to `run` from another terminal |
 #![cfg(target_os = "linux")]
 
+mod descendants;
 mod endings;
 mod leftovers;
 mod orphans;

@@ -54,6 +54,8 @@ pub struct ProcessGroup {
     pub has_own_session: bool,
     /// Whether the processes that have left the session are no longer signalled or awaited.
     pub spares_detached: bool,
+    /// Further sessions that count as the command's. See [`Self::claim_descendants`].
+    pub claimed_sessions: HashSet<Pid>,
     /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
     /// The daemons that were asked to stop, until they are reaped.
@@ -97,6 +99,7 @@ impl ProcessGroup {
                 has_strangers: has_other_children || own.as_raw() == 1,
                 has_own_session: starts_session(command),
                 spares_detached: false,
+                claimed_sessions: HashSet::new(),
                 watchdog,
                 stopping_daemons: HashSet::new(),
                 is_subreaper,
@@ -183,7 +186,26 @@ impl ProcessGroup {
     }
 
     fn is_in_session(&self, pid: Pid) -> bool {
-        getsid(Some(pid)) == if self.has_own_session { Ok(self.leader) } else { getsid(None) }
+        let Ok(session) = getsid(Some(pid)) else { return false };
+        let commands = if self.has_own_session { Ok(self.leader) } else { getsid(None) };
+        commands == Ok(session) || self.claimed_sessions.contains(&session)
+    }
+
+    /// Counts the sessions of these processes' descendants as the command's, and returns whether
+    /// any is new.
+    ///
+    /// Call it before they get a signal. `su -c` waits for its command in another session, and as
+    /// an orphan that command would look like a service.
+    pub fn claim_descendants(&mut self, parents: &[Pid]) -> bool {
+        let mut has_claimed = false;
+        for pid in procfs::descendants(parents) {
+            if !self.is_in_session(pid)
+                && let Ok(session) = getsid(Some(pid))
+            {
+                has_claimed |= self.claimed_sessions.insert(session);
+            }
+        }
+        has_claimed
     }
 
     /// The live processes in the group, as far as the system shows them.
@@ -327,6 +349,9 @@ impl ProcessGroup {
     pub fn kill(&mut self) -> bool {
         let started = Instant::now();
         loop {
+            if self.spares_detached {
+                self.claim_descendants(&self.adopted());
+            }
             self.signal(Signal::SIGKILL);
             // Orphans are reparented to this process and only it can reap them, so none of these
             // PIDs can have been reused.
@@ -424,6 +449,7 @@ pub(super) mod tests {
             has_strangers: true,
             has_own_session: false,
             spares_detached: false,
+            claimed_sessions: HashSet::new(),
             watchdog,
             stopping_daemons: HashSet::new(),
             is_subreaper: true,

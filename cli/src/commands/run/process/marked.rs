@@ -1,14 +1,32 @@
 //! Finds the command's processes by the marker in their environment. The watchdog needs that,
 //! since it does not adopt them as `run` does.
 
+use std::collections::HashSet;
+
 use nix::unistd::Pid;
 #[cfg(target_os = "linux")]
 use {
     super::procfs::{self, is_pid_reused, parent, processes, start_time},
-    nix::sys::signal::{Signal, kill, killpg},
+    nix::sys::signal::{Signal, killpg},
     nix::unistd::{getpgid, getsid},
-    std::collections::HashSet,
 };
+
+/// Which of the marked processes a scan finds.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux can scan"))]
+pub enum Reach {
+    All,
+    /// Those in this process's session or in one of these, and their descendants in any session.
+    Sessions(HashSet<Pid>),
+}
+
+#[cfg(target_os = "linux")]
+impl Reach {
+    fn includes(&self, pid: Pid) -> bool {
+        let Self::Sessions(sessions) = self else { return true };
+        getsid(Some(pid)).is_ok_and(|its| getsid(None) == Ok(its) || sessions.contains(&its))
+    }
+}
 
 /// Whether `mark` is in the environment of the process. Always false for a zombie, whose
 /// environment is empty.
@@ -33,6 +51,7 @@ pub struct Marked(Vec<ProcessHandle>);
 struct ProcessHandle {
     pid: Pid,
     started: Option<u64>,
+    session: Option<Pid>,
     /// Unavailable before Linux 5.3 and in some containers. The start time identifies the process
     /// then.
     pidfd: Option<std::os::fd::OwnedFd>,
@@ -40,9 +59,8 @@ struct ProcessHandle {
 
 #[cfg(target_os = "linux")]
 impl Marked {
-    /// Scans all processes, which takes a few milliseconds. `spares_detached` leaves out those
-    /// that have left this process's session.
-    pub fn find(mark: &str, group: Pid, spares_detached: bool) -> Self {
+    /// Scans all processes, which takes a few milliseconds.
+    pub fn find(mark: &str, group: Pid, reach: &Reach) -> Self {
         let marked: HashSet<_> = processes().filter(|pid| has_mark(*pid, mark)).collect();
         // Read once, since most processes share their ancestors.
         let parents: std::collections::BTreeMap<_, _> =
@@ -50,10 +68,10 @@ impl Marked {
         let lineage = |pid| {
             std::iter::successors(Some(pid), |pid| parents.get(pid).copied()).take(parents.len())
         };
-        let has_left = |pid: &Pid| {
-            lineage(*pid).any(|it| marked.contains(&it)) && getpgid(Some(*pid)) != Ok(group)
-        };
-        let is_due = |pid: &Pid| !spares_detached || getsid(Some(*pid)) == getsid(None);
+        // `run` is in the session too, and has adopted the services. But it has no marker.
+        let is_commands = |pid| lineage(pid).any(|it| marked.contains(&it));
+        let has_left = |pid: &Pid| is_commands(*pid) && getpgid(Some(*pid)) != Ok(group);
+        let is_due = |pid: &Pid| lineage(*pid).any(|it| reach.includes(it) && is_commands(it));
         let handle = |pid: Pid| {
             let handle = ProcessHandle::new(pid);
             // Check again after opening the handle, since the PID may have been reused in between.
@@ -61,6 +79,19 @@ impl Marked {
                 .then_some(handle)
         };
         Self(parents.keys().copied().filter(has_left).filter(is_due).filter_map(handle).collect())
+    }
+
+    /// Extends `reach` to the sessions of these processes, so that later scans find their orphans.
+    pub fn extend_reach(&self, reach: &mut Reach) {
+        if let Reach::Sessions(sessions) = reach {
+            sessions.extend(self.0.iter().filter_map(|handle| handle.session));
+        }
+    }
+
+    pub fn suspend(&self) {
+        for handle in &self.0 {
+            handle.signal(rustix::process::Signal::STOP);
+        }
     }
 
     /// Kills the processes that are not yet in `killed`, adds them to it, and returns whether there
@@ -86,20 +117,24 @@ impl ProcessHandle {
 
         let number = Pid::from_raw(pid.as_raw());
         let pidfd = number.and_then(|number| pidfd_open(number, PidfdFlags::empty()).ok());
-        Self { pid, started: start_time(pid), pidfd }
+        Self { pid, started: start_time(pid), session: getsid(Some(pid)).ok(), pidfd }
+    }
+
+    /// Returns whether the process still existed.
+    fn signal(&self, signal: rustix::process::Signal) -> bool {
+        use rustix::process::{Pid, kill_process, pidfd_send_signal};
+
+        if let Some(pidfd) = &self.pidfd {
+            return pidfd_send_signal(pidfd, signal).is_ok();
+        }
+        !is_pid_reused(self.pid, self.started)
+            && Pid::from_raw(self.pid.as_raw()).is_some_and(|pid| kill_process(pid, signal).is_ok())
     }
 
     /// Sends SIGKILL to the process, and to its group if it leads one. Returns whether the process
     /// still existed.
     fn kill(&self) -> bool {
-        let existed = match &self.pidfd {
-            Some(pidfd) => {
-                rustix::process::pidfd_send_signal(pidfd, rustix::process::Signal::KILL).is_ok()
-            }
-            None => {
-                !is_pid_reused(self.pid, self.started) && kill(self.pid, Signal::SIGKILL).is_ok()
-            }
-        };
+        let existed = self.signal(rustix::process::Signal::KILL);
         if existed {
             // No later scan would find a child without the marker that it has started since this
             // one.
@@ -114,9 +149,13 @@ pub struct Marked;
 
 #[cfg(not(target_os = "linux"))]
 impl Marked {
-    pub fn find(_: &str, _: Pid, _: bool) -> Self {
+    pub fn find(_: &str, _: Pid, _: &Reach) -> Self {
         Self
     }
+
+    pub fn extend_reach(&self, _: &mut Reach) {}
+
+    pub fn suspend(&self) {}
 
     pub fn kill(&self, _: &mut Vec<Pid>) -> bool {
         false
@@ -138,7 +177,8 @@ mod tests {
         let mut marked = unrelated();
         let pid = id(&marked);
         let kill = |started| {
-            Marked(vec![ProcessHandle { pid, started, pidfd: None }]).kill(&mut Vec::new())
+            Marked(vec![ProcessHandle { pid, started, session: None, pidfd: None }])
+                .kill(&mut Vec::new())
         };
         assert!(!kill(None) && !kill(Some(1)));
         assert!(matches!(marked.try_wait(), Ok(None)), "it was killed");
@@ -169,7 +209,7 @@ mod tests {
         );
 
         let mut killed = Vec::new();
-        let mut kill = |mark, group| Marked::find(mark, group, false).kill(&mut killed);
+        let mut kill = |mark, group| Marked::find(mark, group, &Reach::All).kill(&mut killed);
         assert!(!kill("abc", pid) && !kill("abcd", getpgid(Some(pid)).expect("it is there")));
         assert!(kill("abcd", Pid::from_raw(1)) && !kill("abcd", Pid::from_raw(1)));
 

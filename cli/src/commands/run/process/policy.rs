@@ -143,8 +143,8 @@ impl MainExit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drain {
     /// After a success: those that are still in `run`'s session. A process group would be too
-    /// narrow: `timeout`, GNU parallel and ninja make new ones for their work. No later
-    /// stop reaches further, since it would undo what the command has achieved.
+    /// narrow: `timeout`, GNU parallel and ninja make new ones for their work. A later stop
+    /// reaches only those and their descendants, or it would undo what the command has achieved.
     Jobs,
     /// The same after a failure, when they are asked to stop.
     Session,
@@ -155,6 +155,11 @@ pub enum Drain {
 /// Whether the signal can only mean "stop". Many programs reload on SIGHUP instead.
 pub fn demands_exit(signal: Signal) -> bool {
     matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM)
+}
+
+/// Whether a forwarded signal ends a process that does not handle it.
+pub fn ends_by_default(signal: Signal) -> bool {
+    TERMINATION_SIGNALS.contains(&signal) || matches!(signal, Signal::SIGUSR1 | Signal::SIGUSR2)
 }
 
 /// Whether the terminal sends this signal to a process group that uses it from the background.

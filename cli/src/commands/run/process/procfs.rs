@@ -1,5 +1,7 @@
 //! What `/proc` shows of any process. Other systems than Linux show nothing.
 
+use std::collections::HashSet;
+
 use nix::unistd::{Pid, getpgid};
 
 /// Whether `pid` has been reused by an unrelated process. `started` is the original process's start
@@ -36,18 +38,34 @@ pub fn is_zombie(pid: Pid) -> bool {
     stat(pid, 0).as_deref() == Some("Z") && stat(pid, 17).as_deref() == Some("1")
 }
 
-/// The children of this process.
+/// The children of this process. The list is complete, since only the caller reaps.
+pub fn own_children() -> Vec<Pid> {
+    children("self", Pid::this())
+}
+
+/// The descendants of these processes.
+pub fn descendants(roots: &[Pid]) -> HashSet<Pid> {
+    let mut found = HashSet::new();
+    let mut parents = roots.to_vec();
+    while let Some(pid) = parents.pop() {
+        let children = children(&pid.to_string(), pid);
+        parents.extend(children.into_iter().filter(|child| found.insert(*child)));
+    }
+    found
+}
+
+/// The children of `pid`, whose folder in `/proc` is `folder`.
 ///
 /// A scan of all processes can take seconds on an overloaded machine, and holds up the renewal. So
-/// it is left to kernels that do not list each thread's children. Those lists are complete, since
-/// only the caller reaps.
-pub fn own_children() -> Vec<Pid> {
-    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+/// it is left to kernels that do not list each thread's children.
+fn children(folder: &str, pid: Pid) -> Vec<Pid> {
+    let Ok(threads) = std::fs::read_dir(format!("/proc/{folder}/task")) else { return Vec::new() };
     let lists: Vec<_> = threads
+        .flatten()
         .filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok())
         .collect();
     if lists.is_empty() {
-        return processes().filter(|pid| parent(*pid) == Some(Pid::this())).collect();
+        return processes().filter(|child| parent(*child) == Some(pid)).collect();
     }
     let pids = lists.iter().flat_map(|list| list.split_whitespace());
     pids.filter_map(|pid| pid.parse().ok()).map(Pid::from_raw).collect()

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::deadlines::{Moment, now};
 use super::launch::{self_command, spawn_in_new_group};
-use super::marked::Marked;
+use super::marked::{Marked, Reach};
 use super::procfs::is_pid_reused;
 use crate::exit;
 use crate::output::format::escape_controls;
@@ -66,6 +66,9 @@ pub struct Target {
     pub signals_leader_only: bool,
     /// Whether the processes that have left the session go on, because the command has succeeded.
     pub spares_detached: bool,
+    /// The other sessions that are not spared, because `run` has begun to stop work in them.
+    #[serde(default)]
+    pub claimed_sessions: Vec<i32>,
     /// The time between that signal and SIGKILL.
     pub grace: Duration,
     /// The lock's key if events are to be written as JSON, `None` for plain text.
@@ -187,14 +190,14 @@ pub fn run() -> u8 {
     let _ = rustix::process::setpriority_process(None, NICE_VALUE);
 
     let mut state = State::default();
-    let mut scan = None;
+    let mut scan: Option<Scan> = None;
     let mut line = Vec::new();
     let mut bytes = [0; 256];
     loop {
         if let (Some(target), Some(deadline)) = (&state.target, state.deadline)
             && now() >= deadline
         {
-            if let Some(last_kill) = target.kill(scan.take()) {
+            if let Some(last_kill) = target.kill(scan.take().unwrap_or_default()) {
                 // Tell `run` when the command was killed, so that it can report this when it
                 // resumes.
                 let _ = writeln!(std::io::stdout(), "killed {}", last_kill.as_nanos());
@@ -209,7 +212,7 @@ pub fn run() -> u8 {
             let left = deadline.saturating_sub(now());
             let lead_time = target.grace.max(MIN_SCAN_LEAD_TIME);
             if scan.is_none() && left <= lead_time {
-                scan = Some(target.scan());
+                scan = Some(Scan::start(target));
             }
             timeout = timeout.min(if scan.is_some() { left } else { left - lead_time });
         }
@@ -246,13 +249,46 @@ pub fn run() -> u8 {
     exit::LOST
 }
 
+/// A scan for processes that left the group. It runs on its own thread, so that a slow `/proc` on a
+/// busy system cannot delay killing the group.
+#[derive(Default)]
+struct Scan {
+    pending: Option<Receiver<Marked>>,
+    found: Option<Marked>,
+}
+
+impl Scan {
+    fn start(target: &Target) -> Self {
+        let (found, pending) = mpsc::channel();
+        let target = target.clone();
+        // If no thread can be spawned, `kill` still scans by itself.
+        let _ = std::thread::Builder::new()
+            .spawn(move || found.send(target.find_marked(&target.reach())));
+        Self { pending: Some(pending), found: None }
+    }
+
+    /// Waits for its result, at most for `timeout`.
+    fn wait(&mut self, timeout: Duration) -> Option<&Marked> {
+        if self.found.is_none() {
+            self.found = self.pending.as_ref()?.recv_timeout(timeout).ok();
+        }
+        self.found.as_ref()
+    }
+}
+
 impl Target {
     /// Stops the command after `run` has died and no longer renews the lock: the stop signal first,
     /// then SIGKILL.
     fn stop_orphan(&self, deadline: Option<Moment>) {
-        let scan = self.scan();
+        let mut scan = Scan::start(self);
         let grace_end = now() + self.grace;
         let deadline = deadline.map_or(grace_end, |deadline| deadline.min(grace_end));
+        if self.spares_detached {
+            // Only its parent tells work in another session from a service, and the signal may end
+            // that parent.
+            scan.wait(deadline.saturating_sub(now()));
+        }
+
         if self.signal(None) {
             let signal = Signal::try_from(self.signal).unwrap_or(Signal::SIGTERM);
             // The leader's PID cannot have been reused, because its group still exists.
@@ -265,38 +301,58 @@ impl Target {
         while now() < deadline && self.signal(None) {
             std::thread::sleep(POLL_INTERVAL);
         }
-        self.kill(Some(scan));
+        self.kill(scan);
     }
 
-    /// Starts a scan for processes that left the group. It runs on its own thread, so that a slow
-    /// `/proc` on a busy system cannot delay killing the group.
-    fn scan(&self) -> Receiver<Marked> {
-        let (found, scan) = mpsc::channel();
-        let target = self.clone();
-        // If no thread can be spawned, `kill` still scans after it has killed the group.
-        let _ = std::thread::Builder::new().spawn(move || found.send(target.find_marked()));
-        scan
+    fn reach(&self) -> Reach {
+        if !self.spares_detached {
+            return Reach::All;
+        }
+        Reach::Sessions(self.claimed_sessions.iter().copied().map(Pid::from_raw).collect())
     }
 
-    fn find_marked(&self) -> Marked {
-        Marked::find(&self.mark, self.group(), self.spares_detached)
+    fn find_marked(&self, reach: &Reach) -> Marked {
+        Marked::find(&self.mark, self.group(), reach)
     }
 
     /// Kills the group and the processes that left it. Returns the time of the last kill, or `None`
     /// if nothing was running.
-    fn kill(&self, scan: Option<Receiver<Marked>>) -> Option<Moment> {
+    fn kill(&self, mut scan: Scan) -> Option<Moment> {
+        let mut reach = self.reach();
+        let traced = self.spares_detached.then(|| self.suspend_and_trace(&mut scan, &mut reach));
+
         let mut killed = Vec::new();
         let mut last_kill = self.signal(Signal::SIGKILL).then(now);
-        let found = scan.and_then(|scan| scan.recv_timeout(KILL_TIMEOUT).ok());
-        if found.is_some_and(|found| found.kill(&mut killed)) {
-            last_kill = Some(now());
+        for found in traced.iter().chain(scan.wait(KILL_TIMEOUT)) {
+            if found.kill(&mut killed) {
+                last_kill = Some(now());
+            }
         }
+
         // Repeat the scan, since a process may have forked before it was killed.
         let started = Instant::now();
-        while self.find_marked().kill(&mut killed) && started.elapsed() < KILL_TIMEOUT {
+        loop {
+            let found = self.find_marked(&reach);
+            found.extend_reach(&mut reach);
+            if !found.kill(&mut killed) || started.elapsed() >= KILL_TIMEOUT {
+                return last_kill;
+            }
             last_kill = Some(now());
         }
-        last_kill
+    }
+
+    /// Finds what the work has started, even since `scan`, and extends `reach` to its sessions. The
+    /// work is suspended first: that halts it as SIGKILL does, but orphans none of its children.
+    fn suspend_and_trace(&self, scan: &mut Scan, reach: &mut Reach) -> Marked {
+        self.signal(Signal::SIGSTOP);
+        if let Some(found) = scan.wait(KILL_TIMEOUT) {
+            found.suspend();
+            found.extend_reach(reach);
+        }
+
+        let found = self.find_marked(reach);
+        found.extend_reach(reach);
+        found
     }
 
     /// Signals the group, or only probes it if `signal` is `None`. Returns false if the group is
@@ -350,6 +406,7 @@ mod tests {
             signal: 2,
             signals_leader_only: true,
             spares_detached: true,
+            claimed_sessions: vec![9],
             grace: Duration::from_nanos(5_000),
             key: Some("two\nlines".to_owned()),
         };

@@ -143,8 +143,23 @@ impl Supervisor<'_> {
     fn spare_detached(&mut self) {
         self.group.spares_detached = true;
         self.target.spares_detached = true;
-        if let Some(watchdog) = self.watchdog {
-            watchdog.set_target(&self.target);
+        self.update_watchdog();
+    }
+
+    /// Keeps the descendants of `parents`, which are about to get a signal, from being spared.
+    fn claim_descendants(&mut self, parents: &[Pid]) {
+        if self.group.claim_descendants(parents) {
+            let sessions = self.group.claimed_sessions.iter();
+            self.target.claimed_sessions = sessions.map(|session| session.as_raw()).collect();
+            self.update_watchdog();
+        }
+    }
+
+    /// The same for the group. While the command's own process runs, a stop spares nothing anyway,
+    /// and a signal that it survives must leave its services alone.
+    pub(super) fn claim_members_descendants(&mut self) {
+        if self.group.ended.is_some() {
+            self.claim_descendants(&self.group.members());
         }
     }
 
@@ -174,12 +189,12 @@ impl Supervisor<'_> {
         }
 
         // Services come last, because the group may need them to finish its work, as ssh needs its
-        // agent.
+        // agent. After a success they are spared, and the remaining daemons are work.
         let stops_services = self.stopping.is_some()
             || self.leftovers.drain == Some(Drain::All)
             || self.leftovers.interrupted_by.is_some()
             || self.is_exit_demanded;
-        if stops_services && !self.group.has_live_members() {
+        if stops_services && (self.awaits_jobs() || !self.group.has_live_members()) {
             let signal = if self.stopping.is_some() { self.job.signal } else { Signal::SIGTERM };
             let due = self.group.not_stopping(self.group.daemons());
             self.stop_daemons(&due, signal, self.daemon_advice());
@@ -202,12 +217,14 @@ impl Supervisor<'_> {
         if self.group.ended.is_some() && self.group.has_live_members() {
             self.report_stop(&self.group.members(), signal, advice);
         }
+        self.claim_members_descendants();
         self.group.stop_members(signal);
     }
 
     fn stop_daemons(&mut self, daemons: &[Pid], signal: Signal, advice: &str) {
         if !daemons.is_empty() {
             self.report_stop(daemons, signal, advice);
+            self.claim_descendants(daemons);
             self.group.stop_daemons(daemons, signal);
         }
     }

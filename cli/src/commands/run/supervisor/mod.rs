@@ -290,6 +290,13 @@ impl<'a> Supervisor<'a> {
         None
     }
 
+    /// Sends the changed target to the watchdog.
+    fn update_watchdog(&mut self) {
+        if let Some(watchdog) = self.watchdog {
+            watchdog.set_target(&self.target);
+        }
+    }
+
     fn restart_watchdog(&mut self) {
         self.restart_watchdog_at = None;
         self.watchdog_started_at = now();
@@ -453,9 +460,7 @@ impl<'a> Supervisor<'a> {
 
         self.target.leader_start = None;
         self.target.signals_leader_only = false;
-        if let Some(watchdog) = self.watchdog {
-            watchdog.set_target(&self.target);
-        }
+        self.update_watchdog();
         let had_terminal = self.terminal.as_ref().is_some_and(Terminal::is_lent);
         match ended.signal() {
             Some(signal) if had_terminal => ctrl_c::record_command_signal(signal),

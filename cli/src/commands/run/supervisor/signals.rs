@@ -79,6 +79,9 @@ impl Supervisor<'_> {
         if recipients == Recipients::Main {
             return self.group.signal_leader(signal);
         }
+        if policy::ends_by_default(signal) {
+            self.claim_members_descendants();
+        }
         self.group.signal(signal);
         // With `--wait-for-all`, a termination signal must also reach the daemons that are being
         // waited for.
