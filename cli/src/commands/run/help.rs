@@ -26,8 +26,9 @@ Signals:
 
 Job control:
   The command has a process group of its own, so that `run` can stop all of it. That has effects:
-  - Behind env or exec, or as the last step of sh -c, setsid forks and exits, so its work goes on
-    without the lock. Write setsid --wait, or make setsid the first word after --.
+  - Behind a script's exec, or as the last step of sh -c, setsid forks and exits, so its work goes
+    on without the lock. Write setsid --wait, or put setsid right after --. Only busybox, chrt, env,
+    ionice, nice, nohup, stdbuf and taskset may stand before it there.
   - A prompt under timeout, or in a pipeline, can hang or fail. Use --max-hold instead of timeout,
     and put the pipe inside the command.
   - A scheduled job's prompt hangs under timeout, and fails in openssl enc. Give the answer in a

@@ -266,31 +266,52 @@ fn processes_that_end_or_leave_at_once_are_neither_stopped_nor_named() {
     }
 }
 
+/// Commands that begin with `setsid`, or with programs that become it.
+const SETSID_FORMS: [&str; 7] = [
+    "setsid",
+    "nice setsid",
+    "env -u UNSET NAME=value setsid",
+    "ionice -c 3 setsid",
+    "nohup setsid",
+    "nice -n 5 /usr/bin/env stdbuf -o L setsid",
+    "nice setsid --wait",
+];
+
+fn run_behind(cluster: &ServerSet, form: &str, script: &str) -> Command {
+    let mut command = cli(cluster, &["run", "job", "--"]);
+    command.args(form.split(' ')).args(["sh", "-c", script]);
+    command
+}
+
 #[test]
 fn setsid_as_the_command_runs_under_the_lock_and_its_services_go_on() {
-    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
-    write_programs(&scratch);
-    let script = "nohup ./worker > log 2>&1 & echo started >&2
-        while [ ! -e finish ] && [ -e step ]; do sleep 0.02; done; exit 3";
-    let mut command = cli(&cluster, &["run", "job", "--", "setsid", "sh", "-c", script]);
-    command.current_dir(scratch.dir());
-    let mut running = spawn(command);
-    running.wait_for_stderr("started");
-    eventually("the service is up", || scratch.read("subject").ends_with('\n'));
+    for form in SETSID_FORMS {
+        let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
+        write_programs(&scratch);
+        let script = "nohup ./worker > log 2>&1 & echo started >&2
+            while [ ! -e finish ] && [ -e step ]; do sleep 0.02; done; exit 3";
+        let mut command = run_behind(&cluster, form, script);
+        command.current_dir(scratch.dir());
+        let mut running = spawn(command);
+        running.wait_for_stderr("started");
+        eventually("the service is up", || scratch.read("subject").ends_with('\n'));
 
-    call(&cluster, "run --nonblock job -- true", exit::HELD);
-    std::fs::write(scratch.path("finish"), "").expect("write a file");
+        call(&cluster, "run --nonblock job -- true", exit::HELD);
+        std::fs::write(scratch.path("finish"), "").expect("write a file");
 
-    assert_eq!(code(&running.end()), 3);
-    assert!(is_alive(scratch.pid("subject")) && scratch.read("subject.signals").is_empty());
+        assert_eq!(code(&running.end()), 3, "{form}");
+        assert!(is_alive(scratch.pid("subject")), "{form}");
+        assert_eq!(scratch.read("subject.signals"), "", "{form}");
+    }
 }
 
 #[test]
 fn setsid_as_the_command_follows_a_stop_signal() {
     let cluster = ServerSet::start(1);
-    let script = "echo started >&2; exec sleep 600";
-    let mut running = spawn(cli(&cluster, &["run", "job", "--", "setsid", "sh", "-c", script]));
-    running.wait_for_stderr("started");
+    for form in SETSID_FORMS {
+        let mut running = spawn(run_behind(&cluster, form, "echo started >&2; exec sleep 600"));
+        running.wait_for_stderr("started");
 
-    assert_eq!(code(&stop(running)), exit::TERMINATED);
+        assert_eq!(code(&stop(running)), exit::TERMINATED, "{form}");
+    }
 }

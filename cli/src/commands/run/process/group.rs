@@ -19,9 +19,10 @@ use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use rustix::process::{WaitOptions, wait};
 
 use super::exit_status::Ended;
-use super::launch::{Launch, starts_session};
+use super::launch::Launch;
 use super::policy::{asks_for_terminal, demands_exit};
 use super::procfs::{self, is_pid_reused, own_children, parent, processes, start_time};
+use super::wrappers::starts_session;
 use crate::exit::Failure;
 use crate::signals::startup::signal_set;
 
@@ -50,7 +51,7 @@ pub struct ProcessGroup {
     is_empty: Cell<bool>,
     /// Whether `run` may have children that are not the command's.
     has_strangers: bool,
-    /// Whether the command has a session of its own, because its first word is `setsid`.
+    /// Whether the command has a session of its own, because it begins with `setsid`.
     pub has_own_session: bool,
     /// Whether the processes that have left the session are no longer signalled or awaited.
     pub spares_detached: bool,

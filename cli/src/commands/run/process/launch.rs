@@ -13,7 +13,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use nix::errno::Errno;
@@ -24,6 +24,7 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
+use super::wrappers::starts_session;
 use crate::exit::{Failure, Kind, NOT_FOUND, NOT_RUN, SYSTEM};
 use crate::signals::startup;
 
@@ -87,11 +88,6 @@ impl Launch {
         self.socket.read_exact(&mut errno).ok()?;
         Some(not_run(&self.program, &io::Error::from_raw_os_error(i32::from_ne_bytes(errno))))
     }
-}
-
-/// Whether the command's first word is `setsid`.
-pub fn starts_session(command: &[OsString]) -> bool {
-    command.first().is_some_and(|program| Path::new(program).ends_with("setsid"))
 }
 
 fn not_run(program: &OsStr, error: &io::Error) -> Failure {
