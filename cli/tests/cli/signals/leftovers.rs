@@ -277,10 +277,13 @@ fn a_job_whose_wait_ends_by_a_signal_or_a_lost_lock_is_taken_over() {
     }
 }
 
+/// Starts a timer, and waits until it sleeps. `kill $!` cancels it, but leaves its `sleep`.
+const TIMER: &str = "(sleep 600 & echo $! > sleep; wait; echo late) &
+    until [ -s sleep ] && grep -qx sleep /proc/$(cat sleep)/comm; do sleep 0.02; done";
+
 #[test]
 fn the_sleep_of_a_timeout_is_work_only_while_its_subshell_lives() {
-    let timeout = "exec > log; (sleep 600 & echo $! > sleep; wait; echo late) &
-        until [ -s sleep ]; do sleep 0.02; done";
+    let timeout = format!("exec > log; {TIMER}");
 
     let deploy = Deploy::new();
     let running = deploy.run("", &format!("{timeout}; kill $!"));
@@ -290,10 +293,39 @@ fn the_sleep_of_a_timeout_is_work_only_while_its_subshell_lives() {
     assert_eq!((code(&output), err(&output).as_str()), (0, ""));
 
     let deploy = Deploy::new();
-    let mut running = deploy.run("", timeout);
+    let mut running = deploy.run("", &timeout);
     running.wait_for_stderr("keeping the lock");
     drop(Subject(deploy.scratch.pid("sleep")));
     assert_eq!((code(&running.end()), deploy.scratch.read("log").as_str()), (0, "late\n"));
+}
+
+/// It has the script's output, so a reader such as `cat` would wait for it.
+#[test]
+fn a_failure_stops_the_sleep_of_a_cancelled_timer() {
+    let deploy = Deploy::new();
+    let running = deploy.run("", &format!("{TIMER}; kill $!; exit 3"));
+    deploy.wait_for("sleep");
+    let sleep = Subject(deploy.scratch.pid("sleep"));
+
+    let output = running.end();
+
+    assert!(code(&output) == 3 && !is_alive(sleep.0), "{output:?}");
+}
+
+#[test]
+fn a_filter_is_named_with_the_sleep_that_it_waits_for() {
+    let deploy = Deploy::new();
+    let script = format!("exec > >(exec tee output); {TIMER}; kill $!");
+    let running = deploy.run_under(&["bash"], "--max-hold 10s", &script);
+    deploy.wait_for("sleep");
+    let _sleep = Subject(deploy.scratch.pid("sleep"));
+
+    let messages = err(&running.end());
+
+    for start in ["keeping the lock", "exited with 0"] {
+        let message = messages.lines().find(|line| line.contains(start)).expect(start);
+        assert!(message.contains("tee (pid") && message.contains("sleep (pid"), "{message}");
+    }
 }
 
 /// Starts a service that never reaps `feeder`, its child in the script's process group.

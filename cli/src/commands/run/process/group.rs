@@ -164,11 +164,20 @@ impl ProcessGroup {
 
     /// Whether anything in the command's session may still be at work.
     pub fn has_session_work(&self) -> bool {
+        let is_work = |pid| self.is_work(pid);
         self.has_member(is_work) || self.session_daemons().into_iter().any(is_work)
     }
 
+    /// Whether a process keeps the lock. Nothing follows a `sleep` that has lost its parent, as when
+    /// a script kills the subshell of its timeout, so a success does not wait for it. A failure
+    /// stops it like the rest, since it keeps the command's output open.
+    fn is_work(&self, pid: Pid) -> bool {
+        let has_succeeded = self.ended == Some(Ended::Code(0));
+        is_live(pid) && !(has_succeeded && is_orphaned_sleep(pid))
+    }
+
     /// Whether the group has a process that `counts`. In doubt it has.
-    fn has_member(&self, counts: fn(Pid) -> bool) -> bool {
+    fn has_member(&self, counts: impl Fn(Pid) -> bool) -> bool {
         if self.is_empty() {
             return false;
         }
@@ -179,7 +188,7 @@ impl ProcessGroup {
 
         // The scan can miss the child of a process that exits meanwhile, but that child is adopted.
         let members = procfs::group_members(self.leader);
-        members.is_empty() || members.into_iter().any(counts) || has_child()
+        members.is_empty() || members.into_iter().any(&counts) || has_child()
     }
 
     fn is_member(&self, pid: Pid) -> bool {
@@ -227,13 +236,14 @@ impl ProcessGroup {
         self.daemons().into_iter().filter(|pid| self.is_in_session(*pid)).collect()
     }
 
-    /// The processes in the command's session that may still be at work.
+    /// The processes in the command's session. Some may be no work, but keep a filter waiting.
+    pub fn session_processes(&self) -> Vec<Pid> {
+        [self.members(), self.session_daemons()].concat()
+    }
+
+    /// Those of them that may still be at work.
     pub fn session_work(&self) -> Vec<Pid> {
-        self.members()
-            .into_iter()
-            .chain(self.session_daemons())
-            .filter(|pid| is_work(*pid))
-            .collect()
+        self.session_processes().into_iter().filter(|pid| self.is_work(*pid)).collect()
     }
 
     /// The adopted processes that have left the session, even if they are spared.
@@ -407,12 +417,8 @@ fn is_live(pid: Pid) -> bool {
     !procfs::is_zombie(pid) || parent(pid) == Some(Pid::this())
 }
 
-/// Whether a process may still do anything. Nothing follows a `sleep` that has lost its parent, as
-/// when a script kills the subshell of its timeout.
-fn is_work(pid: Pid) -> bool {
-    let is_orphaned_sleep =
-        procfs::name(pid).as_deref() == Some("sleep") && parent(pid) == Some(Pid::this());
-    is_live(pid) && !is_orphaned_sleep
+fn is_orphaned_sleep(pid: Pid) -> bool {
+    procfs::name(pid).as_deref() == Some("sleep") && parent(pid) == Some(Pid::this())
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -77,7 +77,7 @@ impl Supervisor<'_> {
     /// Notes the jobs that `--max-hold` is about to stop, unless a signal came first.
     pub(super) fn note_cut_jobs(&mut self) {
         if self.awaits_jobs() && self.leftovers.interrupted_by.is_none() {
-            self.leftovers.cut_jobs = Some(list(&identify(&self.group.session_work())));
+            self.leftovers.cut_jobs = Some(list(&identify(&self.group.session_processes())));
         }
     }
 
@@ -250,7 +250,7 @@ impl Supervisor<'_> {
         let awaited = if self.awaits_all() {
             [self.group.members(), self.group.daemons()].concat()
         } else {
-            self.group.session_work()
+            self.group.session_processes()
         };
         let processes = identify(&awaited);
 
