@@ -28,7 +28,7 @@ use crate::exit::Failure;
 /// and names them. In a script, start the server that needs the lock with `exec`, and a service
 /// that must outlive the script as `setsid -f ./service > service.log 2>&1`. Such a service ends
 /// too only if the script crashes or is stopped. If you cannot change the script, write -- setsid
-/// ./script.
+/// ./script: all that it leaves behind, even work, then runs without the lock.
 ///
 /// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So
 /// put them into the command: -- bash -o pipefail -c './dump | gzip > db.tmp && mv db.tmp db.gz'.

@@ -240,7 +240,7 @@ fn a_job_whose_leftover_meets_max_hold_is_repeated_only_with_again() {
     let output = running.end();
     assert_eq!(code(&output), exit::TIMED_OUT, "{output:?}");
     let worker = deploy.name("worker");
-    for text in ["exited with 0", &worker, "only with --again"] {
+    for text in ["exited with 0", &worker, "only with --again", "then runs without the lock"] {
         assert!(err(&output).contains(text), "{text}: {output:?}");
     }
 

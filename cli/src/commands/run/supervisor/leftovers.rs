@@ -34,7 +34,8 @@ const MAX_NAMED_PROCESSES: usize = 8;
 pub(super) const USE_SETSID: &str = ". Start a service that needs no lock as `setsid -f SERVICE > \
                                      LOG 2>&1`, so that it keeps no filter such as tee waiting \
                                      either. If you cannot change the script, write `-- setsid \
-                                     COMMAND`";
+                                     COMMAND`: all that it leaves behind, even work, then runs \
+                                     without the lock";
 const START_ELSEWHERE: &str = ". A service that must go on has to be started outside `run`";
 
 /// What the supervisor remembers of the processes that outlive the command's own.
