@@ -209,6 +209,16 @@ fn periods_of_the_every_flag_use_the_local_time_zone() {
 }
 
 #[test]
+fn a_month_with_a_short_year_runs_once() {
+    let cluster = ServerSet::durable(1);
+    for format in ["%y-%m", "%b-%y", "%m/%y"] {
+        let run = format!("run --once {} job -- echo ran", jiff::Timestamp::now().strftime(format));
+        assert_eq!(out(&call(&cluster, &run, 0)), "ran\n");
+        assert_eq!(out(&call(&cluster, &run, 0)), "");
+    }
+}
+
+#[test]
 fn flags_that_would_lose_or_repeat_runs_are_refused() {
     let cluster = ServerSet::durable(1);
     for (flags, said) in [
@@ -216,8 +226,11 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
         (&["--once", "1", "--retention", "1M"], "`m` for minutes, or `month`"),
         (&["--once", "2\r"], "Windows line endings"),
         (&["--once", "monday "], "surrounding space"),
-        (&["--once", "01-31"], "use --every or --schedule"),
+        (&["--once", "01-15"], "use --every or --schedule"),
         (&["--once", "Monday"], "comes round again"),
+        (&["--once", "backup-Monday"], "comes round again"),
+        (&["--once", "W04"], "comes round again"),
+        (&["--once", "Q1"], "comes round again"),
         (&["--once", "24h"], "use --every or --schedule"),
         (&["--once", "daily"], "use --every or --schedule"),
         (&["--once", "1", "--retention", "7"], "means 7 seconds"),

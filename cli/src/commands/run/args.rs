@@ -247,7 +247,7 @@ pub struct Args {
     ///
     /// A value that is too short for the schedule is refused. With --once, the default is guessed
     /// from the period's ID: 7d for a number or a day, and 3 years for a name such as release-42.
-    /// An ID that recurs, such as Monday or 01-31, has no default.
+    /// An ID that recurs, such as backup-Monday, W04 or 01-31, has no default.
     #[arg(
         long,
         value_name = "TIME",
@@ -319,7 +319,7 @@ impl Args {
         let period = match (&self.schedule, self.every, &self.once) {
             (Some(crontab), ..) => Period::of_schedule(crontab, zone()?, now, self.retention)?,
             (_, Some(every), _) => Period::of_unit(every, zone()?, now, self.retention)?,
-            (.., Some(id)) => Period::named(id, self.retention)?,
+            (.., Some(id)) => Period::named(id, now, self.retention)?,
             _ => return Ok(None),
         };
         Ok(Some(period))

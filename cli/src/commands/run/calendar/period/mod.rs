@@ -113,8 +113,8 @@ impl Period {
     /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives
     /// it, and fails with a retention that is shorter than that period. An ID that recurs has no
     /// default.
-    pub fn named(id: &str, retention: Option<Duration>) -> Result<Self, Failure> {
-        if retention.is_none() && recurring::recurs(id) {
+    pub fn named(id: &str, now: Timestamp, retention: Option<Duration>) -> Result<Self, Failure> {
+        if retention.is_none() && recurring::recurs(id, TimeZone::UTC.to_datetime(now).year()) {
             let what = format!(
                 "the period \"{id}\" comes round again, and its next run would be skipped as done"
             );
@@ -402,9 +402,14 @@ mod tests {
         }
     }
 
+    /// The default retention of an ID, in January 2027.
+    fn days(id: &str) -> u64 {
+        let now = "2027-01-15T00:00:00Z".parse().unwrap();
+        Period::named(id, now, None).unwrap().retention.as_secs() / DAY
+    }
+
     #[test]
     fn only_numbers_dates_and_times_get_a_short_retention() {
-        let days = |id| Period::named(id, None).unwrap().retention.as_secs() / DAY;
         for id in ["release-42", "1.2.3", "2027.01.31", "123456d", "release-2027-01-31", "été"] {
             assert_eq!(days(id), 3 * 366, "{id}");
         }
@@ -422,10 +427,17 @@ mod tests {
 
     #[test]
     fn other_ids_with_a_year_but_no_day_get_a_retention_of_three_years() {
-        let days = |id| Period::named(id, None).unwrap().retention.as_secs() / DAY;
-        for id in
-            ["2027", "FY2027", "2027-Q1", "Q1-2027", "2027H2", "202701", "s3-202701", "2026-13"]
-        {
+        for id in [
+            "2027",
+            "FY2027",
+            "2027-Q1",
+            "Q1-2027",
+            "2027H2",
+            "202701",
+            "s3-202701",
+            "2026-13",
+            "27-01",
+        ] {
             assert_eq!(days(id), 3 * 366, "{id}");
         }
         for id in ["20270131", "20270131-2030", "2027-031", "4711", "20", "1798761600"] {
@@ -435,7 +447,6 @@ mod tests {
 
     #[test]
     fn week_and_month_ids_get_a_retention_of_three_periods() {
-        let days = |id| Period::named(id, None).unwrap().retention.as_secs() / DAY;
         assert_eq!(
             ["2026-12", "bill-2026-12", "2026-W53", "2026-12-01", "x"].map(days),
             [93, 93, 21, 7, 3 * 366]

@@ -1,18 +1,35 @@
 //! Recognises the IDs of `--once` that visibly name the same period again, such as `Monday`.
 //!
-//! The whole ID must have such a form. `build-10-12` or `may-migration` may well be unique.
+//! The whole ID must have such a form: `build-10-12` or `may-migration` may well be unique. Only a
+//! weekday's full name is clear enough within other words, as in `backup-Monday`.
 
 const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
 const MONTHS: &str =
     "january february march april may june july august september october november december";
 
-/// Whether `id` has only a month and day, a time of day, or the name of a weekday or month.
-pub fn recurs(id: &str) -> bool {
+/// Whether `id` names only a part of the year, week or day. `year` is the present one.
+pub fn recurs(id: &str, year: i16) -> bool {
     let id = id.to_ascii_lowercase();
     let is_recurring = |part| {
-        is_name(part, WEEKDAYS) || is_name(part, MONTHS) || is_day_of_year(part) || is_time(part)
+        is_name(part, WEEKDAYS)
+            || is_name(part, MONTHS)
+            || is_day_of_year(part, year)
+            || is_week_or_quarter(part)
+            || is_time(part)
     };
-    is_day_of_year(&id) || id.split([' ', '_']).all(is_recurring)
+    is_day_of_year(&id, year) || has_undated_weekday(&id) || id.split([' ', '_']).all(is_recurring)
+}
+
+/// As `backup-monday`. A digit could make it unique, as in `black-friday-2027`.
+fn has_undated_weekday(id: &str) -> bool {
+    WEEKDAYS.split(' ').any(|weekday| id.contains(weekday))
+        && !id.contains(|character: char| character.is_ascii_digit())
+}
+
+/// As `w04` or `q1`.
+fn is_week_or_quarter(text: &str) -> bool {
+    matches!(text.strip_prefix('w').and_then(two_digits), Some(0..=53))
+        || matches!(text, "q1" | "q2" | "q3" | "q4")
 }
 
 /// Whether `text` is one of `names`, or its first three letters.
@@ -20,11 +37,13 @@ fn is_name(text: &str, names: &str) -> bool {
     names.split(' ').any(|name| name == text || text.len() == 3 && name.starts_with(text))
 }
 
-/// As `01-31`, `31/01` or `jan 31`. With a dot, it could be a version.
-fn is_day_of_year(text: &str) -> bool {
+/// As `01-31`, `31/01` or `jan 31`. With a dot, it could be a version. A number near `year` is
+/// taken for a year, as in `27-01` from `date +%y-%m`.
+fn is_day_of_year(text: &str, year: i16) -> bool {
     let Some((first, second)) = text.split_once(['-', '/', ' ', '_']) else { return false };
     let is_month = |text| is_name(text, MONTHS) || matches!(two_digits(text), Some(1..=12));
-    let is_day = |text| matches!(two_digits(text), Some(1..=31));
+    let is_year = |number: u8| (year - 1..=year + 1).any(|near| near % 100 == i16::from(number));
+    let is_day = |text| matches!(two_digits(text), Some(day @ 1..=31) if !is_year(day));
     is_month(first) && is_day(second) || is_day(first) && is_month(second)
 }
 
@@ -50,7 +69,31 @@ mod tests {
     fn days_of_the_year_times_and_names_recur() {
         let ids = "01-31,31/01,Jan 31,31-Jan,20:30,00:00:00,Monday,SUN,may,Mon 20:30,01-31_20:30";
         for id in ids.split(',') {
-            assert!(recurs(id), "{id}");
+            assert!(recurs(id, 2027), "{id}");
+        }
+    }
+
+    #[test]
+    fn weeks_quarters_and_names_with_a_weekday_recur_unless_they_are_dated() {
+        for id in ["backup-Monday", "sunday_full", "backupFriday", "W04", "w53", "W04_Mon", "Q1"] {
+            assert!(recurs(id, 2027), "{id}");
+        }
+        let ids =
+            "black-friday-2027,sun-migration,2027-W04,2027-Q1,Q1 27,W54,Q5,w4,03,0300,20-30,31.01";
+        for id in ids.split(',') {
+            assert!(!recurs(id, 2027), "{id}");
+        }
+    }
+
+    #[test]
+    fn the_last_this_and_the_next_year_are_no_days() {
+        for id in ["27-01", "Jan-27", "01/27"] {
+            let years = [2025, 2026, 2027, 2028, 2029];
+            assert_eq!(
+                years.map(|year| recurs(id, year)),
+                [true, false, false, false, true],
+                "{id}"
+            );
         }
     }
 
@@ -59,7 +102,7 @@ mod tests {
         let ids = ",1.2.3,10.12,4711,1-2,13-31,24:00,release-42,build-10-12,may-migration,mo,été,\
                    2027-01,2027-01-31,01/31/27,Jan 2027,2027-01-31 20:30,Monday_2027-02-01";
         for id in ids.split(',') {
-            assert!(!recurs(id), "{id}");
+            assert!(!recurs(id, 2027), "{id}");
         }
     }
 }
