@@ -185,6 +185,8 @@ fn a_fencing_token_is_serialised_as_a_number() {
 fn keys_are_readable_and_cannot_control_a_terminal() {
     assert_eq!(Key::new("müller 東京 हिन्दी".as_bytes()).to_string(), "müller 東京 हिन्दी");
     assert_eq!(Key::new("\x1b\n\u{9b}\u{202e}".as_bytes()).to_string(), r"\x1b\n\u{9b}\u{202e}");
+    assert_eq!(Key::new("cafe\u{301}".as_bytes()).to_string(), "cafe\u{301}");
+    assert_eq!(Key::new("\u{301}a".as_bytes()).to_string(), r"\u{301}a");
     assert_eq!(Key::new(*b"a\xff").to_string(), r"a\xff");
 }
 
