@@ -65,10 +65,10 @@ fn is_connected_to_all(sentinel: &Server) -> bool {
 }
 
 #[test]
-fn a_default_job_survives_a_rolling_restart_of_sentinel_pods() {
+fn a_job_with_the_advised_ttl_survives_a_rolling_restart_of_sentinel_pods() {
     let Some(network) = Network::enter() else { return };
     let group = Group::in_pods(&network);
-    let drill = Drill::start(vec![group.url()]);
+    let drill = start_with_long_ttl(&group);
 
     restart_pods(&network, &group, |pod| {
         let hook = run_to_end(stop_hook(&group, pod));
