@@ -9,11 +9,11 @@
 # REDQUORUM_IMAGE   another image: Redis 6.2 or newer, or Valkey
 # REDQUORUM_SERVER  its server program. Set valkey-server for Valkey, whose image otherwise runs the server as root
 #
-# Redis 8.2 gets fixes for longer than 8.8, but cannot open the volumes that 8.8 has written. To use it, set
-# REDQUORUM_IMAGE=redis:8.2-alpine before the first start, and for every later one.
+# Redis 8.2 gets fixes for longer than 8.12, but cannot open the volumes that 8.8 or newer has written. To use it,
+# set REDQUORUM_IMAGE=redis:8.2-alpine before the first start, and for every later one.
 
 x-node: &node
-  image: "${REDQUORUM_IMAGE:-redis:8.8-alpine}"
+  image: "${REDQUORUM_IMAGE:-redis:8.12-alpine}"
   command:
     - "${REDQUORUM_SERVER:-redis-server}"
     - "--port"

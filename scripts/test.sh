@@ -9,7 +9,7 @@
 #   scripts/test.sh matrix    the tests that depend on the server's version, on every supported one
 #   scripts/test.sh ARGS...   `cargo nextest run ARGS...`
 #
-# `quick` uses the system's server. The others use the line of Redis that docker-compose.yml names, if it can be had.
+# `quick` uses the system's server. The others use the newest line of Redis that conda-forge has, if it can be had.
 # REDQUORUM_REDIS_SERVER replaces both. These variables begin with REDQUORUM_ too:
 #
 #   VALKEY, KVROCKS   the path of a Valkey or Kvrocks server, for the tests that need one

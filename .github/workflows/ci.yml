@@ -68,8 +68,10 @@ jobs:
       matrix:
         include:
           - {repository: redis/redis, branch: "8.2", program: redis-server}
+          - {repository: redis/redis, branch: "8.12", program: redis-server}
           - {repository: valkey-io/valkey, branch: "8.0", program: valkey-server}
           - {repository: valkey-io/valkey, branch: "8.1", program: valkey-server}
+          - {repository: valkey-io/valkey, branch: "9.2", program: valkey-server}
     steps:
       - uses: actions/checkout@v6
         with:

@@ -50,8 +50,8 @@ spec:
       containers:
         - name: redis
           # For a new installation, name redis:8.2-alpine, which gets fixes for longer. It cannot open the volumes that
-          # 8.8 has written. See "Which version" in docs/servers.md.
-          image: redis:8.8-alpine
+          # 8.8 or newer has written. See "Which version" in docs/servers.md.
+          image: redis:8.12-alpine
           command: [redis-server]
           args: [
             --dir, /data,

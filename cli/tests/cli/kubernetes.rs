@@ -63,13 +63,11 @@ fn node_arguments() -> Vec<String> {
     arguments
 }
 
-/// The manifest's five nodes. `None`, and a skipped test, if its line of Redis is not installed.
+/// The manifest's five nodes. conda-forge lacks its line of Redis, so the newest one there can stand
+/// in. `None`, and a skipped test, without either.
 fn start_nodes() -> Option<ServerSet> {
-    let line = capture(NODES, r"image: redis:([0-9.]+)");
-    let Some(program) =
-        server_where(|it| !it.is_valkey && format!("{}.{}", it.major, it.minor) == line)
-    else {
-        harness::skip(&format!("needs Redis {line}"));
+    let Some(program) = server_where(|it| it.at_least((8, 8), (u32::MAX, 0))) else {
+        harness::skip("needs Redis 8.8");
         return None;
     };
     Some(ServerSet::start_with(5, |_| Server::builder().binary(&program).args(node_arguments())))
