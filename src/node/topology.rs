@@ -165,6 +165,8 @@ pub(super) struct Parser {
     confirm: Option<u8>,
     allows_eviction: bool,
     is_test: bool,
+    /// Whether the option `mode` has had another value than `test`.
+    has_other_mode: bool,
     mode: Option<Mode>,
     sentinel: Sentinel,
     seeds: Vec<Endpoint>,
@@ -228,8 +230,12 @@ impl Parser {
                             lock gets a second holder: write eviction=allow, or remove the option"
                     .into());
             }
-            // Other libraries have other modes, which have no effect here.
             ("mode", _) if value.eq_ignore_ascii_case("test") => self.is_test = true,
+            // Other libraries have other modes, which have no effect here.
+            ("mode", _) => {
+                self.has_other_mode = true;
+                return Ok(false);
+            }
             ("addr", Some(mode)) => {
                 let seed = Endpoint::parse(value, mode.default_port());
                 self.seeds.push(seed.ok_or(
@@ -267,6 +273,13 @@ impl Parser {
     pub(super) fn finish(self) -> Result<Topology, String> {
         if self.sentinel.user.is_some() && self.sentinel.password.is_none() {
             return Err("sentinel_user needs sentinel_pass".into());
+        }
+        if self.is_test && self.has_other_mode {
+            return Err(
+                "mode is given twice: outside of tests, remove mode=test, with which a lock \
+                        can get two holders"
+                    .into(),
+            );
         }
         let is_sentinel = self.mode == Some(Mode::Sentinel);
         let discovery =

@@ -59,8 +59,9 @@ pub(crate) fn parse(address: &str) -> Result<Parsed, String> {
     }
 
     let tls_name = options::take_tls_name(&mut other_options, is_tls)?;
+    let topology = group.finish()?;
     options::check(&other_options, &info, address.contains("pass="))?;
-    Ok(Parsed { info, topology: group.finish()?, tls_name, has_query: address.contains('?') })
+    Ok(Parsed { info, topology, tls_name, has_query: address.contains('?') })
 }
 
 /// The fixed description of the `redis` crate's error. The details after it may quote the input.

@@ -64,6 +64,19 @@ async fn a_running_client_cannot_leave_or_enter_it() {
     }
 }
 
+#[test]
+fn an_address_with_another_mode_too_is_refused() {
+    let parse = |query: &str| format!("redis://localhost?{query}").into_node();
+
+    for query in ["mode=test&mode=production", "mode=production&MODE=Test", "mode=test&mode="] {
+        let error = parse(query).expect_err(query);
+        assert!(error.to_string().contains("mode is given twice"), "{query}: {error}");
+    }
+    for (query, is_test) in [("mode=test&mode=TEST", true), ("mode=production&mode=other", false)] {
+        assert_eq!(parse(query).expect(query).is_test(), is_test, "{query}");
+    }
+}
+
 #[tokio::test]
 async fn it_lifts_no_other_refusal() {
     let (first, second) = (Server::start(), Server::start());
