@@ -40,6 +40,8 @@ pub enum Quirk {
     NoTimeInScripts,
     /// Scripts without a key are refused.
     ScriptsNeedKeys,
+    /// A script's keys must have the same hash tag, as behind the proxy of a sharded database.
+    KeysInOneSlot,
     /// `TIME` replies with integers, in scripts too.
     IntegerTime,
     /// The script that scans may not read the keys that it finds, because they were not passed to
@@ -59,8 +61,12 @@ pub struct StandIn {
 impl StandIn {
     /// Starts a server and its proxy.
     pub fn start(profile: &'static [Quirk]) -> Self {
-        let (server, stopped) =
-            (Server::builder().just_started().start(), Arc::<AtomicBool>::default());
+        Self::before(Server::builder().just_started().start(), profile)
+    }
+
+    /// Starts a proxy before this server.
+    pub fn before(server: Server, profile: &'static [Quirk]) -> Self {
+        let stopped = Arc::<AtomicBool>::default();
         let port = Port::reserve().expect("reserve a port");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.number())).expect("listen");
         let (upstream, stop) = (server.port(), stopped.clone());
@@ -156,6 +162,9 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
             (Quirk::ScriptsNeedKeys, "EVAL" | "EVALSHA") if command[2] == "0" => {
                 *command = reject("ERR scripts need a key");
             }
+            (Quirk::KeysInOneSlot, "EVAL" | "EVALSHA") if spans_slots(command) => {
+                *command = reject("CROSSSLOT Keys in request don't hash to the same slot");
+            }
             (Quirk::IntegerTime, "TIME") => *command = eval(format!("return {INTEGER_TIME}")),
             (Quirk::IntegerTime, "EVAL" | "SCRIPT") => {
                 for call in ["redis.pcall('TIME')", "redis.call('TIME')", "call('TIME')"] {
@@ -174,4 +183,13 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
         let section = command.get(1).map_or("default", String::as_str);
         *command = eval(format!("return (redis.call('INFO', '{section}'){edits})"));
     }
+}
+
+fn spans_slots(script: &[String]) -> bool {
+    fn hashed_part(key: &str) -> &str {
+        let tag = key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+        tag.map_or(key, |(tag, _)| tag)
+    }
+    let keys = &script[3..][..script[2].parse().expect("the number of keys")];
+    keys.iter().any(|key| hashed_part(key) != hashed_part(&keys[0]))
 }
