@@ -87,7 +87,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         if args.fenced { request.fenced() } else { request }
     };
     let acquired = match request().await {
-        Err(error) if args.wait.eviction_wait().outlast(&error).await => request().await,
+        Err(error) if args.wait.delay_wait().outlast(&error, &redlock).await => request().await,
         result => result,
     };
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use redquorum::{AcquireError, CauseKind, LockRequest};
+use redquorum::{AcquireError, CauseKind, LockRequest, NodeStatus, NodeVote, Redlock};
 
 /// How long to wait for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,43 +45,51 @@ pub struct WaitArgs {
 
     // Like `flock -n`, but without a short form, since `-n` means `--nodes`.
     /// Fails at once if the lock is held, like --wait 0. It waits only, once and for at most 35s,
-    /// if a full cache has just evicted keys and so grants no lock at all
+    /// for the restart delay of a server that has just evicted keys, or that hides its uptime
     #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     nonblock: bool,
 }
 
 /// The longest restart delay that `--nonblock` waits out. A replicated group's default is 33 s.
-const LONGEST_EVICTION_WAIT: Duration = Duration::from_secs(35);
+const LONGEST_DELAY_WAIT: Duration = Duration::from_secs(35);
 
 impl WaitArgs {
-    pub fn eviction_wait(self) -> EvictionWait {
-        EvictionWait { is_allowed: self.nonblock }
+    pub fn delay_wait(self) -> DelayWait {
+        DelayWait { is_allowed: self.nonblock }
     }
 }
 
-/// Lets `--nonblock` wait out one restart delay that an eviction has begun. Each run of a cron job
-/// could otherwise be the one that begins such a delay, and so never get its lock.
+/// Lets `--nonblock` wait out one restart delay that an eviction has begun, or the connection to a
+/// server that hides its uptime. Each run of a cron job could otherwise be the one that begins such
+/// a delay, and so never get its lock.
 #[derive(Clone, Copy)]
-pub struct EvictionWait {
+pub struct DelayWait {
     is_allowed: bool,
 }
 
-impl EvictionWait {
+impl DelayWait {
     /// Returns whether it has waited, so that the caller should try again.
-    pub async fn outlast(&mut self, error: &AcquireError) -> bool {
+    pub async fn outlast(&mut self, error: &AcquireError, redlock: &Redlock) -> bool {
         let AcquireError::NodesTooYoung { remaining: Some(remaining), report, .. } = error else {
             return false;
         };
-        let is_short_eviction =
-            report.cause_kind() == CauseKind::Eviction && *remaining <= LONGEST_EVICTION_WAIT;
-        if !is_short_eviction || !std::mem::take(&mut self.is_allowed) {
+        let can_recur = report.cause_kind() == CauseKind::Eviction
+            || redlock.nodes().iter().any(delays_each_connection);
+        if !self.is_allowed || !can_recur || *remaining > LONGEST_DELAY_WAIT {
             return false;
         }
 
-        tracing::info!(?remaining, "a node has evicted keys: waiting for its restart delay");
+        self.is_allowed = false;
+        tracing::info!(?remaining, "waiting for a restart delay that the next run could meet too");
         tokio::time::sleep(*remaining).await;
         true
     }
+}
+
+/// Without the server's time, a new client cannot tell the age of its marker either.
+fn delays_each_connection(node: &NodeStatus) -> bool {
+    let hides_age = node.uptime.is_none() || node.time.is_none();
+    hides_age && matches!(node.vote, NodeVote::TooYoung { remaining: Some(_) })
 }
 
 pub fn parse_wait(text: &str) -> Result<Wait, String> {

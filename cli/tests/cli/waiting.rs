@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use harness::Quirk::{self, Lacks, Omits};
+use harness::StandIn;
 use nix::sys::signal::Signal;
 
 use crate::support::*;
@@ -101,5 +103,37 @@ fn no_command_prints_an_applications_value() {
                 assert!(!format!("{ended:?}").contains("9f86"), "{words}: {ended:?}");
             }
         }
+    }
+}
+
+/// Each process begins a restart delay of its own there.
+#[test]
+fn nonblock_waits_out_a_short_delay_on_a_server_that_hides_its_uptime() {
+    assert_nonblock_waits_out_a_short_delay(&[Omits("uptime_in_")]);
+}
+
+#[test]
+fn so_it_does_on_one_that_hides_its_time() {
+    assert_nonblock_waits_out_a_short_delay(&[Lacks("TIME")]);
+}
+
+fn assert_nonblock_waits_out_a_short_delay(profile: &'static [Quirk]) {
+    let node = StandIn::before(good().start(), profile);
+    let scratch = Scratch::new();
+    let call =
+        |words: &str| run_to_end(cli_with(&[node.url()], &words.split(' ').collect::<Vec<_>>()));
+
+    for words in [
+        "run --nonblock --ttl 2s job -- true",
+        "run --nonblock --ttl 2s --once 1 job -- true",
+        &format!("acquire --nonblock --ttl 2s k --parts {}", scratch.path("parts").display()),
+    ] {
+        let output = call(words);
+        assert_eq!(code(&output), 0, "{words}: {output:?}");
+    }
+
+    for words in ["run --wait 0 --ttl 2s job -- true", "run --nonblock --ttl 1m job -- true"] {
+        let output = call(words);
+        assert!(code(&output) != 0 && err(&output).contains("with --wait "), "{words}: {output:?}");
     }
 }

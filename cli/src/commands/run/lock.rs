@@ -12,7 +12,7 @@ use super::args::Args;
 use super::job::Job;
 use crate::client::errors::{WAIT_LONGER, refusal};
 use crate::client::nodes::warn_about_rejected_connections;
-use crate::config::duration::{EvictionWait, Wait};
+use crate::config::duration::{DelayWait, Wait};
 use crate::exit::Failure;
 use crate::output::json::Event;
 
@@ -35,14 +35,14 @@ impl Lock {
         began: Instant,
     ) -> Result<Option<Self>, Failure> {
         warn_about_rejected_connections(redlock);
-        let eviction_wait = job.args.wait.eviction_wait();
+        let delay_wait = job.args.wait.delay_wait();
         if job.args.hold_at_least.is_none() || job.period.is_some() || wait == Wait::No {
-            return Self::request(redlock, job, wait, began, eviction_wait).await;
+            return Self::request(redlock, job, wait, began, delay_wait).await;
         }
-        if let Ok(lock) = Self::request(redlock, job, Wait::No, began, eviction_wait).await {
+        if let Ok(lock) = Self::request(redlock, job, Wait::No, began, delay_wait).await {
             return Ok(lock);
         }
-        let lock = Self::request(redlock, job, wait, began, eviction_wait).await?;
+        let lock = Self::request(redlock, job, wait, began, delay_wait).await?;
         let text = "warning: this run had to wait, so another host may just have run the command; \
                     with --hold-at-least, add --nonblock to skip it instead";
         job.event(Event::WARNING, text);
@@ -54,7 +54,7 @@ impl Lock {
         job @ Job { args, config, .. }: &Job<'_>,
         wait: Wait,
         began: Instant,
-        mut eviction_wait: EvictionWait,
+        mut delay_wait: DelayWait,
     ) -> Result<Option<Self>, Failure> {
         let key = &args.key;
         let options = Options { args, wait, began };
@@ -82,8 +82,8 @@ impl Lock {
 
         match (acquired, args.permits) {
             (Ok(lock), _) => Ok(Some(lock)),
-            (Err(error), _) if eviction_wait.outlast(&error).await => {
-                Box::pin(Self::request(redlock, job, wait, began, eviction_wait)).await
+            (Err(error), _) if delay_wait.outlast(&error, redlock).await => {
+                Box::pin(Self::request(redlock, job, wait, began, delay_wait)).await
             }
             (Err(error), Some(permits)) if error.is_contention() => {
                 let what = format!(

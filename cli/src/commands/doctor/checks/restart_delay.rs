@@ -71,8 +71,8 @@ fn delays(survey: &Survey, shown: impl Fn(Duration) -> (&'static str, Duration))
     each_node(survey, |index, _, server| {
         let delay = survey.probes.get(index)?.delay?;
         if server.hides_uptime() {
-            let advice = "allow INFO (ACL +info). If your service shows no uptime there, give \
-                          `run` a --wait that is longer than the TTL";
+            let advice = "allow INFO (ACL +info). If your service shows no uptime there, keep \
+                          the TTL at 30s or less, or give `run` a --wait that is longer than it";
             return Some(
                 Finding::new("reports no uptime", Fix::advise(advice)).because(HIDDEN_AGE),
             );
