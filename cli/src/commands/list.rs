@@ -29,8 +29,7 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 ///
 /// If the server also holds other data, give a prefix or the start of the names. Otherwise `list`
 /// reads all your strings, which marks them as recently used unless the server has CLIENT NO-TOUCH.
-/// A full LRU or LFU cache would then evict its hot keys, so there `list` exits with 78, unless the
-/// address has ?eviction=allow.
+/// A full LRU or LFU cache would then evict its hot keys, so there `list` exits with 78.
 ///
 /// While too few nodes vote, as after a restart, held locks may be missing. It then shows what it
 /// has found, and exits with 69.

@@ -186,7 +186,7 @@ fn list_leaves_the_eviction_order_of_a_full_cache_alone_or_is_refused() {
 
     for pattern in ["", " ?old"] {
         let said = err(&list(pattern, exit::CONFIG));
-        assert!(said.contains("allkeys-lfu") && said.contains("eviction=allow"), "{said}");
+        assert!(said.contains("allkeys-lfu") && !said.contains("eviction=allow"), "{said}");
     }
     list(" job*", 0);
     list(" --prefix app:", 0);

@@ -184,8 +184,7 @@ fn would_disturb_cache(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Resu
         f,
         "this listing would mark every string of a full cache as used, so that hot keys are \
          evicted ({nodes}): give a prefix or the start of the names, or allow CLIENT NO-TOUCH \
-         (Redis 7.2, Valkey). With eviction=allow in the address it scans anyway, but an evicted \
-         lock can then get a second holder"
+         (Redis 7.2, Valkey)"
     )
 }
 

@@ -54,8 +54,8 @@ impl Redlock {
     ///
     /// It reads the start of every string that matches. Without `CLIENT NO-TOUCH` (Redis 7.2,
     /// Valkey), a cache counts that as a use. So if a node evicts by use and has been full, a
-    /// pattern that begins with a wildcard needs a prefix, or `eviction=allow` in that node's
-    /// address. Otherwise the request fails with [`ListError::WouldDisturbCache`].
+    /// pattern that begins with a wildcard needs a prefix. Otherwise the request fails with
+    /// [`ListError::WouldDisturbCache`].
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
