@@ -41,6 +41,10 @@ macro_rules! hazards {
 hazards! {
     /// The server can evict keys, so a held lock can be lost when it is full.
     Eviction = "eviction",
+    /// The same, and its address has `eviction=allow`, so that lock gets a second holder.
+    EvictionAllowed = "eviction-allowed",
+    /// The server can evict keys, and has shards, among which the prefix does not choose one.
+    NoHashTag = "no-hash-tag",
     /// A group has more replicas than its `confirm` provides for.
     TooManyReplicas = "too-many-replicas",
     /// A client without a restart delay uses `confirm`.

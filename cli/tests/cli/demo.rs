@@ -69,8 +69,8 @@ fn demo_passes_on_real_servers() {
 /// What needs scripts is skipped, whether one node denies them or all do.
 #[test]
 fn demo_skips_steps_that_need_denied_scripts() {
-    let Some(program) = server_where(|version| version.at_least((8, 4), (8, 1))) else {
-        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    let Some(program) = server_where(harness::Version::locks_without_scripts) else {
+        return harness::skip("needs Redis 8.12 or Valkey 8.1");
     };
     let cluster = ServerSet::start_with(3, |_| Server::builder().binary(&program).just_started());
     for denying in [1, 3] {

@@ -472,7 +472,7 @@ fn essential_and_optional_permissions_are_reported_separately() {
         ]
     };
     assert_found(&as_user(&[]), &[], 0, &[]);
-    let able = cluster[1].version().at_least((8, 4), (8, 1));
+    let able = cluster[1].version().locks_without_scripts();
     let (code, fault) =
         if able { (exit::WARNING, "no-scripts") } else { (exit::DANGER, "lock-command-refused") };
     assert_found(&as_user(&["-pexpire"]), &[], code, &[fault]);
@@ -897,7 +897,7 @@ fn servers_with_limited_info_are_checked_as_far_as_possible() {
         "-n",
         &urls.join(","),
         "run",
-        "--nonblock",
+        "--wait=0",
         "job",
         "--",
         "true",

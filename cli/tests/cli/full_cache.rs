@@ -1,15 +1,20 @@
 //! The CLI on a server that has evicted keys.
 
-use harness::{Server, ServerSet};
+use std::process::Output;
+
+use harness::Quirk::KeysInOneSlot;
+use harness::{Server, ServerBuilder, ServerSet, StandIn};
 use nix::sys::signal::Signal;
 
 use crate::support::*;
 
+fn cache() -> ServerBuilder {
+    Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
+}
+
 /// A cache that has evicted all its keys with a TTL, and has room again.
 fn evicted_cache() -> ServerSet {
-    let cluster = ServerSet::start_with(1, |_| {
-        Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
-    });
+    let cluster = ServerSet::start_with(1, |_| cache());
     evict(&cluster[0]);
     cluster
 }
@@ -73,4 +78,56 @@ fn a_holder_is_told_that_its_lock_was_evicted() {
     let output = holder.end();
     let text = err(&output);
     assert!(text.contains("has probably evicted") && !text.contains("find out who"), "{text}");
+}
+
+fn run_on(node: &StandIn, words: &str) -> Output {
+    run_to_end(cli_with(&[node.url()], &words.split(' ').collect::<Vec<_>>()))
+}
+
+#[test]
+fn the_first_run_on_a_sharded_cache_names_a_prefix_that_works_once_it_is_full() {
+    let node = StandIn::before(cache().start(), &[KeysInOneSlot]);
+    node.server.set_old_marker("app:");
+    let only_slots = |prefix| ["--prefix", prefix, "--only", "no-hash-tag"];
+
+    let first = run_on(&node, "--prefix app: run --ttl 2s job -- true");
+    let (_, found, report) = diagnose(&[node.url()], &only_slots("app:"));
+    assert_eq!(code(&first), 0, "{first:?}");
+    assert!(found.contains("no-hash-tag"), "{report:#}");
+    for text in [err(&first), report.to_string()] {
+        assert!(text.contains("no-hash-tag") && text.contains("{app}:"), "{text}");
+    }
+
+    assert_eq!(diagnose(&[node.url()], &only_slots("{app}:")).0, 0);
+    for wait in ["30s", "0"] {
+        evict(&node.server);
+        let run = run_on(&node, &format!("--prefix {{app}}: run --ttl 2s -w {wait} job -- true"));
+        assert!(code(&run) == 0 && !err(&run).contains("hash tag"), "{run:?}");
+    }
+}
+
+#[test]
+fn shards_that_cannot_evict_need_no_hash_tag() {
+    let node = StandIn::before(Server::start(), &[KeysInOneSlot]);
+
+    let run = run_on(&node, "run job -- true");
+
+    assert_eq!((code(&run), err(&run)), (0, String::new()));
+    assert_eq!(diagnose(&[node.url()], &["--only", "no-hash-tag"]).0, 0);
+}
+
+#[test]
+fn doctor_names_a_ledger_that_is_no_sorted_set() {
+    let server = cache().start();
+    let args = ["--prefix", "app:", "--only", "foreign-ledger"];
+    server.command(&["SET", "app:redquorum:ledger", "other data"]);
+
+    let (code, _, report) = diagnose(&[server.url()], &args);
+    assert!(
+        code == exit::WARNING && report.to_string().contains("app:redquorum:ledger"),
+        "{report}"
+    );
+
+    server.command(&["RENAME", "app:redquorum:ledger", "elsewhere"]);
+    assert_eq!(diagnose(&[server.url()], &args).0, 0);
 }

@@ -6,7 +6,7 @@ use crate::client::report::format::rounded;
 use crate::config::BuilderOption::RestartDelay;
 use crate::config::{DEFAULT_WAIT, Delay};
 use crate::protocol::lock::lease::{Failure, Params};
-use crate::protocol::lock::message::{Explanation, HolderValue, Uncounted};
+use crate::protocol::lock::message::{Explanation, HolderValue, Key, LEDGER_KEY, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
@@ -90,6 +90,17 @@ pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
     let observed =
         format!("{} {have} evicted keys, which may have been held locks", names.join(", "));
 
+    if let Some(node) = nodes.iter().find(|node| table.server_info(**node).has_foreign_ledger) {
+        let key = Key::new([&epoch.config.prefix[..], LEDGER_KEY].concat());
+        return Some(Explanation::sentences(
+            observed,
+            format_args!(
+                "Each eviction pauses locking, since the key \"{key}\" on {node} is no sorted set, \
+                 and this client needs it to keep track of locks. Find out which program has \
+                 written that key, and move it away with RENAME"
+            ),
+        ));
+    }
     if !nodes.iter().any(|node| table.server_info(*node).evictions.delay_each_time()) {
         return Some(Explanation::sentences(
             observed,

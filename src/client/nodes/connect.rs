@@ -36,7 +36,27 @@ pub(crate) async fn connected_at_startup(epoch: &Epoch) -> Result<(), BuildError
     if let Err(BuildError::NotConnected { trouble, .. }) = &mut result {
         trouble.outlasted_startup = limit.is_none() && epoch.clock.now() >= default_deadline;
     }
-    result
+    result?;
+    refuse_unsafe_renewals(epoch)
+}
+
+/// Fails if too many nodes could renew a lock only with a command that is faulty in their version.
+/// Requests fail there anyway. This is no refusal by the judge, since inspections remain exact.
+fn refuse_unsafe_renewals(epoch: &Epoch) -> Result<(), BuildError> {
+    let why =
+        |node| epoch.node_table.write_error(node).filter(|why| why.fault().is_misconfigured());
+    let refused: Vec<_> = epoch.quorum.all().filter_map(|node| Some((node, why(node)?))).collect();
+    if epoch.quorum.is_reached_without(refused.iter().map(|(node, _)| *node).collect()) {
+        return Ok(());
+    }
+
+    let describe = |(node, why): &(NodeId, ServerMessage)| {
+        format!("{node} {} is refused: {why}", topology::name(epoch, *node))
+    };
+    Err(BuildError::UnsafeNodes {
+        reason: refused.iter().map(describe).collect::<Vec<_>>().join("; "),
+        refusals: refused.into_iter().map(|(_, why)| why).collect(),
+    })
 }
 
 /// Waits up to `limit` until a quorum is connected, and for the rest briefly or while their votes

@@ -82,9 +82,25 @@ pub(super) fn term(prefix: &[u8]) -> Vec<u8> {
     [prefix, TERM_KEY].concat()
 }
 
+/// A prefix like this one, whose keys all have one slot.
+#[doc(hidden)]
+pub fn with_hash_tag(prefix: &str) -> String {
+    let name = prefix.replace(['{', '}'], "");
+    match name.trim_end_matches(':') {
+        "" => "{locks}:".to_owned(),
+        name => format!("{{{name}}}:"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_suggested_prefix_has_a_hash_tag() {
+        let suggested = ["app:", "a:b:", "app-", "a{}:", ":", ""].map(with_hash_tag);
+        assert_eq!(suggested, ["{app}:", "{a:b}:", "{app-}:", "{a}:", "{locks}:", "{locks}:"]);
+    }
 
     fn queue(key: &str, prefix: &str) -> (String, String) {
         let mut cmd = Cmd::new();

@@ -12,11 +12,15 @@ use crate::protocol::nodes::restart::{Double, Evictions, Evidence, Id, Identity,
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
     pub(crate) version: Option<Arc<str>>,
+    /// Whether that version must not get `SET … IFEQ`.
+    pub(crate) has_faulty_set_ifeq: bool,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) role: Option<Role>,
     /// Its uptime, and when that was read.
     pub(crate) uptime: Option<(Duration, Instant)>,
     pub(crate) append_only: Option<bool>,
+    /// Whether `CONFIG GET` shows `appendonly`.
+    pub(crate) has_append_only_setting: bool,
     /// `appendfsync`.
     pub(crate) fsync: Option<Arc<str>>,
     /// `maxmemory-policy`.
@@ -26,6 +30,8 @@ pub(crate) struct ServerInfo {
     /// When the probe was sent that last read the settings for persistence and eviction.
     pub(crate) settings_read: Option<Instant>,
     pub(crate) evictions: Evictions,
+    /// Whether the ledger's key has other data than a sorted set.
+    pub(crate) has_foreign_ledger: bool,
     /// Whether the handshake has come as far as the check of the address.
     pub(crate) is_checking_address: bool,
     pub(crate) marker: Option<Arc<[u8]>>,
@@ -59,7 +65,7 @@ impl ServerInfo {
     /// Whether its last restart delay began with a new marker, which it may have evicted.
     pub(crate) fn may_have_evicted_marker(&self) -> bool {
         use Evidence::{MarkedLately, MarkerChanged, MarkerLost};
-        let evicts_any_key = self.eviction.as_deref().is_some_and(|it| it.starts_with("allkeys"));
+        let evicts_any_key = self.eviction.as_deref().is_some_and(takes_keys_without_ttl);
         let has_new_marker =
             matches!(self.delayed_by, Some(MarkedLately | MarkerChanged | MarkerLost));
         evicts_any_key && has_new_marker && self.evictions.have_begun()
@@ -81,6 +87,11 @@ impl ServerInfo {
 #[doc(hidden)]
 pub fn can_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
     policy.is_some_and(|policy| policy != "noeviction") && max_memory != Some(0)
+}
+
+/// Besides the `allkeys` policies, Dragonfly's `eviction` and Upstash's `optimistic-volatile` do.
+fn takes_keys_without_ttl(policy: &str) -> bool {
+    can_evict(Some(policy), None) && !policy.starts_with("volatile-")
 }
 
 /// Whether the client may run Lua scripts on a node, given its ACL permissions and what the server

@@ -50,7 +50,10 @@ async fn a_new_client_waits_for_a_distant_node_whose_vote_it_needs() {
 /// Without scripts the client must know what replaces them before it sets a lock.
 #[tokio::test]
 async fn the_handshake_without_scripts_takes_three_round_trips() {
-    let server = Server::start();
+    let Some(program) = harness::server_where(|version| !version.has_faulty_set_ifeq()) else {
+        return harness::skip("needs a server that starts a client without scripts");
+    };
+    let server = Server::builder().binary(program).start();
     server.command(&["ACL", "SETUSER", "default", "-@scripting"]);
     start(server.url()).await;
     let proxy = distant(&server);

@@ -90,7 +90,7 @@ fn compares(server: &Server) -> bool {
 /// Whether the server can extend without a script, by `SET key owner IFEQ owner PX ttl`. The client
 /// uses it if the user may not run what scripts need.
 fn sets(server: &Server) -> bool {
-    server.version().at_least((8, 4), (8, 1))
+    server.version().locks_without_scripts()
 }
 
 /// Whatever a user's permissions, no operation shortens the TTL of a key with its owner's value.
@@ -158,7 +158,7 @@ async fn a_confirmed_key_has_the_requested_ttl() {
                 let left = server.pttl(KEY).expect("it is there");
                 // Without the permission, scripts are not used. A server with native commands
                 // confirms with those.
-                let replaced = !able && server.version().at_least((8, 4), (8, 1));
+                let replaced = !able && server.version().locks_without_scripts();
                 if matches!(operation, Operation::Queue { .. }) {
                     let refused = !able && matches!(reply, Reply::Forbidden(_));
                     assert!(reply == Reply::Reserved || refused, "as {name}: {reply:?}");

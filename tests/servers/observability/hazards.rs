@@ -80,12 +80,28 @@ async fn eviction_counts_until_it_is_turned_off() {
         let server = Server::builder()
             .args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
             .start();
-        let _allowing = connect(format!("{}?eviction=allow", server.url())).await;
         let _redlock = connect(server.url()).await;
         monitoring.until_lasting("eviction").await;
 
         server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
         monitoring.until_cleared("eviction").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn allowing_eviction_counts_whenever_the_server_can_evict() {
+    Monitoring::during(async |monitoring| {
+        let server = Server::builder().args(["--maxmemory-policy", "volatile-lru"]).start();
+        let _redlock = connect(format!("{}?eviction=allow", server.url())).await;
+        monitoring.until_cleared("eviction-allowed").await;
+
+        server.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+        monitoring.until_lasting("eviction-allowed").await;
+        assert!(monitoring.logs.text().contains("a second holder"));
+
+        server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+        monitoring.until_cleared("eviction-allowed").await;
     })
     .await;
 }

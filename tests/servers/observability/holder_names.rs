@@ -43,11 +43,11 @@ async fn a_server_that_denies_the_records_key_still_locks() {
 
 #[tokio::test]
 async fn a_name_needs_no_scripts() {
-    let server = Server::start();
-    // Older servers cannot hold a lock without scripts.
-    if server.version().at_least((8, 4), (9, 0)) {
-        server.command(&["ACL", "SETUSER", "default", "-@scripting"]);
-    }
+    let Some(program) = harness::server_where(harness::Version::locks_without_scripts) else {
+        return harness::skip("needs Redis 8.12 or Valkey 8.1");
+    };
+    let server = Server::builder().binary(program).start();
+    server.command(&["ACL", "SETUSER", "default", "-@scripting"]);
 
     let record = record_after_extensions(&server).await.expect("a record");
 

@@ -131,10 +131,15 @@ async fn errors_name_missing_permissions() {
             assert!(error.contains("GET and SET"), "{error}");
             continue;
         }
+        if cluster[0].version().has_faulty_set_ifeq() {
+            let error = built.expect_err("it could renew only with SET IFEQ").to_string();
+            assert!(error.contains(&format!("allow {right}")), "{error}");
+            continue;
+        }
         let redlock = built.expect("nodes");
         cluster.command(&["SLOWLOG", "RESET"]);
         match redlock.try_acquire("k").await {
-            Ok(mut guard) if cluster[0].version().at_least((8, 4), (8, 1)) => {
+            Ok(mut guard) if cluster[0].version().locks_without_scripts() => {
                 guard.extend(TTL).await.expect("extended");
                 guard.release().await.expect("released");
             }
@@ -166,7 +171,8 @@ async fn a_job_that_waits_forever_fails_on_a_missing_permission() {
             continue;
         }
         user(&cluster, rules);
-        let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
+        // On some versions, a client without scripts starts only if it is lazy.
+        let redlock = builder(cluster.urls_as("app", "s3cret")).build_lazy().expect("valid");
         // A fenced lock needs scripts on every server.
         let job = redlock.lock("job").once_per("1", TTL).fenced().wait_forever();
 
@@ -493,7 +499,8 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     let urls = urls_of(cluster, user);
     let builder = builder(urls).prefix(prefix).client_name(user).reply_timeout(ms(2_000));
     let builder = builder.connect_timeout(SOON);
-    let redlock = builder.clone().build().await.expect("nodes");
+    // On some versions, a client without scripts starts only if it is lazy.
+    let redlock = builder.clone().build_lazy().expect("valid settings");
     clients::all_connected(&redlock).await;
     let mut works = BTreeSet::new();
     let mut note = |what: &'static str, is_so: bool| {
@@ -673,7 +680,7 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
     assert_eq!(probed[0].2, BTreeSet::from(EVERYTHING), "with all of the documented rights");
     let known: BTreeSet<_> = LOST.iter().map(|(right, _)| *right).collect();
     assert_eq!(known, rights.iter().copied().collect(), "the rights of docs/acl.md");
-    let has_own_commands = cluster[0].version().at_least((8, 4), (8, 1));
+    let has_own_commands = cluster[0].version().locks_without_scripts();
     for (right, user, works) in &probed[1..] {
         let lost: BTreeSet<_> =
             EVERYTHING.iter().filter(|what| !works.contains(**what)).copied().collect();

@@ -4,10 +4,8 @@
 use std::sync::{Arc, Condvar, Mutex};
 
 use clients::{SOON, TTL, builder, connected, held_on_all, ms};
-use harness::{Server, ServerSet, eventually, server_where};
+use harness::{Server, ServerSet, Version, eventually, server_where};
 use redquorum::{LockGuard, Redlock};
-
-use super::no_scripts::has_set_ifeq;
 
 /// The nodes on which the giver's commands are late. The third has a fault of its own.
 const LATE_NODES: usize = 2;
@@ -58,8 +56,8 @@ struct Transfer {
 impl Transfer {
     async fn start(prepare: fn(&ServerSet)) -> Option<Self> {
         harness::no_late_replies("it decides itself which commands are late");
-        let Some(program) = server_where(has_set_ifeq) else {
-            harness::skip("needs Redis 8.4 or Valkey 8.1");
+        let Some(program) = server_where(Version::locks_without_scripts) else {
+            harness::skip("needs Redis 8.12 or Valkey 8.1");
             return None;
         };
         let servers = ServerSet::start_with(3, |_| Server::builder().binary(&program));

@@ -73,10 +73,6 @@ fn numbers() -> (usize, usize) {
     (read("REDQUORUM_NO_SCRIPTS_CYCLES", 30), read("REDQUORUM_NO_SCRIPTS_KEPT", 20))
 }
 
-pub(super) fn has_set_ifeq(version: Version) -> bool {
-    version.at_least((8, 4), (8, 1))
-}
-
 async fn clean(cluster: &ServerSet) {
     let none_left = || cluster.iter().all(|server| clients::lock_keys(server).is_empty());
     eventually(SOON, "no key is left", none_left).await;
@@ -87,8 +83,8 @@ async fn clean(cluster: &ServerSet) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_scripts() {
     let (cycles, renewed) = numbers();
-    let Some(program) = server_where(has_set_ifeq) else {
-        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    let Some(program) = server_where(Version::locks_without_scripts) else {
+        return harness::skip("needs Redis 8.12 or Valkey 8.1");
     };
     for way in WAYS {
         let cluster = servers(&program, way);
@@ -165,7 +161,7 @@ async fn refused_before_a_set(cluster: &ServerSet, redlock: &Redlock) {
 /// the missing ACL permission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_fails_before_set_if_the_server_cannot_release() {
-    let Some(program) = server_where(|version| !has_set_ifeq(version)) else {
+    let Some(program) = server_where(|version| !version.at_least((8, 4), (8, 1))) else {
         return harness::skip("needs a server without SET IFEQ");
     };
     for way in WAYS {
@@ -210,8 +206,8 @@ async fn one_node_without_scripts_does_not_affect_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resent_extension_does_not_shorten_a_later_one() {
     const ROUND_TRIP: Duration = ms(400);
-    let Some(program) = server_where(has_set_ifeq) else {
-        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    let Some(program) = server_where(Version::locks_without_scripts) else {
+        return harness::skip("needs Redis 8.12 or Valkey 8.1");
     };
     let server = Server::builder().binary(program).start();
     let proxy = harness::Proxy::start(&server);
@@ -246,8 +242,8 @@ async fn a_resent_extension_does_not_shorten_a_later_one() {
 /// TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_sends_nothing_that_could_shorten_the_resumed_lock() {
-    let Some(program) = server_where(has_set_ifeq) else {
-        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    let Some(program) = server_where(Version::locks_without_scripts) else {
+        return harness::skip("needs Redis 8.12 or Valkey 8.1");
     };
     transfer_with_late_requests(&servers(&program, Refused::Renamed), async |_| {}).await;
 

@@ -1,9 +1,11 @@
 //! A server evicts a held lock.
 
 use clients::{SOON, ms, until_status};
-use harness::{Server, ServerSet, eventually};
+use harness::Quirk::Reports;
+use harness::{Server, ServerBuilder, ServerSet, StandIn, eventually};
 use redquorum::NodeVote;
 
+use super::io_threads::vote_after_crash;
 use super::*;
 
 #[tokio::test]
@@ -77,6 +79,56 @@ async fn a_server_that_begins_to_evict_while_the_client_runs_is_watched() {
     let guard = holder.acquire("k").await.expect("free");
     evict(&server);
     assert_no_second_holder(&guard, &rival).await;
+}
+
+/// A server that evicts as soon as it gets a `maxmemory`.
+fn without_limit() -> ServerBuilder {
+    Server::builder().args(["--maxmemory-policy", "volatile-lru"])
+}
+
+#[tokio::test]
+async fn a_limit_that_is_set_between_two_probes_gives_no_second_holder() {
+    let server = without_limit().start();
+    let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
+    let guard = holder.acquire("k").await.expect("free");
+
+    evict(&server);
+    assert_no_second_holder(&guard, &rival).await;
+}
+
+#[tokio::test]
+async fn a_policy_without_a_limit_delays_no_durable_restart() {
+    assert_eq!(vote_after_crash(without_limit().aof().start()).await, NodeVote::Counts);
+}
+
+#[tokio::test]
+async fn the_error_names_a_ledger_that_is_no_sorted_set() {
+    let server = cache();
+    server.command(&["SET", "app:redquorum:ledger", "other data"]);
+    evict(&server);
+    let redlock = builder([server.url()]).prefix("app:").build().await.expect("connected");
+
+    let advice = format!("{:#}", redlock.try_acquire("k").await.expect_err("an eviction"));
+    assert!(advice.contains("RENAME") && advice.contains("app:redquorum:ledger"), "{advice}");
+    assert!(!advice.contains("ZADD") && !advice.contains("eviction=allow"), "{advice}");
+
+    server.command(&["RENAME", "app:redquorum:ledger", "elsewhere"]);
+    eventually(SOON, "the ledger begins", || server.exists("app:redquorum:ledger")).await;
+    assert_serves(&redlock).await;
+    evict(&server);
+    assert_serves_at_once(&redlock).await;
+}
+
+#[tokio::test]
+async fn an_evicted_marker_is_blamed_on_any_policy_that_takes_keys_without_a_ttl() {
+    let node = StandIn::before(cache(), &[Reports("maxmemory_policy", "optimistic-volatile")]);
+    evict(&node.server);
+    assert_serves(&client([node.url()]).await).await;
+
+    node.server.command(&["DEL", "redquorum:node"]);
+    let error = client([node.url()]).await.try_acquire("k").await.expect_err("a new marker");
+
+    assert!(error.to_string().contains("after an eviction"), "{error:#}");
 }
 
 #[tokio::test]
@@ -179,10 +231,10 @@ async fn a_held_lock_is_renewed_while_other_keys_are_evicted() {
     assert!(guard.is_valid());
 }
 
-/// Only a server that can evict is asked for its count.
+/// Only a server whose policy can evict is asked for its count.
 #[tokio::test]
 async fn a_lock_costs_a_further_command_only_on_a_server_that_can_evict() {
-    for (server, further) in [(Server::start(), 0), (cache(), 1)] {
+    for (server, further) in [(Server::start(), 0), (cache(), 1), (without_limit().start(), 1)] {
         let redlock = builder([server.url()]).ttl(ms(60_000)).build().await.expect("connected");
         assert_serves(&redlock).await;
 

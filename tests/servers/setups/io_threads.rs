@@ -1,11 +1,13 @@
 //! Servers that sync every write, with and without I/O threads.
 
+use std::path::Path;
+
 use clients::{NEVER, SOON};
 use harness::{Server, eventually, server_where};
 use redquorum::{Health, NodeVote, Redlock};
 
 /// The vote of a server that syncs every write, once it has crashed and a client has reconnected.
-async fn vote_after_crash(server: Server) -> NodeVote {
+pub(super) async fn vote_after_crash(server: Server) -> NodeVote {
     let redlock = clients::connected(Redlock::builder().node(server.url()).ttl(NEVER)).await;
     // The first probe's increment may follow the handshake.
     eventually(SOON, "the probe counter exists", || server.exists("redquorum:beat")).await;
@@ -23,13 +25,9 @@ async fn vote_after_crash(server: Server) -> NodeVote {
     redlock.nodes()[0].vote
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redis_8_with_io_threads_waits_for_the_restart_delay() {
-    let Some(redis) = server_where(|version| version.at_least((8, 0), (u32::MAX, 0))) else {
-        return harness::skip("needs Redis 8");
-    };
+async fn assert_only_threads_cost_a_delay(program: &Path) {
     let start =
-        |threads| Server::builder().binary(&redis).aof().args(["--io-threads", threads]).start();
+        |threads| Server::builder().binary(program).aof().args(["--io-threads", threads]).start();
 
     let vote = vote_after_crash(start("2")).await;
     assert!(matches!(vote, NodeVote::TooYoung { .. }), "{vote:?}");
@@ -37,11 +35,17 @@ async fn redis_8_with_io_threads_waits_for_the_restart_delay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn valkey_with_io_threads_is_durable() {
+async fn redis_8_with_io_threads_waits_for_the_restart_delay() {
+    let Some(redis) = server_where(|version| version.at_least((8, 0), (u32::MAX, 0))) else {
+        return harness::skip("needs Redis 8");
+    };
+    assert_only_threads_cost_a_delay(&redis).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn so_does_valkey_whose_info_hides_idle_threads() {
     let Some(valkey) = server_where(|version| version.at_least((u32::MAX, 0), (8, 0))) else {
         return harness::skip("needs Valkey 8");
     };
-    let server = Server::builder().binary(valkey).aof().args(["--io-threads", "2"]).start();
-
-    assert_eq!(vote_after_crash(server).await, NodeVote::Counts);
+    assert_only_threads_cost_a_delay(&valkey).await;
 }

@@ -8,6 +8,7 @@ mod advice;
 mod common_node;
 mod departed_replicas;
 mod evictions;
+mod faulty_set_ifeq;
 mod full_caches;
 mod group_delay;
 mod healthy;

@@ -11,9 +11,9 @@ async fn on_each_kind_of_server(test: impl AsyncFn(&ServerSet, Redlock)) {
     let newest = [((8, 4), (u32::MAX, 0)), ((u32::MAX, 0), (9, 0))]
         .map(|(redis, valkey)| server_where(|version| version.at_least(redis, valkey)));
     let mut kinds = vec![(server_binary(), "+@all")];
-    for program in newest.into_iter().flatten() {
-        kinds.extend([(program.clone(), "+@all"), (program, "-@scripting")]);
-    }
+    kinds.extend(newest.into_iter().flatten().map(|program| (program, "+@all")));
+    let without_scripts = server_where(harness::Version::locks_without_scripts);
+    kinds.extend(without_scripts.map(|program| (program, "-@scripting")));
     for (program, rule) in kinds {
         let servers = ServerSet::start_with(3, |_| Server::builder().binary(&program));
         servers.command(&["ACL", "SETUSER", "default", rule]);

@@ -48,9 +48,10 @@ const CLIENT_NAME: &str = "redquorum-doctor";
 const COUNTER_SUFFIX: &[u8] = b":redquorum:fence";
 
 /// The settings read with `CONFIG GET`.
-const SETTINGS: [&str; 15] = [
+const SETTINGS: [&str; 16] = [
     "aof-load-truncated",
     "appendfsync",
+    "appendonly",
     "cluster-node-timeout",
     "cluster-replica-no-failover",
     "cluster-require-full-coverage",
@@ -137,6 +138,13 @@ async fn probe(
         server.stalls_on_writes = error.is_timeout() && server.round_trip.is_some();
         connection = usable_connection(endpoint, config).await?;
     }
+
+    let [ledger, lock] =
+        ["ledger", "none"].map(|name| format!("{}redquorum:{name}", config.prefix));
+    let size = query::<Value>(&mut connection, &["ZCARD", &ledger]).await;
+    server.has_foreign_ledger = size.is_err_and(|error| error.code() == Some("WRONGTYPE"));
+    let script = query::<Value>(&mut connection, &["EVAL", "return 1", "2", &ledger, &lock]).await;
+    server.prefix_spans_slots = script.is_err_and(|error| error.code() == Some("CROSSSLOT"));
 
     let time = query::<Value>(&mut connection, &["TIME"]).await;
     server.refuses_time = time.is_err_and(|error| matches!(error.code(), Some("ERR" | "NOPERM")));

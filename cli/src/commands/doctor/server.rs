@@ -52,6 +52,13 @@ pub struct ServerInfo {
     pub wait_error: Option<ServerMessage>,
     /// Whether `CLIENT LIST TYPE replica` fails.
     pub hides_replica_connections: bool,
+    /// Whether the ledger's key has other data than a sorted set.
+    #[cfg_attr(test, serde(default))]
+    pub has_foreign_ledger: bool,
+    /// Whether it refuses a script with the keys of the ledger and of a lock, as being in different
+    /// slots.
+    #[cfg_attr(test, serde(default))]
+    pub prefix_spans_slots: bool,
 }
 
 impl ServerInfo {

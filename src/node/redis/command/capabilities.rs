@@ -1,7 +1,7 @@
 //! The commands that a connection can use, as determined by the handshake.
 
 use super::primitives;
-use crate::protocol::lock::message::{Operation, ServerMessage};
+use crate::protocol::lock::message::{NodeFault, Operation, ServerMessage};
 
 /// The features that this server supports and this user may use. A feature that the server later
 /// refuses is disabled for the rest of the connection.
@@ -16,8 +16,10 @@ pub(crate) struct Capabilities {
     pub(crate) one_slot: bool,
     /// If scripts cannot be used, the missing command or permission.
     pub(crate) no_scripts: Option<&'static str>,
-    /// `SET … IFEQ`: Redis 8.4 and newer, Valkey 8.1 and newer.
+    /// `SET … IFEQ`: Redis 8.12 and newer, Valkey 8.1 and newer.
     pub(crate) set_ifeq: bool,
+    /// Whether the server has that command, but must never get it, not even as a test.
+    pub(crate) faulty_set_ifeq: bool,
     /// Whether scripts are unable to call `TIME`.
     pub(crate) no_time: bool,
     /// Whether the scripts in `scripts/batch` can be used. They need `MGET`.
@@ -80,7 +82,14 @@ impl Capabilities {
     /// Returns the reason if this connection sets no lock of any kind.
     pub(crate) fn refuses_all_locks(&self) -> Option<ServerMessage> {
         let missing = self.no_scripts.filter(|_| !self.set_ifeq)?;
-        let what = "a lock needs scripts, or SET IFEQ (Redis 8.4, Valkey 8.1) in their place, to \
+        if self.faulty_set_ifeq {
+            let why = format!(
+                "scripts cannot be used here, and on Redis 8.4 to 8.10 a renewal by SET IFEQ can \
+                 overwrite another key or crash the server: allow {missing}, or upgrade to Redis 8.12"
+            );
+            return Some(ServerMessage::new(NodeFault::Misconfigured, why));
+        }
+        let what = "a lock needs scripts, or SET IFEQ (Redis 8.12, Valkey 8.1) in their place, to \
                     be extended and released";
         Some(lacks_scripts(what, missing))
     }

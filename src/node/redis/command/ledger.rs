@@ -134,6 +134,12 @@ fn has_second_key(step: Step) -> bool {
     }
 }
 
+/// An empty script with the keys of the ledger and of a lock. It fails with `CROSSSLOT` if the
+/// ledger's script would.
+pub(crate) fn slot_test(prefix: &[u8]) -> Cmd {
+    command!("EVAL", "return 1", 2, names::ledger(prefix), names::none(prefix))
+}
+
 /// Reads the births of all runs, since a connection's first probe does not know its run yet.
 pub(crate) fn births(prefix: &[u8]) -> Cmd {
     command!("ZRANGE", names::ledger(prefix), "-inf", "(0", "BYSCORE", "WITHSCORES")

@@ -333,7 +333,9 @@ async fn greet(
     // with this user could have loaded it.
     probe.has_served = probe.has_canary.filter(|_| may_load);
     let has_scripts = permissions.runs_scripts && releases?.iter().all(Result::is_ok);
-    let client_id = hello.and_then(|hello| old_connections::number(&hello.ok()?));
+    let hello = hello.and_then(Result::ok).unwrap_or(Value::Nil);
+    probe.info.read_hello(&hello);
+    let client_id = old_connections::number(&hello);
     Ok(Greeting { probe, permissions, client_id, needs_scripts: may_load && !has_scripts })
 }
 

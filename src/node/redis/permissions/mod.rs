@@ -167,9 +167,9 @@ impl Permissions {
 
     /// Tests which native compare-and-set and compare-and-delete commands work, in one round trip.
     ///
-    /// Without scripts, all of them are tried, whatever the server's version. With scripts, only
-    /// the delete command that the version implies is tried. It must be tested in advance, because
-    /// the fallback for a refused release would be sent after the next acquire.
+    /// Without scripts, all of them are tried, unless the server's version has a faulty one. With
+    /// scripts, only the delete command that the version implies is tried. It must be tested in
+    /// advance, because the fallback for a refused release would be sent after the next acquire.
     pub(super) async fn check_native(
         &mut self,
         connection: &MultiplexedConnection,
@@ -188,13 +188,14 @@ impl Permissions {
         }
 
         let set = command!("SET", &none, "", "IFEQ", "", "GET", "PX", 1);
-        let responses = query_all(
-            connection,
-            [set, delete(NativeDelete::Delifeq), delete(NativeDelete::Delex)],
-        )
-        .await?;
+        let commands = [
+            (!by_version.faulty_set_ifeq).then_some(set),
+            Some(delete(NativeDelete::Delifeq)),
+            Some(delete(NativeDelete::Delex)),
+        ];
+        let responses = query_some(connection, commands).await?;
 
-        let has = |at: usize, expected: &Value| is_known(responses.get(at)?, expected);
+        let has = |at: usize, expected: &Value| is_known(responses[at].as_ref()?, expected);
         self.set_ifeq = has(0, &Value::Nil);
         self.delete = match (has(1, &Value::Int(0)), has(2, &Value::Int(0))) {
             (Some(true), _) => TestedDelete::Works(NativeDelete::Delifeq),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::info::Info;
 use crate::hazard::{Details, Hazard, Lasting};
+use crate::node::redis::names::with_hash_tag;
 use crate::protocol::lock::NodeId;
 
 /// The hazards of one node's server.
@@ -12,6 +13,8 @@ pub(crate) struct ServerHazards {
     address: Arc<str>,
     eviction: Lasting,
     eviction_policy: Option<Arc<str>>,
+    eviction_allowed: Lasting,
+    no_hash_tag: Lasting,
     old_version: Lasting,
 }
 
@@ -22,6 +25,8 @@ impl ServerHazards {
             address,
             eviction: Lasting::absent(Hazard::Eviction),
             eviction_policy: None,
+            eviction_allowed: Lasting::absent(Hazard::EvictionAllowed),
+            no_hash_tag: Lasting::absent(Hazard::NoHashTag),
             old_version: Lasting::absent(Hazard::OldVersion),
         }
     }
@@ -43,6 +48,31 @@ impl ServerHazards {
             );
         }
         self.eviction_policy = policy;
+    }
+
+    /// Takes the place of [`eviction`](Self::eviction) if the address has `eviction=allow`.
+    pub(super) fn eviction_allowed(&self, may_evict: bool) {
+        if !may_evict {
+            return self.eviction_allowed.clear();
+        }
+        self.eviction_allowed.raise(
+            self.details(),
+            "this node may evict keys, and its address has eviction=allow, so an evicted lock can \
+             get a second holder. Remove that option from every client",
+        );
+    }
+
+    /// `prefix` is given if the server has refused a script with two of its keys, as being in
+    /// different slots.
+    pub(super) fn no_hash_tag(&self, prefix: Option<&[u8]>) {
+        let Some(prefix) = prefix else { return self.no_hash_tag.clear() };
+        let message = format!(
+            "this node has shards and may evict keys, but the prefix has no hash tag. Once the node \
+             is full, it will grant no locks. Use the prefix \"{}\" instead: \"Change a prefix\" in \
+             docs/operations.md has the steps",
+            with_hash_tag(&String::from_utf8_lossy(prefix)).escape_debug()
+        );
+        self.no_hash_tag.raise(self.details(), &message);
     }
 
     pub(super) fn version(&self, info: &Info) {

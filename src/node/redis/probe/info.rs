@@ -1,6 +1,7 @@
 //! Parses `INFO` and `CONFIG GET`, and says what they mean. `redquorum doctor` reads far more of a
 //! server, but asks [`Info`] too, so that it judges as a client does.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub struct Info {
     redis: Option<Version>,
     valkey: Option<Version>,
     kvrocks: Option<Version>,
+    /// The version of Redis by `HELLO`, which even a user without `INFO` may run.
+    redis_in_hello: Option<Version>,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) uptime: Option<Duration>,
     pub(crate) role: Option<Role>,
@@ -40,6 +43,7 @@ pub struct Info {
     /// The previous replication ID (`master_replid2`).
     pub(crate) former: Option<Arc<str>>,
     pub(crate) append_only: Option<bool>,
+    has_append_only_setting: bool,
     pub(crate) eviction: Option<Arc<str>>,
     pub(crate) max_memory: Option<u64>,
     pub(crate) evicted_keys: Option<u64>,
@@ -195,31 +199,22 @@ impl Info {
     }
 
     pub(crate) fn read_config(&mut self, config: &Value) {
-        let text = |value: &Value| match value {
-            Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
-            Value::SimpleString(text) => Some(text.clone()),
-            _ => None,
-        };
-        let pairs: Vec<(Option<String>, Option<String>)> = match config {
-            Value::Map(pairs) => {
-                pairs.iter().map(|(name, value)| (text(name), text(value))).collect()
-            }
-            Value::Array(flat) => {
-                flat.as_chunks().0.iter().map(|[name, value]| (text(name), text(value))).collect()
-            }
-            _ => return,
-        };
+        for (name, value) in text_pairs(config) {
+            self.read_setting(&name, &value);
+        }
+    }
 
-        for pair in pairs {
-            if let (Some(name), Some(value)) = pair {
-                self.read_setting(&name, &value);
-            }
+    pub(crate) fn read_hello(&mut self, hello: &Value) {
+        let fields: HashMap<_, _> = text_pairs(hello).into_iter().collect();
+        if fields.get("server").is_some_and(|server| server == "redis") {
+            self.redis_in_hello = fields.get("version").and_then(|text| version(text));
         }
     }
 
     /// Reads a setting of `CONFIG GET`.
     pub fn read_setting(&mut self, name: &str, value: &str) {
         match name {
+            "appendonly" => self.has_append_only_setting = true,
             "appendfsync" => self.fsync = Some(word(value)),
             "io-threads" => self.has_io_threads = value != "1",
             "no-appendfsync-on-rewrite" => self.syncs_in_rewrite = value == "no",
@@ -249,14 +244,26 @@ impl Info {
     }
 
     /// Whether I/O threads can send a reply before the write is in the append-only file. Those of
-    /// Redis 8 (8.2.3 to 8.8.0) do that. Older versions and Valkey do not.
+    /// Redis 8 do that, and those of Valkey from 8.0 (valkey#5803).
     pub fn can_reply_before_sync(&self) -> bool {
-        self.has_io_threads && matches!(self.product(), Some(("Redis", (8.., _, _))))
+        self.has_io_threads && matches!(self.product(), Some(("Redis" | "Valkey", (8.., _, _))))
+    }
+
+    /// Whether `SET … IFEQ` can overwrite another key, or crash the server, while its table of keys
+    /// shrinks (redis#16121). Redis has the command from 8.4, and the fix from 8.12.
+    pub(crate) fn has_faulty_set_ifeq(&self) -> bool {
+        let product = self.product().or(self.redis_in_hello.map(|version| ("Redis", version)));
+        matches!(product, Some(("Redis", (8, 4..12, _))))
     }
 
     /// `None` if the server does not tell.
     pub fn has_append_only_file(&self) -> Option<bool> {
         self.append_only
+    }
+
+    /// Whether `CONFIG GET` shows `appendonly`. Hosted services hide it.
+    pub fn has_append_only_setting(&self) -> bool {
+        self.has_append_only_setting
     }
 
     /// Whether the settings for persistence promise to keep every write across a crash.
@@ -278,7 +285,7 @@ impl Info {
         let set_ifeq = if self.valkey.is_some() {
             at_least(self.valkey, (8, 1))
         } else {
-            at_least(self.redis, (8, 4))
+            at_least(self.redis, (8, 12))
         };
         let multi_set = if self.valkey.is_some() {
             at_least(self.valkey, (9, 1))
@@ -293,6 +300,7 @@ impl Info {
             delete,
             one_slot: self.cluster,
             set_ifeq,
+            faulty_set_ifeq: self.has_faulty_set_ifeq(),
             ..Capabilities::default()
         }
     }
@@ -313,6 +321,23 @@ impl Info {
     pub fn version(&self) -> Option<Arc<str>> {
         let (name, (major, minor, patch)) = self.product()?;
         Some(format!("{name} {major}.{minor}.{patch}").into())
+    }
+}
+
+/// The entries of a map that are text. RESP2 sends a map as a flat array.
+fn text_pairs(map: &Value) -> Vec<(String, String)> {
+    let text = |value: &Value| match value {
+        Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
+        Value::SimpleString(text) => Some(text.clone()),
+        _ => None,
+    };
+    let pair = |name, value| text(name).zip(text(value));
+    match map {
+        Value::Map(pairs) => pairs.iter().filter_map(|(name, value)| pair(name, value)).collect(),
+        Value::Array(flat) => {
+            flat.as_chunks().0.iter().filter_map(|[name, value]| pair(name, value)).collect()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -397,7 +422,9 @@ mod tests {
             ("redis_version:6.2.14\r\n", false, None, false),
             ("redis_version:7.0.15\r\n", true, None, false),
             ("redis_version:8.2.1\r\n", true, None, false),
-            ("redis_version:8.4.0\r\n", true, Some(NativeDelete::Delex), true),
+            ("redis_version:8.4.0\r\n", true, Some(NativeDelete::Delex), false),
+            ("redis_version:8.10.3\r\n", true, Some(NativeDelete::Delex), false),
+            ("redis_version:8.12.0\r\n", true, Some(NativeDelete::Delex), true),
             (
                 "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.3\r\n",
                 true,
@@ -427,9 +454,16 @@ mod tests {
         ];
 
         for (text, set_get, delete, set_ifeq) in cases {
-            let multi_set = text.contains(":8.4.") || text.contains(":9.1.");
-            let expected =
-                Capabilities { set_get, delete, set_ifeq, multi_set, ..Capabilities::default() };
+            let faulty_set_ifeq = text.contains(":8.4.") || text.contains(":8.10.");
+            let multi_set = faulty_set_ifeq || text.contains(":8.12.") || text.contains(":9.1.");
+            let expected = Capabilities {
+                set_get,
+                delete,
+                set_ifeq,
+                faulty_set_ifeq,
+                multi_set,
+                ..Capabilities::default()
+            };
             assert_eq!(info(text).capabilities(), expected, "{text}");
         }
 

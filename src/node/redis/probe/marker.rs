@@ -45,7 +45,7 @@ pub(crate) async fn set(
 
     let value =
         format!("{}:{}", Uuid::new_v4().simple(), marker_date(now, age, plan.replaces.is_some()));
-    let written = write(connection, &name, &value, plan.replaces.as_deref()).await?;
+    let written = write(connection, &name, &value, plan).await?;
 
     let [tracked, marker] =
         query_some(connection, [plan.track_next(), Some(command!("GET", &name))]).await?;
@@ -72,18 +72,17 @@ async fn write(
     connection: &MultiplexedConnection,
     name: &[u8],
     value: &str,
-    replaces: Option<&[u8]>,
+    plan: &Plan,
 ) -> RedisResult<Response> {
-    let Some(old) = replaces else {
+    let Some(old) = plan.replaces.as_deref() else {
         return query(connection, command!("SET", name, value, "NX")).await;
     };
     // A value this long may have been truncated on reading, so it cannot be compared. Real markers
     // are shorter.
     if old.len() < TRUNCATED_LEN {
-        for form in [
-            command!("EVAL", REPLACE, 1, name, old, value),
-            command!("SET", name, value, "IFEQ", old),
-        ] {
+        let script = command!("EVAL", REPLACE, 1, name, old, value);
+        let native = (!plan.avoids_set_ifeq).then(|| command!("SET", name, value, "IFEQ", old));
+        for form in [script].into_iter().chain(native) {
             if let Ok(reply) = query(connection, form).await? {
                 return Ok(Ok(reply));
             }

@@ -37,10 +37,10 @@ pub(crate) struct Plan {
     pub(crate) doubts: u64,
     /// The value of an unusable marker, which may be overwritten with a new one.
     pub(crate) replaces: Option<Arc<[u8]>>,
+    /// Whether the server must not get `SET … IFEQ` for that.
+    pub(crate) avoids_set_ifeq: bool,
     pub(crate) canary: Canary,
     pub(crate) checks_canary: bool,
-    /// Whether to read the memory settings, which can change while the server runs.
-    pub(crate) reads_memory: bool,
     /// Whether to read the count of evictions.
     pub(crate) reads_evictions: bool,
     /// The command that reads whether a ledger has begun.
@@ -128,15 +128,17 @@ pub(crate) async fn read(
         Some(command!("INFO", "replication")),
         plan.reads_births.clone(),
         plan.reads_pass.clone(),
-        // Read the settings before the count, which then includes all that earlier ones have
-        // evicted.
-        (reads_settings || plan.reads_memory).then(|| command!("INFO", "memory")),
+        // These settings can change while the server runs. Read them before the count, which then
+        // includes all that earlier ones have evicted.
+        Some(command!("INFO", "memory")),
         (whole || plan.reads_evictions).then(|| command!("INFO", "stats")),
         Some(command!("TIME")),
         Some(command!("INFO", "server")),
         reads_settings.then(|| command!("INFO", "persistence")),
-        // Use a single pattern for the settings, because servers before Redis 7.0 accept only one.
-        whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
+        // Servers before Redis 7.0 accept only one pattern in a command.
+        whole.then(|| command!("CONFIG", "GET", "*append*")),
+        // Valkey's `INFO` shows its threads only while they are busy.
+        whole.then(|| command!("CONFIG", "GET", "io-threads")),
         plan.tries_write.as_deref().map(writes::trial),
     ];
 
@@ -155,7 +157,8 @@ pub(crate) async fn read(
         time,
         server,
         persistence,
-        config,
+        append_settings,
+        threads,
         trial,
     ] = query_some(connection, commands).await?;
 
@@ -177,8 +180,11 @@ pub(crate) async fn read(
         probe.info.read(&section);
     }
     probe.time = micros(&probe.unless_withheld("TIME", time)?);
-    let config = probe.unless_withheld("CONFIG", config)?;
-    probe.info.read_config(&config);
+    let append_settings = probe.unless_withheld("CONFIG", append_settings)?;
+    probe.info.read_config(&append_settings);
+    if let Some(Ok(threads)) = threads {
+        probe.info.read_config(&threads);
+    }
     probe.lists = record.and_then(|record| Some(lists::read_lists(&record.ok()?, probe.time?)));
     Ok(probe)
 }

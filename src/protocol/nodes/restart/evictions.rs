@@ -78,6 +78,8 @@ pub enum EvictionNews {
 pub struct Evictions {
     /// Whether the server's settings let it evict keys, or it hides them.
     pub(super) are_possible: bool,
+    /// Whether its policy would evict. A limit that is set between two probes then does so at once.
+    pub(super) has_policy: bool,
     are_reported: bool,
     run: RunEvictions,
     /// When the latest restart delay that evictions have caused began, and when it ends.
@@ -108,7 +110,7 @@ pub(super) struct Loss {
 impl Evictions {
     /// What must follow a write that may grant.
     pub fn check(&self) -> EvictionCheck {
-        let is_watched = self.are_possible && self.are_reported;
+        let is_watched = (self.are_possible || self.has_policy) && self.are_reported;
         if self.run.refuses_script {
             if is_watched { EvictionCheck::Count } else { EvictionCheck::None }
         } else if self.run.have_begun {

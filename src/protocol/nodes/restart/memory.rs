@@ -164,7 +164,10 @@ impl Memory {
             self.primary_time = before.time;
         }
         self.last_probe_sent = Some(reading.sent);
-        self.evictions.are_possible = reading.can_evict.unwrap_or(self.evictions.are_possible);
+        if let Some(can_evict) = reading.can_evict {
+            self.evictions.are_possible = can_evict;
+            self.evictions.has_policy = reading.has_evicting_policy;
+        }
         let count = reading.evicted_keys.map(|count| EvictionNews::Count(Some(count)));
         let news = count.into_iter().chain(reading.ledger.map(EvictionNews::Born));
         let evicted = news.filter_map(|news| self.handle_evictions(news, reading.received)).last();

@@ -159,6 +159,8 @@ pub struct Reading {
     pub evicted_keys: Option<u64>,
     /// The birth of this run's ledger, if the probe has found one.
     pub ledger: Option<Birth>,
+    /// Whether the server's policy would evict under a memory limit. It is read with `can_evict`.
+    pub has_evicting_policy: bool,
 }
 
 /// Servers count uptime from the beginning of the second in which they started, so it can be up to
@@ -200,6 +202,7 @@ impl Reading {
             can_evict: None,
             evicted_keys: None,
             ledger: None,
+            has_evicting_policy: false,
         }
     }
 }

@@ -3,9 +3,9 @@
 //! A server that evicts is usually some application's cache. The policy that locks need would break
 //! that application, so these checks first advise another server.
 
-use redquorum::can_evict;
+use redquorum::{can_evict, with_hash_tag};
 
-use super::each::each_server;
+use super::each::{each_node, each_server};
 use super::jobs;
 use crate::commands::doctor::change::Setting;
 use crate::commands::doctor::fix::{Fix, Note};
@@ -98,6 +98,32 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
         .configure(endpoint, server, Setting::NoEviction)
         .note(Note::ChangeNodes);
         Some(Finding::new(format!("has maxmemory-policy {policy}, but no maxmemory"), fix))
+    })
+}
+
+pub fn no_hash_tag(survey: &Survey) -> Vec<Finding> {
+    each_node(survey, |_, _, server| {
+        // A server that hides its policy may evict too.
+        if !server.prefix_spans_slots || server.setting("maxmemory-policy") == Some("noeviction") {
+            return None;
+        }
+        let what = "has shards and may evict keys, but the prefix has no hash tag (CROSSSLOT)";
+        let advice = format!(
+            "use the prefix \"{}\" instead. \"Change a prefix\" in docs/operations.md has the steps",
+            with_hash_tag(&survey.prefix)
+        );
+        Some(Finding::new(what, Fix::advise(advice)))
+    })
+}
+
+pub fn foreign_ledger(survey: &Survey) -> Vec<Finding> {
+    each_node(survey, |_, _, server| {
+        if !server.has_foreign_ledger {
+            return None;
+        }
+        let what = format!("has the key {}redquorum:ledger, which is no sorted set", survey.prefix);
+        let advice = "find out which program has written that key, and move it away with RENAME";
+        Some(Finding::new(what, Fix::advise(advice)))
     })
 }
 

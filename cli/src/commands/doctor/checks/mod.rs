@@ -280,6 +280,24 @@ pub const CHECKS: &[Check] = &[
          can also evict a job's records, so scheduled jobs are refused if most nodes can evict"
     ),
     check!(
+        "no-hash-tag",
+        Warning,
+        Unaffected,
+        Needs::Connection,
+        memory::no_hash_tag,
+        "locks work while it has room. Once it evicts keys, clients need one script for a lock and \
+         their ledger, which shards refuse. It then grants no locks"
+    ),
+    check!(
+        "foreign-ledger",
+        Warning,
+        Unaffected,
+        Needs::Connection,
+        memory::foreign_ledger,
+        "if this node evicts keys, clients need that key to keep track of locks. Without it, each \
+         eviction pauses new locks for a restart delay"
+    ),
+    check!(
         "old-version",
         Warning,
         Unaffected,
@@ -367,7 +385,7 @@ pub const CHECKS: &[Check] = &[
         Needs::Setting("appendfsync"),
         persistence::io_threads,
         "this is safe for locks, but after a restart this node grants none for one TTL, since \
-         Redis 8 can then reply before a write is on disk"
+         Redis 8 and Valkey can then reply before a write is on disk"
     ),
     check!(
         "eviction-armed",

@@ -31,7 +31,7 @@ fn accept_or(check: &str, wanted: &str, server: &ServerInfo) -> Fix {
     // Otherwise the wanted setting would not make the server durable.
     match unsafe_io_threads(server) {
         Some(threads) => fix.and(&format!(
-            "it first needs io-threads 1: with io-threads {threads}, Redis 8 can reply before a \
+            "it first needs io-threads 1: with io-threads {threads}, it can reply before a \
              write is on disk"
         )),
         None => fix,
@@ -100,7 +100,7 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
 
     let mut missing = each_addressed_server(survey, check, IN_GROUP);
     for finding in &mut missing {
-        // A group with `confirm` needs no file for jobs.
+        // A group already has the replicas that this would advise.
         let Some(index) = finding.node.filter(|index| survey.confirm(*index) <= Some(0)) else {
             continue;
         };

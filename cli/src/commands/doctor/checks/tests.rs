@@ -168,7 +168,7 @@ fn an_acl_rule_opens_only_the_keys_and_channels_under_the_prefix() {
 }
 
 #[test]
-fn io_threads_are_reported_only_for_durable_redis_8() {
+fn io_threads_are_reported_only_for_durable_redis_8_and_valkey() {
     let found = |version: (&str, &str), fsync: &str, threads: &str| {
         let settings =
             [("appendfsync", fsync), ("no-appendfsync-on-rewrite", "no"), ("io-threads", threads)];
@@ -179,7 +179,8 @@ fn io_threads_are_reported_only_for_durable_redis_8() {
     assert!(found(redis, "always", "2"));
     assert!(!found(redis, "always", "1") && !found(redis, "everysec", "4"));
     assert!(!found(("redis_version", "7.0.15"), "always", "4"));
-    assert!(!found(("valkey_version", "9.1.0"), "always", "4"));
+    assert!(found(("valkey_version", "9.1.0"), "always", "4"));
+    assert!(!found(("valkey_version", "7.2.8"), "always", "4"));
 }
 
 /// A slow reply makes the reading uncertain, so the clock may be correct.

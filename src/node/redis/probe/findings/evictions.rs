@@ -2,7 +2,7 @@
 
 use redis::{Cmd, Value};
 
-use super::Findings;
+use super::{Findings, observation};
 use crate::node::redis::command::ledger::{Ledger, read_births, read_script};
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::readback::Readings;
@@ -21,6 +21,30 @@ impl Findings {
         self.server_info.run_id.as_deref().unwrap_or_default()
     }
 
+    pub(super) fn report_eviction_hazards(&mut self) {
+        let server = &self.server_info;
+        if server.allows_eviction {
+            let may_evict = observation::may_evict(server.eviction.as_deref(), server.max_memory);
+            self.hazards.eviction_allowed(may_evict);
+        } else {
+            self.hazards.eviction(server.active_eviction());
+        }
+        if !self.may_need_ledger() {
+            self.hazards.no_hash_tag(None);
+        }
+    }
+
+    /// Whether the server has a ledger, or its next eviction would begin one.
+    pub(crate) fn may_need_ledger(&self) -> bool {
+        self.judge.readback().evictions != EvictionCheck::None
+    }
+
+    /// Applies the reply to a [`slot_test`](crate::node::redis::command::ledger::slot_test).
+    pub(crate) fn handle_slot_test(&self, response: &Response, prefix: &[u8]) {
+        let spans_slots = response.as_ref().is_err_and(|error| error.code() == Some("CROSSSLOT"));
+        self.hazards.no_hash_tag(spans_slots.then_some(prefix));
+    }
+
     /// The command that begins or touches the ledger, if the server needs one.
     pub(crate) fn test_ledger(&self, prefix: &[u8]) -> Option<Cmd> {
         let is_needed = self.judge.memory().evictions().have_begun() && !self.judge.is_replica();
@@ -29,6 +53,12 @@ impl Findings {
 
     /// Applies the reply to [`Findings::test_ledger`].
     pub(crate) fn handle_ledger_test(&mut self, response: &Response) {
+        // Redis 6.2 wraps the error of a script's command in one of its own.
+        let is_foreign = response.as_ref().is_err_and(|it| it.to_string().contains("WRONGTYPE"));
+        if std::mem::replace(&mut self.server_info.has_foreign_ledger, is_foreign) != is_foreign {
+            self.publish(None);
+        }
+
         match response {
             Ok(reply) => self.handle_birth(read_script(reply).map(|(birth, _)| birth)),
             Err(error) if is_lasting(error) => self.handle_news(EvictionNews::ScriptRefused),

@@ -126,11 +126,11 @@ impl Findings {
             run: self.server_info.run_id.clone().filter(|_| self.has_delay()),
             doubts: self.node_table.doubts(self.node),
             replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
+            avoids_set_ifeq: self.server_info.has_faulty_set_ifeq,
             canary: Canary::of(settings),
             // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH`
             // may have removed it.
             checks_canary: whole || (self.has_delay() && self.may_leave_canary()),
-            reads_memory: minds_evictions,
             reads_evictions: minds_evictions && (whole || check != EvictionCheck::None),
             reads_births: (minds_evictions && (whole || check.reads_birth()))
                 .then(|| ledger::births(&settings.prefix)),
@@ -199,9 +199,7 @@ impl Findings {
             self.log.marker(probe);
         }
         self.hazards.version(&probe.info);
-        self.hazards.eviction(
-            self.server_info.active_eviction().filter(|_| !self.server_info.allows_eviction),
-        );
+        self.report_eviction_hazards();
         self.log.vote(
             self.judge.memory().eligibility(),
             cause.filter(|_| !has_jumped).or(earlier),

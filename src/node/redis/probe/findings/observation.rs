@@ -37,8 +37,6 @@ fn reading(probe: &Probe) -> Reading {
     let info = &probe.info;
     let has_read_settings = probe.whole || info.eviction.is_some();
     let policy = info.eviction.as_deref();
-    let may_evict =
-        can_evict(policy, info.max_memory) || (policy.is_none() && info.max_memory != Some(0));
     let run_id = info.run_id.as_deref().unwrap_or_default();
     let born = Ledger { prefix: &[], run_id }.birth_in(&probe.births);
 
@@ -51,11 +49,17 @@ fn reading(probe: &Probe) -> Reading {
         former: info.former.as_ref().map(id),
         probe_count: probe.probe_count,
         has_served: probe.has_served,
-        can_evict: has_read_settings.then_some(may_evict),
+        can_evict: has_read_settings.then_some(may_evict(policy, info.max_memory)),
+        has_evicting_policy: can_evict(policy, None),
         evicted_keys: info.evicted_keys,
         ledger: born.map(|born| Birth::new(born, probe.time.unwrap_or(0) / 1_000)),
         ..Reading::nothing(probe.sent, probe.received)
     }
+}
+
+/// Whether the server can evict keys, or hides the settings that would rule it out.
+pub(super) fn may_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
+    policy != Some("noeviction") && max_memory != Some(0)
 }
 
 pub(super) fn replicas(info: &Info) -> Replicas {

@@ -43,7 +43,9 @@ impl Findings {
         }
         if probe.whole {
             known.version = info.version();
+            known.has_faulty_set_ifeq = info.has_faulty_set_ifeq();
             known.fsync = info.fsync.clone();
+            known.has_append_only_setting = info.has_append_only_setting();
             known.has_confirm_fields = info.has_confirm_fields();
             known.uptime = None;
             known.role = None;

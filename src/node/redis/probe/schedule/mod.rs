@@ -21,7 +21,7 @@ use super::writes::LockReplies;
 use super::{lists, marker};
 use crate::node::redis::address::Address;
 use crate::node::redis::address_check;
-use crate::node::redis::command::Capabilities;
+use crate::node::redis::command::{Capabilities, ledger};
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::query::{Response, query, query_all, query_some};
 use crate::node::redis::server_error;
@@ -82,6 +82,7 @@ enum Done {
     FollowedUp(Option<Count>, Option<Response>),
     CopiedMarkerDeleted(bool),
     ScriptsAllowed(bool),
+    SlotsTested(Response),
     AddressChecked(CheckResult),
     /// Whether the old connection with this ID is closed; `None` if the server cannot tell.
     OldConnection(u64, Option<bool>),
@@ -117,6 +118,8 @@ pub(crate) struct Prober<'a> {
     wants_trial: bool,
     /// Whether the next probe must read the server's settings again.
     wants_settings: bool,
+    /// Whether the server has been asked if a ledger could share a script with a lock.
+    has_tested_slots: bool,
     /// The client counts its requests to probe all nodes. This is the count that this prober last
     /// acted on.
     generation: u64,
@@ -158,6 +161,7 @@ impl<'a> Prober<'a> {
             is_idle: true,
             wants_trial: false,
             wants_settings: false,
+            has_tested_slots: false,
             generation: settings.node_table.probe_generation(),
             clocks: (clock.now(), clock.wall_micros()),
         }
@@ -275,6 +279,7 @@ impl<'a> Prober<'a> {
 
         self.probe_by(self.due.probe);
         self.mark_if_due(now);
+        self.test_slots_if_due();
         if self.job.is_some() {
             return;
         }
@@ -335,6 +340,8 @@ impl<'a> Prober<'a> {
             });
 
             self.findings.log.flush_missing();
+            // A short-lived client may not see another tick.
+            self.test_slots_if_due();
             if event.is_some() {
                 return event;
             }
@@ -368,6 +375,9 @@ impl<'a> Prober<'a> {
                 let count = count?;
                 self.findings.handle_count(&count);
                 self.findings.handle_writes(&count.writes, address);
+            }
+            Done::SlotsTested(response) => {
+                self.findings.handle_slot_test(&response, &self.settings.prefix);
             }
             // The copied marker is deleted. Probe again, which finds either no marker or one that
             // another client has just written.
@@ -468,6 +478,19 @@ impl<'a> Prober<'a> {
                 marker::set(&connection, &settings.clock, &plan, age).boxed().await?,
             )))
         });
+    }
+
+    /// Finds out whether the server could keep a ledger, before it is full and needs one.
+    fn test_slots_if_due(&mut self) {
+        if !self.findings.may_need_ledger() {
+            self.has_tested_slots = false;
+        } else if self.job.is_none() && !self.has_tested_slots {
+            self.has_tested_slots = true;
+            let test = ledger::slot_test(&self.settings.prefix);
+            self.begin(|connection| async move {
+                Ok(Done::SlotsTested(query(&connection, test).await?))
+            });
+        }
     }
 
     fn begin<F: Future<Output = RedisResult<Done>> + Send + 'a>(
