@@ -62,10 +62,26 @@ fn a_job_says_that_it_waits_for_a_missing_replica() {
     let group = Group::start(2, 0);
     let urls = [format!("{}?confirm=1", group[0].url())];
     let args =
-        ["--no-restart-delay", "run", "--once", "1", "--attempts", "1", "job", "--", "echo", "ran"];
+        ["--no-restart-delay", "run", "--once", "1", "--attempts", "2", "job", "--", "echo", "ran"];
     let output = run_to_end(cli_with(&urls, &args));
     assert_eq!((code(&output), out(&output).trim()), (0, "ran"), "{output:?}");
     assert!(err(&output).contains("waiting for its start to be recorded"), "{output:?}");
+}
+
+#[test]
+fn run_and_doctor_say_that_a_single_attempt_needs_an_append_only_file() {
+    let group = Group::start(2, 0);
+    let urls = [format!("{}?confirm=1", group[0].url())];
+    let findings = || diagnose(&urls, &["--only", "no-append-only-file"]).2.to_string();
+
+    let args = ["run", "--once", "1", "--attempts", "1", "job", "--", "true"];
+    let refused = run_to_end(cli_with(&urls, &args));
+
+    assert_eq!(code(&refused), exit::CONFIG, "{refused:?}");
+    assert!(text(&refused).contains("--allow-volatile-records"), "{refused:?}");
+    assert!(findings().contains("--attempts 1 are refused"), "{}", findings());
+    group[0].command(&["CONFIG", "SET", "appendonly", "yes"]);
+    assert!(!findings().contains("are refused"), "{}", findings());
 }
 
 #[test]

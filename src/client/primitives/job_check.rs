@@ -21,6 +21,10 @@ impl Redlock {
     /// client has [`allow_volatile_records`](crate::RedlockBuilder::allow_volatile_records).
     /// Dropping the future changes nothing.
     ///
+    /// It does not know the job's [`attempts`](crate::OnceRequest::attempts). So if only a job with
+    /// one attempt would be refused, as on a group with `appendonly no`, it logs a warning and
+    /// passes.
+    ///
     /// # Errors
     ///
     /// The job's own [`AcquireError::VolatileRecords`], or [`AcquireError::Invalid`] for a name
@@ -33,9 +37,13 @@ impl Redlock {
         }
 
         connect(&epoch).await;
-        match refusing_nodes(&epoch).await {
-            Some(nodes) => Err(AcquireError::volatile_records(key, nodes, &epoch)),
-            None => Ok(()),
+        if let Some(nodes) = refusing_nodes(&epoch, None).await {
+            return Err(AcquireError::volatile_records(key, nodes, &epoch));
         }
+        if let Some(nodes) = refusing_nodes(&epoch, Some(1)).await {
+            let refusal = AcquireError::volatile_records(key, nodes, &epoch);
+            tracing::warn!("with attempts(1), this job would fail as follows: {refusal:#}");
+        }
+        Ok(())
     }
 }

@@ -108,7 +108,7 @@ impl<H: JobHost> Preparation<'_, H> {
         self.check_records().await?;
         let epoch = self.host.epoch();
         if !self.allows_volatile_records {
-            self.job.set_volatile_nodes(volatile_nodes(epoch).all());
+            self.job.set_volatile_nodes(volatile_nodes(epoch, self.job.max_attempts()).all());
         }
 
         let owner = self.host.owner();
@@ -121,7 +121,7 @@ impl<H: JobHost> Preparation<'_, H> {
         if self.allows_volatile_records {
             return Ok(());
         }
-        match refusing_nodes(self.host.epoch()).await {
+        match refusing_nodes(self.host.epoch(), self.job.max_attempts()).await {
             Some(nodes) => Err(NotStarted::Refused(nodes)),
             None => Ok(()),
         }
@@ -143,39 +143,45 @@ pub(crate) fn context(epoch: &Epoch, validity: Duration) -> Context {
     }
 }
 
-fn is_replicated(epoch: &Epoch, node: NodeId) -> bool {
+pub(crate) fn is_replicated(epoch: &Epoch, node: NodeId) -> bool {
     epoch.node_table.group(node).confirm.is_some_and(|confirm| confirm > 0)
 }
 
-/// The nodes that are known to lose a job's records.
-pub(crate) fn volatile_nodes(epoch: &Epoch) -> VolatileNodes {
+/// The nodes that are known to lose the records of a job with this limit.
+pub(crate) fn volatile_nodes(epoch: &Epoch, max_attempts: Option<u32>) -> VolatileNodes {
     VolatileNodes::among(epoch.quorum, |node| {
         let server = epoch.node_table.server_info(node);
-        Storage {
+        let storage = Storage {
             can_evict: server.active_eviction().is_some(),
             lacks_append_only_file: server.append_only == Some(false),
             is_replicated: is_replicated(epoch, node),
-        }
+            is_self_hosted: server.has_append_only_setting,
+        };
+        storage.for_job(max_attempts)
     })
 }
 
 /// The nodes that lose records, if the others are no quorum. Their settings are read again first,
 /// so that a running service notices that a server has been corrected.
-pub(crate) async fn refusing_nodes(epoch: &Epoch) -> Option<VolatileNodes> {
+pub(crate) async fn refusing_nodes(
+    epoch: &Epoch,
+    max_attempts: Option<u32>,
+) -> Option<VolatileNodes> {
+    let volatile = || volatile_nodes(epoch, max_attempts);
     let asked = epoch.clock.now();
     let deadline = asked.after(epoch.config.timeouts(epoch.config.ttl).longest());
     let is_awaited = |node| {
         epoch.is_usable(node) && epoch.node_table.server_info(node).settings_read <= Some(asked)
     };
-    if !volatile_nodes(epoch).refuse_jobs(epoch.quorum) {
+    if !volatile().refuse_jobs(epoch.quorum) {
         return None;
     }
 
     epoch.node_table.request_probes();
-    while volatile_nodes(epoch).all().any(is_awaited) && epoch.clock.now() < deadline {
+    while volatile().all().any(is_awaited) && epoch.clock.now() < deadline {
         epoch.clock.pause(SETTINGS_POLL_INTERVAL).await;
     }
-    Some(volatile_nodes(epoch)).filter(|nodes| nodes.refuse_jobs(epoch.quorum))
+    Some(volatile()).filter(|nodes| nodes.refuse_jobs(epoch.quorum))
 }
 
 /// Carries out [`Step::Connect`].

@@ -26,7 +26,11 @@ impl Job {
     }
 
     async fn run(self, redlock: Redlock) -> io::Result<Once<u32>> {
-        let request = redlock.lock(&self.name).once_per("today", 10 * TIMEOUT);
+        let mut request = redlock.lock(&self.name).once_per("today", 10 * TIMEOUT);
+        if self.attempts == Some(1) {
+            // These groups have no append-only file, and no primary here restarts empty.
+            request = request.allow_volatile_records();
+        }
         let request =
             self.attempts.into_iter().fold(request, |request, limit| request.attempts(limit));
         request.run(async move |_| Ok(self.starts.fetch_add(1, Ordering::SeqCst))).await
@@ -183,7 +187,7 @@ async fn one_deadline_covers_all_attempts_of_a_job() {
     let group = Group::start(3, 0);
     let redlock = voting_client(confirmed(group[0].url())).await;
     let wait = ms(12_000);
-    let job = redlock.lock("job").once_per("today", TIMEOUT).attempts(1).wait(wait);
+    let job = redlock.lock("job").once_per("today", TIMEOUT).attempts(2).wait(wait);
     let holder = redlock.lock("job").await.expect("free");
     // The primary grants the lock while it is still confirmed, but no replica gets it.
     let outage = async {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use harness::Quirk::{Adds, Omits};
-use harness::{Proxy, Server, ServerBuilder, ServerSet, StandIn, eventually};
+use harness::Quirk::{Adds, Lacks, Omits};
+use harness::{LogCapture, Proxy, Server, ServerBuilder, ServerSet, StandIn, eventually};
 use redquorum::{AcquireError, OnceRequest, OnceStart, Redlock, Settings};
 use serde_json::json;
 
@@ -147,6 +147,50 @@ async fn a_job_is_refused_on_dragonfly_which_has_no_append_only_file() {
 
     refusal(job(&redlock, "monday")).await;
     assert_starts(job(&redlock, "monday").allow_volatile_records()).await;
+}
+
+/// A primary without an append-only file, and its replica.
+fn group_without_file() -> (Server, Server) {
+    let primary = stock().start();
+    let replica = super::add_replica(&primary, 1);
+    (primary, replica)
+}
+
+async fn connect_to_group(url: String) -> Redlock {
+    let builder = super::builder([url + "?confirm=1"]).restart_delay(super::TTL);
+    builder.on_current_runtime().build().await.expect("connected")
+}
+
+/// If the primary restarts empty, its replica copies that.
+#[tokio::test]
+async fn a_group_without_an_append_only_file_refuses_only_a_single_attempt() {
+    let (logs, _capturing) = LogCapture::start();
+    let (primary, _replica) = group_without_file();
+    let redlock = connect_to_group(primary.url()).await;
+
+    let error = refusal(job(&redlock, "monday")).await;
+    assert!(error.contains("one attempt") && error.contains("To get appendonly yes"), "{error}");
+    assert!(error.contains("allow_volatile_records") && !error.contains("set confirm"), "{error}");
+    redlock.check_job("job").await.expect("it does not know the limit");
+    assert_eq!(logs.text().matches("one attempt").count(), 1, "{}", logs.text());
+
+    assert_starts(job(&redlock, "monday").allow_volatile_records()).await;
+    assert_starts(job(&redlock, "tuesday").attempts(2)).await;
+    assert_starts(redlock.lock("job").once_per("wednesday", RETENTION)).await;
+
+    primary.command(&["CONFIG", "SET", "appendonly", "yes"]);
+    assert_starts(job(&redlock, "thursday")).await;
+    redlock.check_job("job").await.expect("cured");
+    assert_eq!(logs.text().matches("one attempt").count(), 1, "{}", logs.text());
+}
+
+/// Its provider replaces a failed primary, instead of restarting it.
+#[tokio::test]
+async fn a_hosted_group_accepts_a_single_attempt() {
+    let (primary, _replica) = group_without_file();
+    let node = StandIn::before(primary, &[Lacks("CONFIG")]);
+
+    assert_starts(job(&connect_to_group(node.url()).await, "monday")).await;
 }
 
 #[test]

@@ -164,7 +164,7 @@ pub enum AcquireError {
         key: Key,
         /// Whether a node can evict keys.
         can_evict: bool,
-        /// Whether a node has no append-only file, and is no group with `confirm`.
+        /// Whether a node has no append-only file, and no replicas that make up for it.
         lacks_append_only_file: bool,
         /// The settings of each such node, and how to correct them.
         nodes: NodeTroubles,

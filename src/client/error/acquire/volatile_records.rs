@@ -8,8 +8,12 @@ use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::replicas::safe_confirm;
 use crate::protocol::primitives::once::VolatileNodes;
 use crate::runtime::epoch::Epoch;
+use crate::runtime::query::job::is_replicated;
 
 const WITHOUT_EVICTION: &str = "Jobs need a server of their own, with maxmemory-policy noeviction";
+
+const IN_GROUP: &str = "A job with one attempt cannot rely on replicas, since they copy a primary \
+                        that has restarted empty";
 
 const WITH_FILE: &str = "To get appendonly yes, follow \"Change persistence\" in \
                          docs/operations.md: a server that is only restarted with that setting \
@@ -26,8 +30,15 @@ impl AcquireError {
             sentences.push(WITHOUT_EVICTION.to_owned());
         }
         if !nodes.by_restart.is_empty() {
+            let single: NodeSet =
+                nodes.by_restart.filter(|node| !is_replicated(epoch, *node)).collect();
+            if single != nodes.by_restart {
+                sentences.push(IN_GROUP.to_owned());
+            }
             sentences.push(WITH_FILE.to_owned());
-            sentences.push(without_file(nodes.by_restart, epoch));
+            if !single.is_empty() {
+                sentences.push(without_file(single, epoch));
+            }
         }
         sentences.push(format!(
             "Or accept with {AllowVolatileRecords} that a finished job can run again"

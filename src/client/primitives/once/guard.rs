@@ -121,7 +121,7 @@ impl OnceGuard {
     /// Whether any node can lose the period's records, because it can evict keys or keeps no
     /// append-only file. A group with `confirm` needs no such file, since its replicas have them.
     pub fn has_volatile_records(&self) -> bool {
-        !volatile_nodes(self.locks[0].epoch()).all().is_empty()
+        !volatile_nodes(self.locks[0].epoch(), None).all().is_empty()
     }
 
     /// The fencing token, if the request was fenced.

@@ -198,6 +198,9 @@ impl OnceRequest {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// With a limit of 1, even a self-hosted [group](crate::docs::failover) needs an append-only
+    /// file. Otherwise the job fails with [`AcquireError::VolatileRecords`].
     pub fn attempts(mut self, limit: u32) -> Self {
         self.max_attempts = Some(limit);
         self

@@ -13,6 +13,19 @@ pub struct Storage {
     pub lacks_append_only_file: bool,
     /// Whether it is a group with a `confirm` of at least 1, whose replicas outlast a restart.
     pub is_replicated: bool,
+    /// Whether `CONFIG GET` shows `appendonly`, as it does unless a provider runs the server.
+    pub is_self_hosted: bool,
+}
+
+impl Storage {
+    /// What counts for a job with this limit on its attempts.
+    ///
+    /// If a primary restarts empty before a failover, its replicas copy that. A job with one attempt
+    /// must never run twice, so it cannot rely on them. A provider replaces a failed primary instead.
+    pub fn for_job(self, max_attempts: Option<u32>) -> Self {
+        let needs_file = max_attempts == Some(1) && self.is_self_hosted;
+        Self { is_replicated: self.is_replicated && !needs_file, ..self }
+    }
 }
 
 /// The nodes that can lose a record, by cause.

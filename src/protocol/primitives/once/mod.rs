@@ -246,6 +246,11 @@ impl Job {
         self.wait = wait;
     }
 
+    /// The most attempts in the period; `None` for no limit.
+    pub fn max_attempts(&self) -> Option<u32> {
+        self.params.max_attempts
+    }
+
     /// Names the nodes that can lose records. They do not count towards the quorum that finds a
     /// period due, since one of them may have been all that it shares with the quorum that recorded
     /// a success.
