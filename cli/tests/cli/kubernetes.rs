@@ -63,8 +63,8 @@ fn node_arguments() -> Vec<String> {
     arguments
 }
 
-/// The manifest's five nodes. conda-forge lacks its line of Redis, so the newest one there can stand
-/// in. `None`, and a skipped test, without either.
+/// The manifest's five nodes. conda-forge lacks its line of Redis, so the newest one there can
+/// stand in. `None`, and a skipped test, without either.
 fn start_nodes() -> Option<ServerSet> {
     let Some(program) = server_where(|it| it.at_least((8, 8), (u32::MAX, 0))) else {
         harness::skip("needs Redis 8.8");

@@ -85,7 +85,8 @@ impl Capabilities {
         if self.faulty_set_ifeq {
             let why = format!(
                 "scripts cannot be used here, and on Redis 8.4 to 8.10 a renewal by SET IFEQ can \
-                 overwrite another key or crash the server: allow {missing}, or upgrade to Redis 8.12"
+                 overwrite another key or crash the server: allow {missing}, or upgrade to \
+                 Redis 8.12"
             );
             return Some(ServerMessage::new(NodeFault::Misconfigured, why));
         }

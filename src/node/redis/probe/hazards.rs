@@ -67,9 +67,9 @@ impl ServerHazards {
     pub(super) fn no_hash_tag(&self, prefix: Option<&[u8]>) {
         let Some(prefix) = prefix else { return self.no_hash_tag.clear() };
         let message = format!(
-            "this node has shards and may evict keys, but the prefix has no hash tag. Once the node \
-             is full, it will grant no locks. Use the prefix \"{}\" instead: \"Change a prefix\" in \
-             docs/operations.md has the steps",
+            "this node has shards and may evict keys, but the prefix has no hash tag. Once the \
+             node is full, it will grant no locks. Use the prefix \"{}\" instead: \
+             \"Change a prefix\" in docs/operations.md has the steps",
             with_hash_tag(&String::from_utf8_lossy(prefix)).escape_debug()
         );
         self.no_hash_tag.raise(self.details(), &message);

@@ -20,8 +20,9 @@ pub struct Storage {
 impl Storage {
     /// What counts for a job with this limit on its attempts.
     ///
-    /// If a primary restarts empty before a failover, its replicas copy that. A job with one attempt
-    /// must never run twice, so it cannot rely on them. A provider replaces a failed primary instead.
+    /// If a primary restarts empty before a failover, its replicas copy that. A job with one
+    /// attempt must never run twice, so it cannot rely on them. A provider replaces a failed
+    /// primary instead.
     pub fn for_job(self, max_attempts: Option<u32>) -> Self {
         let needs_file = max_attempts == Some(1) && self.is_self_hosted;
         Self { is_replicated: self.is_replicated && !needs_file, ..self }

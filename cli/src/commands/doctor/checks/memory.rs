@@ -109,7 +109,8 @@ pub fn no_hash_tag(survey: &Survey) -> Vec<Finding> {
         }
         let what = "has shards and may evict keys, but the prefix has no hash tag (CROSSSLOT)";
         let advice = format!(
-            "use the prefix \"{}\" instead. \"Change a prefix\" in docs/operations.md has the steps",
+            "use the prefix \"{}\" instead. \"Change a prefix\" in docs/operations.md has the \
+             steps",
             with_hash_tag(&survey.prefix)
         );
         Some(Finding::new(what, Fix::advise(advice)))
