@@ -7,6 +7,7 @@ use redquorum::protocol::lock::message::HolderValue;
 use redquorum::{Inspection, LockState, NodeInspection, NodeState, NodeStatus, NodeVote, Redlock};
 
 use super::nodes::lists;
+use super::quorum;
 use super::waiters::Waiters;
 use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
@@ -72,6 +73,7 @@ pub struct LockView {
     votes: Vec<NodeVote>,
     /// The node indices of each list. There are two lists during a reconfiguration.
     lists: Vec<Vec<usize>>,
+    needed: usize,
 }
 
 fn is_foreign(state: &NodeState) -> bool {
@@ -95,7 +97,12 @@ impl LockView {
         let numbers =
             |(_, list): (_, Vec<(usize, _)>)| list.into_iter().map(|(number, _)| number).collect();
         let votes = nodes.iter().map(|node| node.vote).collect();
-        Self { inspection, votes, lists: lists.into_iter().map(numbers).collect() }
+        Self {
+            inspection,
+            votes,
+            lists: lists.into_iter().map(numbers).collect(),
+            needed: quorum::needed(nodes),
+        }
     }
 
     pub fn nodes(&self) -> &[NodeInspection] {
@@ -103,7 +110,7 @@ impl LockView {
     }
 
     pub fn needed(&self) -> usize {
-        self.nodes().len() / 2 + 1
+        self.needed
     }
 
     pub fn answered(&self) -> usize {

@@ -12,4 +12,5 @@ pub mod parts_file;
 pub mod period_id;
 pub mod permits;
 pub mod prefixed_name;
+pub mod quorum;
 pub mod waiters;

@@ -10,6 +10,7 @@ use crate::client::nodes::{
     NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, topology_error,
     try_all_nodes, until_markers_are_read, vote,
 };
+use crate::client::quorum::{self, majority};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::endpoint::shown_address;
@@ -100,7 +101,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     until_markers_are_read(&redlock).await;
     let nodes = probe_nodes(&config, &redlock).await;
     redlock.close(Duration::ZERO).await;
-    let needed = nodes.len() / 2 + 1;
+    let needed = quorum::needed(nodes.iter().map(|node| &node.status));
     let ages = DataAges::of(&config, nodes.iter().map(|node| &node.status));
 
     if let Some(path) = &args.metrics {
@@ -164,7 +165,7 @@ fn describe_duplicate(nodes: &[NodeProbe], later: usize, earlier: usize) -> Stri
 fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
     for (role, list) in lists(nodes.iter(), |node| node.status.list) {
         let voting = list.iter().filter(|node| node.votes()).count();
-        let needed = list.len() / 2 + 1;
+        let needed = majority(list.len());
         if voting < needed {
             let what = format!("{voting} of {} {role} can vote, need {needed}", list.len());
             let next = if list.iter().any(|node| node.outage().is_some()) {
@@ -187,7 +188,7 @@ fn metrics(nodes: &[NodeProbe]) -> String {
     let mut text = Metrics::default();
     let needed: Vec<_> = lists(nodes.iter(), |node| node.status.list)
         .into_iter()
-        .map(|(role, list)| ([("list", role.label().to_owned())], (list.len() / 2 + 1) as f64))
+        .map(|(role, list)| ([("list", role.label().to_owned())], majority(list.len()) as f64))
         .collect();
     let needed = needed.iter().map(|(labels, needed)| (&labels[..], *needed));
     text.add("redquorum_nodes_needed", "How many nodes of a list decide", needed);

@@ -164,6 +164,17 @@ fn migrating_with_the_next_nodes_flag_causes_no_warning() {
 }
 
 #[test]
+fn two_nodes_suffice_while_one_of_three_is_replaced() {
+    let cluster = ServerSet::start(4);
+    let urls = cluster.urls();
+    let (current, next) = (urls[..3].join(","), urls[1..].join(","));
+    for command in ["nodes", "status job"] {
+        let shown = json(&cluster, &format!("{command} --nodes {current} --next-nodes {next}"));
+        assert_eq!(shown["needed"], 2, "{shown}");
+    }
+}
+
+#[test]
 fn a_job_is_refused_if_a_restart_would_lose_its_record() {
     let job = |flags: &str| format!("run -q --attempts 1 {flags} job -- echo working");
     let servers = ServerSet::start(3);

@@ -12,6 +12,7 @@ use super::results::{Measured, shortfalls};
 use super::series::{PERCENTILES, Series, format_percentile};
 use super::step::Step;
 use super::what_if::{ONE_NODE, WhatIf};
+use crate::client::quorum::needed;
 use crate::output::format::{self, time, timestamp};
 
 const STYLE: &str = "
@@ -91,7 +92,7 @@ pub fn page(measured: &Measured) -> String {
     let Measured { nodes, uncontended, what_if, slowed, slowed_node, slowed_by, contended, .. } =
         measured;
     let count = nodes.len();
-    let needed = count / 2 + 1;
+    let needed = needed(nodes);
     let mut body = format!(
         "<h1>Locks on {}</h1><p>The quorum is {needed}. Measured on {}: {}.</p>",
         format::count(count, "node"),
@@ -214,7 +215,7 @@ pub fn load_page(load: &Load) -> String {
         "<h1>Load on {}</h1><p>The quorum is {}. Requests started on a schedule, for {} at each \
          rate, and latency counts from the scheduled start. Measured on {}.</p>",
         format::count(nodes.len(), "node"),
-        nodes.len() / 2 + 1,
+        needed(nodes),
         time(*duration),
         timestamp().split('T').next().unwrap_or_default()
     );

@@ -11,6 +11,7 @@ use super::step::Step;
 use super::what_if::{ONE_NODE, WhatIf};
 use super::{CLOSE_TIMEOUT, UNCONFIRMED_RELEASES, bar, show_what_if, show_wrapped};
 use crate::client::nodes::{NodeProbe, until_connected_nodes_vote};
+use crate::client::quorum::needed;
 use crate::config::duration::{Wait, parse_duration, parse_wait};
 use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
@@ -212,7 +213,7 @@ impl Load {
         }
 
         let nodes = count(self.nodes.len(), "node");
-        let needed = self.nodes.len() / 2 + 1;
+        let needed = needed(&self.nodes);
         output.line(format!(
             "{nodes}, quorum {needed}; {} at each rate, latency from the scheduled start\n",
             time(self.duration)
@@ -246,7 +247,7 @@ impl Load {
                 .zip(&self.nodes)
                 .map(|(number, node)| NodeProbe::of(node).value(number))
                 .collect(),
-            needed: self.nodes.len() / 2 + 1,
+            needed: needed(&self.nodes),
             duration_ms: millis(self.duration),
             rates: self.steps.iter().map(Step::value).collect(),
             highest_sustained_per_second: self.highest().map(Step::rate),

@@ -6,6 +6,7 @@ use super::series::{PERCENTILES, Series, format_percentile};
 use super::what_if::{ONE_NODE, WhatIf};
 use super::{show_what_if, show_wrapped};
 use crate::client::nodes::NodeProbe;
+use crate::client::quorum::needed;
 use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
 use crate::output::style::Tone;
@@ -16,7 +17,7 @@ pub fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     if let Some(partial) = &measured.partial {
         show_wrapped(output, Tone::Bad, &partial.notice())?;
     }
-    let needed = measured.nodes.len() / 2 + 1;
+    let needed = needed(&measured.nodes);
     let quorum = &measured.uncontended.quorum;
     if quorum.len() > 0 {
         let [median, most] = [50.0, 99.0].map(|percentile| time(quorum.percentile(percentile)));
@@ -109,7 +110,7 @@ pub fn value(measured: &Measured) -> json::Bench {
             .zip(&measured.nodes)
             .map(|(number, node)| NodeProbe::of(node).value(number))
             .collect(),
-        needed: measured.nodes.len() / 2 + 1,
+        needed: needed(&measured.nodes),
         one_client: uncontended(&measured.uncontended),
         one_node_slowed: measured.slowed.as_ref().map(uncontended),
         slowed_by_ms: millis(measured.slowed_by),

@@ -11,6 +11,7 @@ use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisResult, 
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{NodeAddress, Redlock, RedlockBuilder};
 
+use crate::client::quorum::majority;
 use crate::config::endpoint::Endpoint;
 use crate::proxy::{Mode, Proxy};
 
@@ -99,7 +100,7 @@ impl Nodes {
     }
 
     pub fn quorum(&self) -> usize {
-        self.len() / 2 + 1
+        majority(self.len())
     }
 
     /// The last `count` nodes.

@@ -14,6 +14,7 @@ use ratatui::widgets::{Block, BorderType, Cell, Padding, Paragraph, Row, Table};
 use super::model::{Lock, Model};
 use crate::client::lock_view::{Expiry, State};
 use crate::client::nodes::{state, vote, votes};
+use crate::client::quorum::{is_quorum, needed};
 use crate::output::format::time;
 use crate::output::style::Tone;
 
@@ -92,8 +93,8 @@ pub fn draw(frame: &mut Frame, model: &Model, since: Duration) {
     }
 
     let voting = model.nodes.iter().filter(|node| votes(node)).count();
-    let needed = model.nodes.len() / 2 + 1;
-    let tone = if voting >= needed { Tone::Good } else { Tone::Bad };
+    let needed = needed(&model.nodes);
+    let tone = if is_quorum(&model.nodes, votes) { Tone::Good } else { Tone::Bad };
     let mut foot = vec![Span::styled(
         format!(" {voting} of {} vote, {needed} needed", model.nodes.len()),
         style(tone),

@@ -24,6 +24,8 @@ pub struct Status {
     /// Not every queue could be read, so `waiting` is a lower bound.
     pub may_miss_waiters: bool,
     pub answered: usize,
+    /// The fewest nodes that can form a quorum. During a change of nodes, that is a majority of
+    /// each list.
     pub needed: usize,
     pub nodes: Vec<StatusNode>,
     /// The restart delay by which votes were judged. Null if it is turned off.
@@ -162,6 +164,8 @@ pub struct StatusNode {
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "nodes")]
 pub struct Nodes {
+    /// The fewest nodes that can form a quorum. During a change of nodes, that is a majority of
+    /// each list.
     pub needed: usize,
     pub voting: usize,
     pub nodes: Vec<Node>,
