@@ -9,7 +9,7 @@ use crate::protocol::lock::message::{CallId, Key, Operation, Reply};
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::waiting::avoided_nodes::AvoidedNodes;
-use crate::protocol::waiting::contended_keys::{ContendedKeys, as_hint};
+use crate::protocol::waiting::contended_keys::{ContendedKeys, QueueHint};
 use crate::protocol::waiting::possible_waiters::PossibleWaiters;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
@@ -35,12 +35,9 @@ impl WaiterHints {
         now: Instant,
     ) {
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } = sent {
-            let hint = as_hint(call, reply);
-            // Only these two hints can add a key. The others matter only if there is a key to
-            // remove.
-            if matches!(hint, Reply::Awaited | Reply::HandedOver)
-                || self.is_any_contended.load(Ordering::Relaxed)
-            {
+            let hint = QueueHint::of_call(call, reply);
+            // The other hints matter only if there is a key to remove.
+            if hint == QueueHint::Waiters || self.is_any_contended.load(Ordering::Relaxed) {
                 self.change_contended_keys(|keys| keys.released(key, node, hint));
             }
             self.possible_waiters.lock().released(key, node, reply, now);

@@ -4,7 +4,9 @@
 //! can take a third of its turns.
 //!
 //! A request for such a key enters the queue directly instead of barging ahead of the waiters. A
-//! wrong hint costs one command.
+//! wrong hint costs one command, so a hint lasts until the queue is found empty.
+//! [`PossibleWaiters`](super::possible_waiters::PossibleWaiters) has the weaker clues, which
+//! expire, and only make a try wait for the queue node's reply.
 
 use std::collections::HashMap;
 
@@ -21,17 +23,36 @@ const MAX_KEYS: usize = 4_096;
 /// for other keys in the backlog.
 pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
-/// Interprets a queue node's reply to a release as a hint for [`ContendedKeys::released`].
-///
-/// If the queue node lacked the holder's key, this client has probably overtaken a waiter with a
-/// reservation there, which that waiter may have yielded since. The client then queues next time.
-/// The release of a failed attempt counts only if the node reports waiters. A client whose tries
-/// are all refused has no other way to learn of them.
-pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
-    match reply {
-        Reply::HeldWithWaiters(_) => &Reply::Awaited,
-        Reply::Held(_) | Reply::NotOurs | Reply::Absent if call != UNDO => &Reply::Awaited,
-        _ => reply,
+/// What a node's reply to a release says about the key's queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum QueueHint {
+    Waiters,
+    NoWaiters,
+    Unknown,
+}
+
+impl QueueHint {
+    /// Interprets the reply to a lease's `call`.
+    ///
+    /// If the queue node lacked the holder's key, this client has probably overtaken a waiter with
+    /// a reservation there, which that waiter may have yielded since. The client then queues next
+    /// time. The release of a failed attempt counts only if the node reports waiters. A client
+    /// whose tries are all refused has no other way to learn of them.
+    pub fn of_call(call: CallId, reply: &Reply) -> Self {
+        match reply {
+            Reply::HeldWithWaiters(_) => Self::Waiters,
+            Reply::Held(_) | Reply::NotOurs | Reply::Absent if call != UNDO => Self::Waiters,
+            _ => Self::of_success(reply),
+        }
+    }
+
+    /// Interprets only the replies to a release that has found its key.
+    pub fn of_success(reply: &Reply) -> Self {
+        match reply {
+            Reply::Awaited | Reply::HandedOver => Self::Waiters,
+            Reply::Granted => Self::NoWaiters,
+            _ => Self::Unknown,
+        }
     }
 }
 
@@ -61,15 +82,15 @@ impl ContendedKeys {
 
     /// Updates whether the key counts as contended, from a node's reply to a release. Only the node
     /// that hosts the key's queue can report that there are no waiters.
-    pub fn released(&mut self, key: &Key, node: NodeId, reply: &Reply) {
-        if !matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::Granted) {
+    pub fn released(&mut self, key: &Key, node: NodeId, hint: QueueHint) {
+        if hint == QueueHint::Unknown {
             return;
         }
         // For a semaphore's slot, update two keys: requests for a permit look up the semaphore's
         // queue key, and plain locks look up the slot's key.
         let semaphore = Semaphore::of_slot(key).map(|(queue, _)| queue);
         for key in semaphore.iter().chain([key]) {
-            if *reply != Reply::Granted {
+            if hint == QueueHint::Waiters {
                 self.note(key, node);
             } else if self.0.get(key) == Some(&node) {
                 self.0.remove(key);
@@ -90,32 +111,36 @@ mod tests {
         Key::new(number.to_le_bytes())
     }
 
+    fn hint(reply: &Reply) -> QueueHint {
+        QueueHint::of_success(reply)
+    }
+
     /// A key is contended from a hand-over until a release finds the queue empty.
     #[test]
     fn a_key_is_contended_from_a_hand_over_until_its_queue_is_empty() {
         let mut contended_keys = ContendedKeys::default();
         let here = NodeId::new(0);
         let elsewhere = NodeId::new(1);
-        contended_keys.released(&key(1), here, &Reply::HandedOver);
-        contended_keys.released(&key(2), here, &Reply::Granted);
+        contended_keys.released(&key(1), here, hint(&Reply::HandedOver));
+        contended_keys.released(&key(2), here, hint(&Reply::Granted));
         assert!(contended_keys.contains(&key(1)) && !contended_keys.contains(&key(2)));
         assert_ne!(contended_keys.count(), 0);
-        contended_keys.released(&key(3), here, &Reply::Awaited);
+        contended_keys.released(&key(3), here, hint(&Reply::Awaited));
         assert!(contended_keys.contains(&key(3)));
-        contended_keys.released(&key(3), here, &Reply::Granted);
+        contended_keys.released(&key(3), here, hint(&Reply::Granted));
 
-        contended_keys.released(&key(1), here, &Reply::Absent);
-        contended_keys.released(&key(1), elsewhere, &Reply::Granted);
+        contended_keys.released(&key(1), here, hint(&Reply::Absent));
+        contended_keys.released(&key(1), elsewhere, hint(&Reply::Granted));
         assert!(contended_keys.contains(&key(1)));
-        contended_keys.released(&key(1), here, &Reply::Granted);
+        contended_keys.released(&key(1), here, hint(&Reply::Granted));
         assert!(!contended_keys.contains(&key(1)) && contended_keys.count() == 0);
     }
 
     #[test]
     fn a_not_ours_reply_hints_at_waiters_unless_it_answers_an_undo() {
-        assert_eq!(as_hint(CallId(1), &Reply::NotOurs), &Reply::Awaited);
-        assert_eq!(as_hint(UNDO, &Reply::NotOurs), &Reply::NotOurs);
-        assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Awaited);
+        assert_eq!(QueueHint::of_call(CallId(1), &Reply::NotOurs), QueueHint::Waiters);
+        assert_eq!(QueueHint::of_call(UNDO, &Reply::NotOurs), QueueHint::Unknown);
+        assert_eq!(QueueHint::of_call(CallId(1), &Reply::Absent), QueueHint::Waiters);
     }
 
     /// If a key's waiters have moved to another node, only that node's "no waiters" reply clears
@@ -125,9 +150,9 @@ mod tests {
         let mut contended_keys = ContendedKeys::default();
         contended_keys.note(&key(1), NodeId::new(0));
         contended_keys.note(&key(1), NodeId::new(1));
-        contended_keys.released(&key(1), NodeId::new(0), &Reply::Granted);
+        contended_keys.released(&key(1), NodeId::new(0), hint(&Reply::Granted));
         assert!(contended_keys.contains(&key(1)));
-        contended_keys.released(&key(1), NodeId::new(1), &Reply::Granted);
+        contended_keys.released(&key(1), NodeId::new(1), hint(&Reply::Granted));
         assert_eq!(contended_keys.count(), 0);
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redquorum::node::store::WakeUp;
 use redquorum::protocol::lock::message::{ClientId, Operation, Owner, Reply};
 use redquorum::protocol::lock::{Instant, NodeId};
-use redquorum::protocol::waiting::contended_keys::as_hint;
+use redquorum::protocol::waiting::contended_keys::QueueHint;
 use redquorum::protocol::waiting::signal::Signal;
 
 use crate::simulation::checks::counters::Seen;
@@ -181,8 +181,12 @@ impl World {
             &self.calls[call].operation
         {
             let hint = match self.calls[call].purpose {
-                Purpose::Lease { call, .. } | Purpose::Line { call, .. } => as_hint(call, reply),
-                Purpose::Settlement { .. } | Purpose::Nobody | Purpose::Broadcast { .. } => reply,
+                Purpose::Lease { call, .. } | Purpose::Line { call, .. } => {
+                    QueueHint::of_call(call, reply)
+                }
+                Purpose::Settlement { .. } | Purpose::Nobody | Purpose::Broadcast { .. } => {
+                    QueueHint::of_success(reply)
+                }
             };
             self.clients[client].contended_keys.released(key, NodeId::new(node), hint);
             let now = self.client_now(client);
