@@ -12,50 +12,29 @@ use crate::node::topology::Mode;
 ///
 /// If a separator may have cut a password in two, returns the index of that address and the error.
 pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, String)> {
-    let list = trim(list);
-    // Strip only quotes that enclose the whole list. In `"a","b"` they belong to the entries.
-    let inner = unquote(list);
-    let list =
-        if list.chars().next().is_some_and(|quote| inner.contains(quote)) { list } else { inner };
-    let inner = list.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    let list =
-        inner.filter(|inner| !is_ip(inner.split(']').next().unwrap_or_default())).unwrap_or(list);
+    let bare_list = without_brackets(without_quotes(trim(list)));
+    let entries = bare_list.split(|c: char| c == ',' || c.is_whitespace());
 
-    let entries = list.split(|c: char| c == ',' || c.is_whitespace());
     let mut addresses: Vec<Cow<'_, str>> = Vec::new();
-    // The position of the last address with a scheme, and whether its query has a password.
-    let mut last_url: Option<(usize, bool)> = None;
+    let mut last_url: Option<LastUrl> = None;
     for entry in entries.map(unquote).filter(|entry| !entry.is_empty()) {
-        check_length(entry).map_err(|error| (addresses.len(), error))?;
+        let index = addresses.len();
+        check_length(entry).map_err(|error| (index, error))?;
         if is_comment(entry) {
-            return Err((addresses.len(), NO_COMMENTS.into()));
+            return Err((index, NO_COMMENTS.into()));
         }
 
         if scheme(entry).is_some() {
-            last_url = Some((addresses.len(), entry.contains("pass=")));
-        } else if let Some((start, has_password)) = last_url {
-            let refuse = |reason: String| Err((start, reason));
-            let url = &mut addresses[start];
-            let group =
-                scheme(url).filter(|(scheme, _)| Mode::of(&scheme.to_ascii_lowercase()).is_some());
-            if has_password
-                || entry.split('?').next().is_some_and(|server| server.contains('@'))
-                || (group.is_none() && entry.contains('@'))
-            {
-                return refuse(format!(
-                    "{SEPARATORS}; otherwise start the next address with redis://"
-                ));
+            last_url = Some(LastUrl { index, has_query_password: entry.contains("pass=") });
+        } else if let Some(last) = last_url {
+            let url = &mut addresses[last.index];
+            let refuse = |error| (last.index, error);
+            if may_be_rest_of_password(entry, url, last) {
+                let cure = "otherwise start the next address with redis://";
+                return Err(refuse(format!("{SEPARATORS}; {cure}")));
             }
-
-            if let Some((_, rest)) = group {
-                if rest.trim_start_matches('/').contains(['/', '?', '#']) {
-                    return refuse(format!(
-                        "write all seeds of a group before the path and the options, and start \
-                         another node with redis://; {SEPARATORS}"
-                    ));
-                }
-                url.to_mut().extend([",", entry]);
-                check_length(url).map_err(|error| (start, error))?;
+            if group_seeds(url).is_some() {
+                add_seed(url, entry).map_err(refuse)?;
                 continue;
             }
         }
@@ -63,4 +42,53 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, String
         addresses.push(entry.into());
     }
     Ok(addresses)
+}
+
+/// The last address with a scheme, which an entry without one may continue.
+#[derive(Clone, Copy)]
+struct LastUrl {
+    index: usize,
+    has_query_password: bool,
+}
+
+/// Strips only quotes that enclose the whole list. In `"a","b"` they belong to the entries.
+fn without_quotes(list: &str) -> &str {
+    let inner = unquote(list);
+    let is_quote_repeated = list.chars().next().is_some_and(|quote| inner.contains(quote));
+    if is_quote_repeated { list } else { inner }
+}
+
+/// Strips the brackets of an array, but not those of an IPv6 address.
+fn without_brackets(list: &str) -> &str {
+    let Some(inner) = list.strip_circumfix('[', ']') else { return list };
+    let first_bracketed = inner.split(']').next().unwrap_or_default();
+    if is_ip(first_bracketed) { list } else { inner }
+}
+
+/// What follows the scheme, if that is a group's.
+fn group_seeds(url: &str) -> Option<&str> {
+    let (scheme, rest) = scheme(url)?;
+    Mode::of(&scheme.to_ascii_lowercase()).map(|_| rest)
+}
+
+/// Whether a separator in the password of `url` may have cut `entry` off. A group's last seed can
+/// have an `@` in its options.
+fn may_be_rest_of_password(entry: &str, url: &str, last: LastUrl) -> bool {
+    let server = match group_seeds(url) {
+        Some(_) => entry.split('?').next().unwrap_or_default(),
+        None => entry,
+    };
+    last.has_query_password || server.contains('@')
+}
+
+fn add_seed(url: &mut Cow<'_, str>, seed: &str) -> Result<(), String> {
+    let seeds = group_seeds(url).unwrap_or_default();
+    if seeds.trim_start_matches('/').contains(['/', '?', '#']) {
+        return Err(format!(
+            "write all seeds of a group before the path and the options, and start another node \
+             with redis://; {SEPARATORS}"
+        ));
+    }
+    url.to_mut().extend([",", seed]);
+    check_length(url)
 }
