@@ -44,10 +44,10 @@ fn counter(server: &Server) -> Option<(u64, Duration)> {
 
 /// The longest TTL of any counter of `k`. A new counter has no TTL until its client has seen that
 /// it is new.
-async fn longest_life(cluster: &ServerSet) -> Duration {
-    let lives = || cluster.iter().filter_map(counter).map(|(_, life)| life);
-    eventually(SOON, "each counter has an end", || lives().all(|life| life < Duration::MAX)).await;
-    lives().max().expect("a counter")
+async fn longest_ttl(cluster: &ServerSet) -> Duration {
+    let ttls = || cluster.iter().filter_map(counter).map(|(_, ttl)| ttl);
+    eventually(SOON, "each counter has a TTL", || ttls().all(|ttl| ttl < Duration::MAX)).await;
+    ttls().max().expect("a counter")
 }
 
 /// Many holders of several clients take the lock. Some wait in the queue, and some are killed in
@@ -71,9 +71,11 @@ async fn fencing_tokens_increase_with_each_holder() {
             }
         }));
     }
+
     for task in tasks {
         task.await.expect("no task panics");
     }
+
     let seen = seen.lock().unwrap();
     assert_eq!(seen.len(), 240);
     assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
@@ -84,6 +86,7 @@ async fn fencing_tokens_increase_while_nodes_are_wiped_in_turn() {
     use clients::undelayed::client;
     let cluster = ServerSet::start(3);
     let clients = [client(cluster.urls()).await, client(cluster.urls()).await];
+
     let mut last = FencingToken::new(0);
     for round in 0..30 {
         // The lock is free meanwhile: this test is only about the counters.
@@ -107,20 +110,23 @@ async fn fencing_tokens_increase_while_nodes_are_down_in_turn() {
     let behind =
         builder(proxies.iter().map(Proxy::url)).wall_clock_off(-YEAR).build().await.expect("nodes");
     let mut last = token(&right, "k").await;
+
     for round in 0..6 {
         // The node is cut off, so that it does not receive the requests later.
-        let away = &proxies[round % 3];
-        away.refuse();
-        away.reset();
-        let is_away =
+        let proxy = &proxies[round % 3];
+        proxy.refuse();
+        proxy.reset();
+        let is_cut_off =
             |votes: &[Outcome]| votes.iter().any(|vote| matches!(vote, Outcome::NotSent(_)));
-        clients::until_votes(&behind, is_away).await;
+        clients::until_votes(&behind, is_cut_off).await;
+
         for _ in 0..3 {
             let next = token(&behind, "k").await;
             assert!(next > last, "round {round}: {next} after {last}");
             last = next;
         }
-        away.accept();
+
+        proxy.accept();
         clients::all_vote(&behind).await;
     }
 }
@@ -151,17 +157,19 @@ async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
     }
 }
 
+fn set_counters(cluster: &ServerSet, number: u64) {
+    cluster.iter().for_each(|server| server.set_fencing_counter(COUNTER, number));
+}
+
 /// Close to 2^53, the acquire and each node's reply report that tokens are exhausted, and the
 /// attempt leaves no key. The lock can still be acquired without a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exhausted_counters_are_an_error() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let set =
-        |number| cluster.iter().for_each(|server| server.set_fencing_counter(COUNTER, number));
 
     for is_number in [true, false] {
-        set(END - 1);
+        set_counters(&cluster, END - 1);
         if !is_number {
             cluster.command(&["SET", COUNTER, "no counter"]);
         }
@@ -170,12 +178,13 @@ async fn exhausted_counters_are_an_error() {
             panic!("{refused:?}")
         };
         assert!(key == "k" && report.granted() == 0, "{report}");
-        let spent =
+        let names_counter =
             |outcome: &Outcome| matches!(outcome, Outcome::Refused(why) if why.contains("counter"));
-        assert!(clients::count(&report, spent) >= 2, "{report}");
+        assert!(clients::count(&report, names_counter) >= 2, "{report}");
         eventually(SOON, "nothing is left", || cluster.iter().all(|server| !server.exists("k")))
             .await;
     }
+
     // Waiting does not help, so the client does not wait, nor enter the queue.
     let holder = clients::held_on_all(&redlock, "k").await;
     let commands = || cluster.iter().map(clients::lock_commands).sum::<u64>();
@@ -188,14 +197,11 @@ async fn exhausted_counters_are_an_error() {
         assert!(matches!(waited, Err(AcquireError::TokensExhausted { .. })), "{waited:?}");
     }
 
-    redlock
-        .try_acquire("k")
-        .await
-        .expect("without a token")
-        .release()
-        .await
-        .expect("a quorum confirms");
-    set(END - 2);
+    let unfenced = redlock.try_acquire("k").await.expect("without a token");
+    unfenced.release().await.expect("a quorum confirms");
+
+    // The last token can still be had.
+    set_counters(&cluster, END - 2);
     assert_eq!(token(&redlock, "k").await, FencingToken::new(END - 1), "the last there is");
 }
 
@@ -212,6 +218,7 @@ async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
         (0..64).flat_map(|bits| [1 << bits, (1 << bits) | rand::random_range(0..1_u64 << bits)]);
     let ends =
         [last.as_u64() + 3_600_000_000, 5_000_000_000_000_000, END - 4, END - 1, END, u64::MAX];
+
     for number in sizes.chain(ends) {
         cluster[2].set_fencing_counter(COUNTER, number);
         for _ in 0..3 {
@@ -223,8 +230,8 @@ async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
             last = next;
         }
         for (_, server) in cluster.iter().enumerate().filter(|(index, _)| *index != 2) {
-            let stands = server.fencing_counter(COUNTER).expect("a counter");
-            assert!(stands <= last.as_u64(), "lifted to {stands} by {number}");
+            let stored = server.fencing_counter(COUNTER).expect("a counter");
+            assert!(stored <= last.as_u64(), "raised to {stored} by {number}");
         }
     }
 
@@ -234,9 +241,9 @@ async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
     cluster[2].set_fencing_counter(COUNTER, END - 4);
     let refused = redlock.lock("k").fenced().without_waiting().await;
     let Err(AcquireError::NoQuorum { report, .. }) = refused else { panic!("{refused:?}") };
-    let told =
+    let names_counter =
         |outcome: &Outcome| matches!(outcome, Outcome::NonVoting(why) if why.contains("counter"));
-    assert_eq!(clients::count(&report, told), 1, "{report}");
+    assert_eq!(clients::count(&report, names_counter), 1, "{report}");
 }
 
 /// Parts with a token that no lock can have are refused, and no counter is raised.
@@ -303,6 +310,7 @@ async fn a_resume_with_a_different_prefix_is_refused() {
         assert!(matches!(refused, Err(ResumeError::Invalid(_))), "{prefix}: {refused:?}");
         here.resume(parts).await.expect("still held").release().await.expect("a quorum confirms");
     }
+
     let strays = |server: &Server| server.keys().into_iter().find(|key| key.starts_with('{'));
     assert_eq!(cluster.iter().find_map(strays), None);
 }
@@ -319,15 +327,18 @@ async fn counters_are_kept_for_their_retention() {
     let day = Duration::from_secs(86_400);
 
     token(&week, "k").await;
-    let life = longest_life(&cluster).await;
+    let ttl = longest_ttl(&cluster).await;
     let (least, most) = (7 * day, 7 * day + 7 * day / 8 + ms(2_000));
-    assert!(life > least && life <= most, "{life:?}");
+    assert!(ttl > least && ttl <= most, "{ttl:?}");
+
+    // A counter that is ahead of the node's clock is kept that much longer.
     token(&ahead, "k").await;
     // No request of these two clients may be under way now, since it would bring counters back.
     assert!(week.close(SOON).await && ahead.close(SOON).await, "all of it is answered");
-    let life = longest_life(&cluster).await;
-    assert!(life > most + ms(5_000) && life <= most + ms(10_000), "{life:?}, 10 s ahead");
+    let ttl = longest_ttl(&cluster).await;
+    assert!(ttl > most + ms(5_000) && ttl <= most + ms(10_000), "{ttl:?}, 10 s ahead");
 
+    // Once a counter has expired, the clock takes over.
     cluster.command(&["DEL", COUNTER]);
     let first = token(&short, "k").await;
     eventually(2 * SOON, "the counters expire", || {
@@ -345,20 +356,22 @@ async fn extensions_renew_and_restore_the_counter() {
     let ttl = ms(4_000);
     let redlock = builder(cluster.urls()).ttl(ttl).fencing_retention(ms(4_100)).max_ttl(ttl);
     let redlock = clients::settled(redlock).await;
-    let everywhere = |token: FencingToken| {
-        let stands =
+    let is_on_all_nodes = |token: FencingToken| {
+        let has_token =
             |server: &Server| counter(server).is_some_and(|(number, _)| number >= token.as_u64());
-        cluster.iter().all(stands)
+        cluster.iter().all(has_token)
     };
 
     let (mut guard, first) = take(&redlock, "k").await;
     cluster.key_on_all("k", SOON).await;
+
+    // One node loses the counter, and another the key too.
     cluster[0].command(&["DEL", COUNTER]);
     cluster[1].command(&["DEL", "k", COUNTER]);
     // An extension returns with the second reply. A node that replies later is repaired by the next
     // one.
     let started = std::time::Instant::now();
-    while !everywhere(first) {
+    while !is_on_all_nodes(first) {
         assert!(started.elapsed() < SOON, "the counters are back");
         guard.extend(ttl).await.expect("two nodes confirm");
         tokio::time::sleep(ms(5)).await;
@@ -366,16 +379,17 @@ async fn extensions_renew_and_restore_the_counter() {
     assert_eq!(guard.fencing_token(), Some(first));
     guard.release().await.expect("a quorum confirms");
 
-    // More than one lock, so that their extensions share a request.
+    // Renewals do the same. More than one lock, so that their extensions share a request.
     let renewed = [redlock.lock("k").fenced(), redlock.lock("plain")];
     let [renewed, plain] = renewed.map(|request| async { request.await.expect("a quorum grants") });
     let (renewed, plain) = (renewed.await, plain.await);
     let second = renewed.fencing_token().expect("a fenced lock has a token");
     assert!(second > first && plain.fencing_token().is_none());
+
     cluster[2].command(&["DEL", COUNTER]);
     tokio::time::sleep(2 * ttl).await;
     assert!(
-        renewed.is_valid() && plain.is_valid() && everywhere(second),
+        renewed.is_valid() && plain.is_valid() && is_on_all_nodes(second),
         "longer than the retention"
     );
     let fences =
@@ -392,27 +406,25 @@ async fn unfenced_holders_leave_counters_alone() {
     for _ in 0..5 {
         let guard = redlock.try_acquire("k").await.expect("a quorum grants");
         assert_eq!(guard.fencing_token(), None);
+
         // A waiter is handed the lock.
         let waits = redlock.clone();
         let waiter = tokio::spawn(async move { waits.acquire("k").await });
         clients::until_waiting(&redlock, "k", 1).await;
         guard.release().await.expect("a quorum confirms");
-        waiter
-            .await
-            .expect("no panic")
-            .expect("handed over")
-            .release()
-            .await
-            .expect("a quorum confirms");
+        let guard = waiter.await.expect("no panic").expect("handed over");
+        guard.release().await.expect("a quorum confirms");
     }
     assert!(cluster.iter().all(|server| counter(server).is_none()));
 
+    // Nor do they change a counter that exists.
     let other = client(cluster.urls()).await;
     let first = token(&other, "k").await;
     assert!(other.close(SOON).await, "all that it sent is answered");
     let counters =
         || cluster.iter().map(|server| server.fencing_counter(COUNTER)).collect::<Vec<_>>();
     let before = counters();
+
     let mut guard = redlock.try_acquire("k").await.expect("a quorum grants");
     guard.extend(TTL).await.expect("a quorum confirms");
     guard.release().await.expect("a quorum confirms");
@@ -440,9 +452,11 @@ async fn fencing_tokens_increase_across_queued_waiters() {
             }
         }));
     }
+
     for task in tasks {
         task.await.expect("no task panics");
     }
+
     let seen = seen.lock().unwrap();
     assert_eq!(seen.len(), 80);
     assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
@@ -460,7 +474,7 @@ async fn a_resumed_lock_keeps_its_token() {
 
     let guard = there.resume(parts).await.expect("still held");
     assert_eq!(guard.fencing_token(), Some(token));
-    eventually(SOON, "carried along", || {
+    eventually(SOON, "the counter is restored", || {
         counter(&cluster[0]).is_some_and(|(number, _)| number == token.as_u64())
     })
     .await;
@@ -474,14 +488,10 @@ async fn fencing_leaves_one_expiring_counter_per_key() {
     let redlock = clients::connected(builder(cluster.urls()).prefix("app:")).await;
     let names: Vec<_> =
         (0..20).map(|i| if i % 2 == 0 { format!("n{i}") } else { format!("{{n{i}}}x") }).collect();
+
     for name in &names {
-        redlock
-            .try_acquire(name)
-            .await
-            .expect("a quorum grants")
-            .release()
-            .await
-            .expect("a quorum confirms");
+        let guard = redlock.try_acquire(name).await.expect("a quorum grants");
+        guard.release().await.expect("a quorum confirms");
     }
     eventually(SOON, "all are free", || cluster.iter().all(|server| lock_keys(server).is_empty()))
         .await;
@@ -498,19 +508,21 @@ async fn fencing_leaves_one_expiring_counter_per_key() {
         cluster.iter().all(|server| counters(server).len() == names.len())
     })
     .await;
+
     for server in cluster.iter() {
         for key in counters(server) {
             assert!(key.starts_with("app:"), "{key}");
             // A new counter gets its TTL right after the claim.
-            let ends =
-                || server.pttl(&key).is_some_and(|life| life <= Duration::from_secs(8 * 86_400));
-            eventually(SOON, "it ends", ends).await;
+            let expires =
+                || server.pttl(&key).is_some_and(|ttl| ttl <= Duration::from_secs(8 * 86_400));
+            eventually(SOON, "it has a TTL", expires).await;
         }
         assert!(
             server.exists("app:{app:n0}:redquorum:fence")
                 && server.exists("app:{n1}x:redquorum:fence")
         );
     }
+
     let reserved = redlock.try_acquire("x:redquorum:fence").await;
     assert!(matches!(reserved, Err(AcquireError::Invalid(InvalidRequest::ReservedKey { .. }))));
 }
