@@ -1,6 +1,6 @@
 //! The invariants of the wait queue, each with a checker. Like those of `invariants.rs`, they
 //! examine what really happened. The queue is only advisory, so mutual exclusion does not depend on
-//! them. `docs/guide.md` has the promises.
+//! them. `docs/design/waiting.md` describes it.
 //!
 //! Some are checked only in *calm* histories: no message is lost, no client is paused, and all get
 //! their wake-ups.
@@ -20,15 +20,15 @@ use crate::simulation::engine::world::World;
 /// histories.
 pub fn first_come_first_served(waiting: &[usize], given: usize) -> Finding {
     let first = waiting.first().copied().unwrap_or(given);
-    require(first == given, || format!("w{given} has the vote, and w{first} came before"))
+    require(first == given, || format!("w{given} has the reservation, and w{first} came before"))
 }
 
 /// First come, first served: waiters get the lock in the order of their reservations. Calm
 /// histories.
-pub fn grants_follow_votes(voted: &[usize], granted: usize) -> Finding {
-    let first = voted.first().copied().unwrap_or(granted);
+pub fn grants_follow_reservations(reserved: &[usize], granted: usize) -> Finding {
+    let first = reserved.first().copied().unwrap_or(granted);
     require(first == granted, || {
-        format!("w{granted} holds the lock, and w{first} had the vote before")
+        format!("w{granted} holds the lock, and w{first} had a reservation before")
     })
 }
 
@@ -54,9 +54,9 @@ pub fn stale_wake_up_is_answered(owner: usize, retired: bool, answered: bool) ->
 }
 
 /// Every reservation is used: in calm histories none expires without a claim.
-pub fn votes_are_used(owner: Option<usize>, node: usize) -> Finding {
+pub fn reservations_are_used(owner: Option<usize>, node: usize) -> Finding {
     owner.map_or(Ok(()), |owner| {
-        Err(format!("the vote of {} for o{owner} ran out", NodeId::new(node)))
+        Err(format!("the reservation on {} for o{owner} has expired", NodeId::new(node)))
     })
 }
 
@@ -75,7 +75,7 @@ pub fn own_queue_is_served(operation: &Operation, node: NodeId) -> Finding {
 }
 
 /// A reply and the command that follows it take at most this many times the mean latency.
-pub const ANSWER_AND_COMMAND: u64 = 8;
+pub const REPLY_AND_COMMAND: u64 = 8;
 
 /// A hand-over follows a release that found a waiter. So the key has an owner again after one reply
 /// and one command, without waiting for the waiter's next poll. Calm histories.
@@ -98,7 +98,7 @@ pub fn place_is_kept(before: Option<(usize, u64, u32)>, node: usize, score: u64)
 pub fn one_polls_for_all(previous: Option<Instant>, now: Instant) -> Finding {
     let least = Duration::from_secs(1);
     let pause = previous.map_or(least, |previous| now.since(previous));
-    require(pause >= least, || format!("the next look after {pause:?}"))
+    require(pause >= least, || format!("the next poll after {pause:?}"))
 }
 
 /// A wait ends at its deadline. A claim that is in flight then may still succeed, but no other one
@@ -115,22 +115,22 @@ pub fn wait_ends_in_time(
 
 /// A waiter is in the queue of the best node that its client can use, at the latest this long after
 /// the node became usable.
-pub fn stands_at_the_best_node(waiter: usize, usable_for: Duration, node: NodeId) -> Finding {
+pub fn queues_at_the_best_node(waiter: usize, usable_for: Duration, node: NodeId) -> Finding {
     let most = Duration::from_secs(4);
     require(usable_for <= most, || {
-        format!("w{waiter} does not stand at {node}, usable for {usable_for:?}")
+        format!("w{waiter} does not queue at {node}, usable for {usable_for:?}")
     })
 }
 
 /// The pacer soon lets a waiter enter a queue, since a simulated client has few waiters.
 pub fn turn_comes(waiter: usize, waited: Duration) -> Finding {
     let most = Duration::from_secs(1);
-    require(waited <= most, || format!("w{waiter} waits for its turn for {waited:?}"))
+    require(waited <= most, || format!("w{waiter} waits for the pacer for {waited:?}"))
 }
 
 /// A waiter that has left a queue has no entry in it, unless its cleanup was left to the queue's
 /// TTL or a failover has lost it. After that TTL, there is no entry at all.
-pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
+pub fn no_leftovers_in_queue(world: &mut World, is_ttl_over: bool) -> Finding {
     for server in 0..world.servers.len() {
         if world.servers[server].membership.is_replica {
             continue;
@@ -142,7 +142,7 @@ pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
                 let number = world.owner_number(owner);
                 let excused =
                     number.is_some_and(|number| world.owners[number].nodes[node].left_to_ttl);
-                require((excused || world.groups.has_failed_over) && !life_is_over, || {
+                require((excused || world.groups.has_failed_over) && !is_ttl_over, || {
                     format!("o{number:?} still waits in the queue at {}", NodeId::new(node))
                 })?;
             }
@@ -152,4 +152,4 @@ pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
 }
 
 /// The TTL of a queue plus an allowance for clock drift, in nanoseconds.
-pub const LIFE: u64 = QUEUE_TTL.as_nanos() as u64 / 100 * 102;
+pub const QUEUE_TTL_WITH_DRIFT: u64 = QUEUE_TTL.as_nanos() as u64 / 100 * 102;

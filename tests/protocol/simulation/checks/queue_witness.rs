@@ -261,7 +261,7 @@ impl World {
         waiting.retain(|waiter| !self.waiters[*waiter].may_be_skipped);
         if *reply == Reply::Awaited {
             self.counters.add(Seen::ReleaseAwaited);
-            let until = self.now + queue_invariants::ANSWER_AND_COMMAND * self.plan.latency;
+            let until = self.now + queue_invariants::REPLY_AND_COMMAND * self.plan.latency;
             let queue = self.queue_record(key, node);
             queue.awaited =
                 queue.awaited.or(Some(until)).filter(|_| is_free && !waiting.is_empty());
@@ -323,8 +323,8 @@ impl World {
         let is_holder = self.holders.iter().any(|driver| self.drivers[*driver].owner == reserved);
         if self.plan.calm && !is_holder && !self.owners[reserved].has_queued_as_holder {
             self.demand(
-                Invariant::VotesAreUsed,
-                queue_invariants::votes_are_used(Some(reserved), node),
+                Invariant::ReservationsAreUsed,
+                queue_invariants::reservations_are_used(Some(reserved), node),
             );
         }
     }
@@ -451,7 +451,7 @@ impl World {
         let has_claimed_early = !reserved.contains(&waiter)
             && (was_first || was_skipped || reserved.first().is_some_and(has_failed));
         if self.plan.calm && !takes_turns && !has_claimed_early {
-            let finding = queue_invariants::grants_follow_votes(&reserved, waiter);
+            let finding = queue_invariants::grants_follow_reservations(&reserved, waiter);
             self.demand(Invariant::FirstComeFirstServed, finding);
         }
         let holders = match self.plan.primitive {
@@ -611,8 +611,8 @@ impl World {
                 && self.servers[self.links[link].server].mood == Mood::Refusing;
             if self.is_usable(client, better.index()) && !refuses_for_long {
                 let finding =
-                    queue_invariants::stands_at_the_best_node(waiter, now.since(since), better);
-                self.demand(Invariant::StandsAtTheBestNode, finding);
+                    queue_invariants::queues_at_the_best_node(waiter, now.since(since), better);
+                self.demand(Invariant::QueuesAtTheBestNode, finding);
             }
         }
     }

@@ -552,7 +552,7 @@ impl World {
         self.now += self.settling_time();
         let finding = invariants::no_leftovers(self, true);
         self.demand(Invariant::NoLeftovers, finding);
-        self.now += queue_invariants::LIFE;
+        self.now += queue_invariants::QUEUE_TTL_WITH_DRIFT;
         let finding = queue_invariants::no_leftovers_in_queue(self, true);
         self.demand(Invariant::NoLeftoversInQueue, finding);
         note!(self, "the end");

@@ -163,7 +163,7 @@ bugs! {
     /// A waiter that backs off still listens for wake-ups of the owner that it released.
     ListensAfterRelease => StaleWakeUpIsAnswered,
     /// Clients do not listen for wake-ups.
-    WakeUpsUnheard => VotesAreUsed,
+    WakeUpsUnheard => ReservationsAreUsed,
     /// Nobody is woken, and nobody polls.
     NeverWokenNorPolling => Progress,
     /// The first waiter gives up its reservation after each failed claim.
@@ -177,7 +177,7 @@ bugs! {
     /// Every waiter of a client polls for itself.
     EverybodyPolls => OnePollsForAll,
     /// A waiter that left an unresponsive node never tries it again.
-    NeverReturns => StandsAtTheBestNode,
+    NeverReturns => QueuesAtTheBestNode,
     /// A node keeps the queue entries of waiters that leave.
     QueuesAreNotLeft => NoLeftoversInQueue,
     /// A waiter does not leave at the end of its wait.
@@ -187,9 +187,9 @@ bugs! {
     /// Nobody replaces a leader whose future is not polled.
     OverdueLeadersStay => Progress,
     /// Waiters are not told that a better node accepts calls again.
-    NobodyIsMoved => StandsAtTheBestNode,
+    NobodyIsMoved => QueuesAtTheBestNode,
     /// A waiter does not learn that other nodes rank best now.
-    RanksAreKept => StandsAtTheBestNode,
+    RanksAreKept => QueuesAtTheBestNode,
     /// A waiter that the pacer delayed is never told to enter the queue.
     TurnsAreKept => TurnComes,
     /// A queue that could not be reached once is never tried again.
@@ -299,7 +299,7 @@ impl Bug {
 
     /// Whether it shows only if waiters stay on lower-ranked nodes for some time.
     pub fn is_about_moving(self) -> bool {
-        self.invariant() == Invariant::StandsAtTheBestNode
+        self.invariant() == Invariant::QueuesAtTheBestNode
     }
 
     /// Whether it shows only under the faults that probes detect.
