@@ -127,7 +127,7 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
         AcquireError::NodesTooYoung { report, .. } => {
             [vec![error.with_cure()], node_errors(report, true)].concat().join("; ")
         }
-        AcquireError::Held { key, report } if report.is_plain_refusal() => match report.holder() {
+        AcquireError::Held { key, report } if report.is_plainly_held() => match report.holder() {
             Some(holder) if report.is_foreign() => {
                 format!("the key of lock \"{key}\" has {holder}, {NOT_OURS}")
             }

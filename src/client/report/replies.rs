@@ -162,10 +162,10 @@ impl Report {
         self.holder_value().is_some_and(|value| value.revoked().is_some())
     }
 
-    /// Whether a refusal shows no more than that another client has the lock. The CLI then adds who
-    /// that is.
+    /// Whether the replies show no more than that another client has the lock. The CLI then adds
+    /// who that is.
     #[doc(hidden)]
-    pub fn is_plain_refusal(&self) -> bool {
+    pub fn is_plainly_held(&self) -> bool {
         self.cause.is_none() && !self.is_split() && !self.is_held_by_readers()
     }
 
