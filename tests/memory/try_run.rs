@@ -144,7 +144,7 @@ fn the_blocking_client_skips_only_for_its_own_held_lock() -> Result<(), Error> {
     let work = |_: &_| Ok::<_, Error>(7);
     assert_eq!(redlock.try_run("k", work)?, Some(7));
 
-    // It is not renewed, so a call that waited would run its work.
+    // The client waits for ever by default, so a call that waited would never return.
     let _held = redlock.try_acquire("k")?;
     assert_eq!(redlock.try_run("k", work)?, None);
     let nested = redlock.try_run("outer", |_| redlock.lock("k").without_waiting().run(work));
