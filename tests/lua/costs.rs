@@ -13,7 +13,7 @@ use redis::{Cmd, Connection, Pipeline, cmd};
 use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::lock::message::{Key, Operation};
-use redquorum::testing::script_command;
+use redquorum::testing::hooks::script_command;
 
 use crate::history::{client, owner};
 

@@ -9,7 +9,7 @@ use redis::{Connection, Pipeline, Value};
 use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::message::{ClientId, Key, Operation, Owner, Reply};
 use redquorum::protocol::waiting::MAX_SKIPPED_ENTRIES;
-use redquorum::testing::{script_command, script_reply};
+use redquorum::testing::hooks::{script_command, script_reply};
 
 use crate::history::{channel, client, helper, keys, owner};
 

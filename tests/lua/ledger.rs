@@ -10,7 +10,7 @@ use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::lock::message::{Key, Operation, Owner, ReaderAction};
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::nodes::ledger::Finding;
-use redquorum::testing::{ledger_commands, ledger_findings, script_command};
+use redquorum::testing::hooks::{ledger_commands, ledger_findings, script_command};
 
 /// Nothing expires during the test.
 const LONG: Duration = Duration::from_secs(3_600);

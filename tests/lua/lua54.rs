@@ -11,7 +11,7 @@ use harness::Server;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use redis::FromRedisValue;
-use redquorum::testing::script_command;
+use redquorum::testing::hooks::script_command;
 
 use crate::history::{self, Sent};
 

@@ -36,7 +36,7 @@ use equivalent::EQUIVALENT;
 use harness::Server;
 use history::History;
 use mutants::{Change, changes};
-use redquorum::testing::script_text;
+use redquorum::testing::hooks::script_text;
 use runner::{Bench, Digests};
 
 /// Enough histories to notice every change that can be noticed.

@@ -12,7 +12,7 @@ use redquorum::protocol::lock::message::{
     Auxiliary, Data, Found, Holder, Key, MAX_READERS, Operation, Owner, ReaderAction, Reply,
 };
 use redquorum::protocol::lock::{Instant, Ttl};
-use redquorum::testing::{script_command, script_reply};
+use redquorum::testing::hooks::{script_command, script_reply};
 
 use crate::runner::{BEFORE, PASS};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use redis::{Connection, ConnectionLike as _, PushInfo, PushKind, Value};
 use redquorum::protocol::lock::message::{Holder, Operation, Reply, Unknown};
-use redquorum::testing::script_reply;
+use redquorum::testing::hooks::script_reply;
 
 use crate::history::{Answer, Data, History, KeepAlive, Kept, LISTENING, Sent, channel, client};
 use harness::Server;

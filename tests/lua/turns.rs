@@ -15,7 +15,7 @@ use redquorum::protocol::lock::message::{
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
-use redquorum::testing::{script_command, script_reply};
+use redquorum::testing::hooks::{script_command, script_reply};
 
 use crate::runner::BEFORE;
 

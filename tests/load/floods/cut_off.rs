@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use redquorum::testing::{Link, MemoryNode};
+use redquorum::testing::MemoryNode;
+use redquorum::testing::hooks::Link;
 use tokio::task::JoinSet;
 
 use super::*;

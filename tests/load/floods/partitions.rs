@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redquorum::testing::{Link, MemoryNode};
+use redquorum::testing::MemoryNode;
+use redquorum::testing::hooks::Link;
 use tokio::task::JoinSet;
 
 use super::*;

@@ -18,7 +18,7 @@ use redquorum::protocol::lock::message::{
 };
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::waiting::MAX_QUEUED_WAITERS;
-use redquorum::testing::script_command;
+use redquorum::testing::hooks::script_command;
 
 mod legacy;
 

@@ -1,7 +1,8 @@
 //! A refusal is as true as a grant: every answer rests on current replies from enough nodes.
 
 use futures::future::{join_all, try_join_all};
-use redquorum::testing::{Link, MemoryNode};
+use redquorum::testing::MemoryNode;
+use redquorum::testing::hooks::Link;
 use redquorum::{LockState, OnceStart, ResumeError};
 
 use super::*;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use redquorum::protocol::lock::message::Operation;
-use redquorum::testing::{Link, MemoryNode};
+use redquorum::testing::MemoryNode;
+use redquorum::testing::hooks::Link;
 use tokio::sync::Notify;
 
 use super::*;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clients::ms;
 use harness::LogCapture;
-use redquorum::testing::{Link, MemoryCluster, MemoryNode};
+use redquorum::testing::hooks::Link;
+use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, LockGuard, Redlock};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

@@ -13,7 +13,7 @@ use redis::Value;
 use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::lock::message::{ClientId, Key, Operation, Owner, Reply, Unknown};
-use redquorum::testing::RawNode;
+use redquorum::testing::hooks::RawNode;
 
 const KEY: &str = "k";
 const COUNTER: &str = "{k}:redquorum:fence";

@@ -14,7 +14,7 @@ use redquorum::protocol::lock::message::{
     ClientId, Holder, HolderValue, Key, Operation, Owner, Reply,
 };
 use redquorum::protocol::lock::{Drift, Instant, Ttl};
-use redquorum::testing::RawNode;
+use redquorum::testing::hooks::RawNode;
 
 /// One step: an operation through the node, or a change of the data by another client.
 #[derive(Clone, Debug)]

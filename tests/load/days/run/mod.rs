@@ -11,7 +11,8 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redquorum::Redlock;
-use redquorum::testing::{Link, MemoryCluster, MemoryNode};
+use redquorum::testing::hooks::Link;
+use redquorum::testing::{MemoryCluster, MemoryNode};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -3,7 +3,8 @@
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redquorum::testing::{Link, MemoryNode};
+use redquorum::testing::MemoryNode;
+use redquorum::testing::hooks::Link;
 use tokio::time::{sleep, sleep_until};
 
 use super::Day;

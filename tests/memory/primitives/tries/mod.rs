@@ -5,7 +5,8 @@ mod unknown_waiters;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use redquorum::testing::{Link, MemoryNode};
+use redquorum::testing::MemoryNode;
+use redquorum::testing::hooks::Link;
 
 use super::*;
 
