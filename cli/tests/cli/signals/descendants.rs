@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use super::programs::{Caller, Subject, start};
 use crate::support::*;
 
-/// What ends the wait for a script's background job. Except for `Failure`, the script has succeeded.
+/// What ends the wait for a script's background job. Only in `Failure` has the script failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ending {
     Revoke,

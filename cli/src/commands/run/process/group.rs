@@ -168,9 +168,9 @@ impl ProcessGroup {
         self.has_member(is_work) || self.session_daemons().into_iter().any(is_work)
     }
 
-    /// Whether a process keeps the lock. Nothing follows a `sleep` that has lost its parent, as when
-    /// a script kills the subshell of its timeout, so a success does not wait for it. A failure
-    /// stops it like the rest, since it keeps the command's output open.
+    /// Whether a process keeps the lock. Nothing follows a `sleep` that has lost its parent, as
+    /// when a script kills the subshell of its timeout, so a success does not wait for it. A
+    /// failure stops it like the rest, since it keeps the command's output open.
     fn is_work(&self, pid: Pid) -> bool {
         let has_succeeded = self.ended == Some(Ended::Code(0));
         is_live(pid) && !(has_succeeded && is_orphaned_sleep(pid))
