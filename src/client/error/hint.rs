@@ -81,7 +81,7 @@ pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
         let server = table.server_info(*node);
         let has_lost_marker =
             server.may_have_evicted_marker() && !table.last_verdict(*node).counts_grant(started);
-        server.evictions.delay_grants(started) || has_lost_marker
+        server.evictions.are_delaying_grants(started) || has_lost_marker
     };
     let nodes: Vec<_> = epoch.quorum.all().filter(is_delayed).collect();
     let separator = epoch.option_separator(*nodes.first()?);
@@ -101,7 +101,7 @@ pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
             ),
         ));
     }
-    if !nodes.iter().any(|node| table.server_info(*node).evictions.delay_each_time()) {
+    if !nodes.iter().any(|node| table.server_info(*node).evictions.is_script_refused()) {
         return Some(Explanation::sentences(
             observed,
             "This pause follows a server's first eviction, and under an allkeys policy also that of \

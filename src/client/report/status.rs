@@ -275,7 +275,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
     let time = epoch.node_table.time(id, now);
     let marker_age =
         time.zip(marker_date).map(|(time, date)| Duration::from_micros(time.saturating_sub(date)));
-    let is_delayed_by_eviction = evictions.delay_grants(now);
+    let is_delayed_by_eviction = evictions.are_delaying_grants(now);
     let eviction_age =
         if is_delayed_by_eviction { time_in_delay(epoch, verdict, now) } else { None };
     let state = node.state().borrow().clone();
@@ -317,7 +317,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
         error: if let State::Down(why) = state { Some(why) } else { refusal },
         group: GroupStatus::of(group),
         is_delayed_by_eviction,
-        has_ledger: evictions.have_begun() && !evictions.lack_ledger(),
+        has_ledger: evictions.have_begun() && !evictions.is_ledger_missing(),
     }
 }
 

@@ -8,6 +8,7 @@ use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
 use crate::protocol::lock::{Instant, Ttl};
+use crate::protocol::nodes::ledger;
 use crate::registry::Mailbox;
 
 /// One operation on its way to a node.
@@ -34,6 +35,20 @@ pub(crate) struct Call {
     /// The connection to which it was accepted. It must not be sent on any other.
     pub(crate) connection: ConnectionId,
     pub(super) shared: Arc<NodeState>,
+}
+
+impl ledger::Call for Call {
+    fn operation(&self) -> Option<&Operation> {
+        self.operation()
+    }
+
+    fn may_repeat(&self) -> bool {
+        self.may_repeat()
+    }
+
+    fn take(&mut self) -> Self {
+        self.take()
+    }
 }
 
 impl Call {

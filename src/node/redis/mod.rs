@@ -254,7 +254,7 @@ pub(crate) fn ledger_commands(
 pub(crate) fn ledger_findings(
     reply: &redis::Value,
 ) -> Vec<crate::protocol::nodes::ledger::Finding> {
-    let findings = command::ledger::read_script(reply).map(|(_, findings)| findings);
+    let findings = command::ledger::read_script(reply).map(|reply| reply.findings);
     findings.into_iter().flatten().flatten().collect()
 }
 

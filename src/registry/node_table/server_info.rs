@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::NodeTable;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::judge::Judge;
-use crate::protocol::nodes::restart::{Double, Evictions, Evidence, Id, Identity, Role, double};
+use crate::protocol::nodes::ledger::{EvictionSettings, Evictions};
+use crate::protocol::nodes::restart::{Double, Evidence, Id, Identity, Role, double};
 
 /// What a server reported. A field is `None` if it was not reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,7 +87,7 @@ impl ServerInfo {
 /// Whether a server with this `maxmemory-policy` and `maxmemory` can evict keys.
 #[doc(hidden)]
 pub fn can_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
-    policy.is_some_and(|policy| policy != "noeviction") && max_memory != Some(0)
+    EvictionSettings::new(policy, max_memory).can_evict()
 }
 
 /// Besides the `allkeys` policies, Dragonfly's `eviction` and Upstash's `optimistic-volatile` do.

@@ -62,7 +62,8 @@ impl Epoch {
         };
 
         let is_first = !self.logged.has_waited.swap(true, Ordering::Relaxed);
-        let has_evicted = |node| self.node_table.server_info(node).evictions.delay_grants(now);
+        let has_evicted =
+            |node| self.node_table.server_info(node).evictions.are_delaying_grants(now);
         if self.quorum.all().any(has_evicted) {
             return tracing::info!(
                 remaining,

@@ -3,15 +3,17 @@
 
 use std::time::Duration;
 
-use redis::{Cmd, Value};
+use redis::{Cmd, RedisError, Value};
 
 use super::scripts::LEDGER;
 use crate::node::redis::names;
-use crate::node::redis::query::command;
+use crate::node::redis::query::{command, is_withheld};
 use crate::protocol::lock::message::{
-    Holder, HolderValue, Key, Operation, READERS, READERS_SUFFIX, auxiliary_key,
+    Holder, HolderValue, Key, NodeFault, Operation, READERS, READERS_SUFFIX, auxiliary_key,
 };
-use crate::protocol::nodes::ledger::{Birth, Finding, Party, Step, removal, steps};
+use crate::protocol::nodes::ledger::{
+    Birth, Finding, Party, ScriptError, ScriptReply, Step, removal, steps,
+};
 use crate::protocol::nodes::rank::NodeName;
 
 /// The lowest index of a key. Deadlines stay below it until the year 3084, and tokens above all
@@ -150,8 +152,13 @@ pub(crate) fn read_births(reply: Value) -> Option<Vec<(String, f64)>> {
     redis::from_redis_value(reply).ok()
 }
 
-/// Reads the script's reply: the ledger's birth, and each step's finding. `None` for an error.
-pub(crate) fn read_script(reply: &Value) -> Option<(Birth, Vec<Option<Finding>>)> {
+pub(crate) fn read_error(error: &RedisError) -> ScriptError<'_> {
+    let fault = NodeFault::of_error(error);
+    ScriptError { code: error.code(), is_withheld: is_withheld(error), fault }
+}
+
+/// Reads the script's reply. `None` for an error.
+pub(crate) fn read_script(reply: &Value) -> Option<ScriptReply> {
     let [Value::Int(born), Value::Int(now), findings @ ..] = reply.as_sequence()? else {
         return None;
     };
@@ -160,7 +167,7 @@ pub(crate) fn read_script(reply: &Value) -> Option<(Birth, Vec<Option<Finding>>)
         Value::Int(1) => Some(None),
         other => read_finding(other).map(Some),
     };
-    Some((birth, findings.iter().map(read).collect::<Option<_>>()?))
+    Some(ScriptReply { birth, findings: findings.iter().map(read).collect::<Option<_>>()? })
 }
 
 fn read_finding(finding: &Value) -> Option<Finding> {

@@ -126,7 +126,7 @@ pub(super) async fn run(
     if let Some(why) = findings.lost_replica() {
         return Err(Aborted::Unusable(Failed::refused(why)));
     }
-    if findings.judge().memory().evictions().lack_ledger()
+    if findings.judge().memory().evictions().is_ledger_missing()
         && let Some(test) = findings.test_ledger(&settings.prefix)
     {
         findings.handle_ledger_test(&query(connection, test).await?);

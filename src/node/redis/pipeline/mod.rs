@@ -25,7 +25,7 @@ use self::batching::Batches;
 use self::checks::Check;
 use self::late_extensions::LateExtensions;
 use self::reloads::Reloads;
-use self::trailer::{HeldBack, Trailers};
+use self::trailer::Trailers;
 use self::wire::{Replies, Wire};
 use super::address::Address;
 use super::command::batch::Batch;
@@ -39,8 +39,8 @@ use super::settings::Settings;
 use crate::node::Call;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
-use crate::protocol::nodes::judge::Readback;
-use crate::protocol::nodes::restart::{Eligibility, EvictionCheck};
+use crate::protocol::nodes::ledger::{EvictionCheck, HeldBack, Readback};
+use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::nodes::set_batching::SetBatching;
 
 /// The maximum number of commands in one write. Larger writes save no more CPU time, and delay the
@@ -67,7 +67,7 @@ enum Pending {
     /// A test of `MSETEX`, before its first use.
     MultiSetProbe,
     /// A reply from an earlier write, which this one's trailer must cover. It has no command.
-    HeldBack(Box<HeldBack>),
+    HeldBack(Box<HeldBack<Call>>),
 }
 
 /// What to do with a call after its reply.
@@ -171,7 +171,7 @@ impl<'a> Pipeline<'a> {
     pub(super) fn flush(&mut self) {
         self.send_batches();
         self.probe_multi_set();
-        if !self.wire.next.is_empty() || self.trailers.holds_replies_back() {
+        if !self.wire.next.is_empty() || self.trailers.cover.holds_replies_back() {
             self.end_write();
         }
     }
@@ -452,7 +452,7 @@ impl<'a> Pipeline<'a> {
     }
 
     fn finish(&mut self, call: &mut Call, reply: Reply, at: Instant) {
-        if let Some(reply) = self.covered(call, reply, 0) {
+        if let Some(reply) = self.trailers.cover.handle_reply(self.readback, call, reply) {
             self.answer(call, reply, at);
         }
     }

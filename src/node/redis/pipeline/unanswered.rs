@@ -17,11 +17,11 @@ impl Pipeline<'_> {
         for pending in std::mem::take(&mut self.pending) {
             match pending {
                 Pending::Call(call, form) => calls.push((call, Some(form))),
-                Pending::HeldBack(held) => calls.push((held.into_call(), None)),
+                Pending::HeldBack(held) => calls.push((held.call, None)),
                 _ => {}
             }
         }
-        calls.extend(self.take_held_back().map(|call| (call, None)));
+        calls.extend(self.trailers.cover.take_held_back().map(|held| (held.call, None)));
 
         let any = !calls.is_empty();
         for (call, form) in calls {
@@ -44,7 +44,7 @@ impl Pipeline<'_> {
                     self.fail(call, Some(form), Unknown::Error(reason.clone()))
                 }
                 Pending::HeldBack(held) => {
-                    self.fail(held.into_call(), None, Unknown::Error(reason.clone()))
+                    self.fail(held.call, None, Unknown::Error(reason.clone()))
                 }
                 Pending::Check(check) => self.handle_check(&check, Value::Nil),
                 Pending::MultiSetProbe => self.handle_multi_set_probe(Value::Nil, address),

@@ -11,6 +11,7 @@ use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, NativeDelete};
 use crate::node::redis::sanitize::{shown, word};
 use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::nodes::replicas::Replicas;
 use crate::protocol::nodes::restart::{Id, Role};
 use crate::registry::Replica;
 
@@ -231,6 +232,23 @@ impl Info {
             self.replicas.iter_mut().map(|replica| &mut replica.address).chain(&mut self.groups);
         for word in ids.chain(settings).chain(listed).filter(|_| address.has_password()) {
             *word = address.redact(word);
+        }
+    }
+
+    /// The listed replicas that could be promoted.
+    pub(crate) fn replica_servers(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.iter().filter(|replica| !replica.is_tool())
+    }
+
+    pub(crate) fn count_replicas(&self) -> Replicas {
+        let count = |test: fn(&Replica) -> bool| {
+            u8::try_from(self.replica_servers().filter(|it| test(it)).count()).unwrap_or(u8::MAX)
+        };
+        Replicas {
+            are_hidden: self.may_hide_replicas(),
+            listed: count(|_| true),
+            silent: count(|replica| replica.is_silent),
+            in_sync: count(Replica::is_in_sync),
         }
     }
 

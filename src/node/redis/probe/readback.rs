@@ -2,10 +2,15 @@
 
 use redis::{Cmd, Value};
 
-use crate::node::redis::command::ledger;
+use super::info::Info;
+use super::marker;
+use super::reading::read_marker;
+use crate::node::redis::address::Address;
+use crate::node::redis::command::ledger::{self, Ledger};
 use crate::node::redis::names;
 use crate::node::redis::query::command;
-use crate::protocol::nodes::judge::Readback;
+use crate::protocol::nodes::judge::{Readings, Replication};
+use crate::protocol::nodes::ledger::{Births, EvictionCheck, EvictionReadings, Readback};
 
 /// The commands at the end of one write, in this order.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,16 +20,6 @@ pub(crate) struct Trailer {
     /// Whether it runs the ledger's script.
     pub(crate) records: bool,
     pub(crate) readback: Readback,
-}
-
-/// The replies to a [`Trailer`].
-pub(crate) struct Readings {
-    pub(crate) removed: Option<Value>,
-    pub(crate) recorded: Option<Value>,
-    pub(super) births: Option<Value>,
-    pub(super) stats: Option<Value>,
-    pub(super) marker: Option<Value>,
-    pub(super) replication: Option<Value>,
 }
 
 /// The commands that only read.
@@ -38,17 +33,52 @@ pub(crate) fn commands(readback: Readback, prefix: &[u8]) -> impl Iterator<Item 
     commands.into_iter().flatten()
 }
 
-impl Readings {
-    /// Takes the replies to a trailer off the end of its write's replies.
-    pub(crate) fn take(trailer: Trailer, replies: &mut Vec<Value>) -> Self {
-        let Trailer { removes, records, readback } = trailer;
+impl Trailer {
+    /// Takes its replies off the end of its write's replies. Also returns the `INFO replication`,
+    /// if that was read.
+    pub(crate) fn take_readings(
+        self,
+        replies: &mut Vec<Value>,
+        ledger: Ledger<'_>,
+        address: &Address,
+    ) -> (Readings, Option<Box<Info>>) {
+        let Self { removes, records, readback } = self;
         let mut take_if = |was_sent: bool| was_sent.then(|| replies.pop().unwrap_or(Value::Nil));
-        let replication = take_if(readback.replicas);
-        let marker = take_if(readback.marker);
-        let stats = take_if(readback.evictions.reads_count());
-        let births = take_if(readback.evictions.reads_birth());
-        let recorded = take_if(records);
-        let removed = take_if(removes);
-        Self { removed, recorded, births, stats, marker, replication }
+
+        let info = take_if(readback.replicas).map(|reply| Box::new(Info::of([&reply], address)));
+        let replication = info
+            .as_ref()
+            .map(|info| Replication { role: info.role, replicas: info.count_replicas() });
+        let marker = take_if(readback.marker)
+            .map(|reply| marker::seen(&read_marker(Ok(reply)).unwrap_or_default()));
+
+        let evictions = match readback.evictions {
+            EvictionCheck::Ledger => {
+                let script = take_if(records).as_ref().and_then(ledger::read_script);
+                let has_failed_removal = !matches!(take_if(removes), None | Some(Value::Int(_)));
+                EvictionReadings::Ledger { script, has_failed_removal }
+            }
+            check => {
+                let stats = take_if(check.reads_count());
+                let births = take_if(check.reads_birth());
+                EvictionReadings::Watch {
+                    check,
+                    births: births.map_or(Births::Unknown, |reply| read_births(reply, ledger)),
+                    evicted_keys: stats.as_ref().and_then(Info::evicted_keys_in),
+                }
+            }
+        };
+        (Readings { evictions, marker, replication }, info)
+    }
+}
+
+fn read_births(reply: Value, ledger: Ledger<'_>) -> Births {
+    if let Value::ServerError(error) = reply {
+        return Births::of_error(ledger::read_error(&error.into()));
+    }
+    match ledger::read_births(reply) {
+        Some(births) if ledger.birth_in(&births).is_some() => Births::Found,
+        Some(_) => Births::Absent,
+        None => Births::Unknown,
     }
 }

@@ -34,7 +34,7 @@ use super::pipeline::{OutOfSync, Pipeline};
 use super::probe::findings::Findings;
 use super::probe::lists;
 use super::probe::old_connections::OldConnections;
-use super::probe::readback::{Readings, Trailer};
+use super::probe::readback::Trailer;
 use super::probe::schedule::Reconnection::Elsewhere;
 use super::probe::schedule::{ProbeEvent, Prober};
 use super::server_error;
@@ -43,7 +43,6 @@ use crate::node::Inbox;
 use crate::protocol::load::delay::stall::OVERDUE_MARGIN;
 use crate::protocol::lock::message::{ConnectionId, Operation, ServerMessage};
 use crate::protocol::nodes::rank::NodeName;
-use crate::protocol::nodes::restart::EvictionCheck;
 
 /// How long a dropped client keeps serving accepted calls, such as the releases of its last guards.
 pub(crate) const LINGER: Duration = Duration::from_millis(500);
@@ -321,18 +320,8 @@ impl<'a> Session<'a> {
 
     /// Takes the replies to a write's trailer, and applies them before its other replies count.
     fn handle_trailer(&mut self, trailer: Trailer, values: &mut Vec<Value>) -> Result<(), Ended> {
-        let mut readings = Readings::take(trailer, values);
-        let findings = self.prober.findings();
-        match trailer.readback.evictions {
-            EvictionCheck::Ledger => findings.handle_birth(self.pipeline.handle_ledger(&readings)),
-            check => {
-                let prefix = &self.settings.prefix;
-                let done = findings.handle_eviction_check(check, &mut readings, prefix);
-                self.pipeline.handle_check_done(done);
-            }
-        }
-
-        self.prober.handle_readings(readings, &self.link.address)?;
+        let evictions = self.prober.handle_trailer(trailer, values, &self.link.address)?;
+        self.pipeline.handle_readings(&evictions);
         self.pipeline.set_readback(self.prober.readback(), self.prober.findings().run_id());
         Ok(())
     }

@@ -8,13 +8,13 @@
 //! | File | Has |
 //! | --- | --- |
 //! | `observation` | What a probe has found |
-//! | `readback` | What to read behind a write |
+//! | `readings` | What was read behind a write |
 //! | `setup` | The set-ups that are refused |
 //! | `judgement` | The result |
 
 mod judgement;
 mod observation;
-mod readback;
+mod readings;
 mod setup;
 #[cfg(test)]
 mod tests;
@@ -23,14 +23,15 @@ use std::time::Duration;
 
 pub use self::judgement::Judgement;
 pub use self::observation::{Forbidden, Observation};
-pub use self::readback::Readback;
+pub use self::readings::{Demand, Readings, Replication};
 use self::setup::{ServerId, Setup};
 use super::address_check::CheckResult;
+use super::ledger::{Birth, EvictionCheck, EvictionNews, Readback, ScriptError};
 use super::reconnect::Demotion;
-use super::replicas::{Confirm, Replicas};
+use super::replicas::Confirm;
 use super::restart::{
-    Eligibility, EvictionCheck, EvictionNews, Evidence, Id, MarkerPolicy, MarkerSeen, Memory,
-    PROBE_VALIDITY, Paused, Reading, RestartDelay, Role, Run,
+    Eligibility, Evidence, Id, MarkerPolicy, MarkerSeen, Memory, PROBE_VALIDITY, Paused, Reading,
+    RestartDelay, Role, Run,
 };
 use crate::protocol::lock::Instant;
 
@@ -91,15 +92,6 @@ pub enum AddressCheck {
     /// From time to time, to notice a cure. After [`CheckResult::Elsewhere`], the driver
     /// reconnects.
     Periodic,
-}
-
-/// What a reading behind a write demands.
-#[must_use]
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Demand {
-    Nothing,
-    /// The driver must count a doubt, which suspends the node's vote, and send a probe.
-    Probe,
 }
 
 /// All that a client knows about the server behind one address. It outlasts connections.
@@ -189,7 +181,7 @@ impl Judge {
         // known of the same process.
         reading.run = reading.run.filter(|run| probe.is_first || self.may_be_another(run));
         if self.rules.allows_eviction {
-            reading.can_evict = None;
+            reading.eviction_settings = None;
             reading.evicted_keys = None;
             reading.ledger = None;
         }
@@ -257,30 +249,40 @@ impl Judge {
         }
     }
 
-    /// Applies a result of [`Readback::evictions`], or of the script that follows a probe. If this
-    /// postpones the node's vote, returns the reason.
-    pub fn handle_evictions(&mut self, news: EvictionNews, now: Instant) -> Option<Evidence> {
-        self.memory.handle_evictions(news, now)
-    }
-
-    /// Applies [`Readback::marker`].
-    pub fn handle_marker(&self, marker: MarkerSeen) -> Demand {
-        if marker.found() == self.marker.found() { Demand::Nothing } else { Demand::Probe }
-    }
-
-    /// Applies [`Readback::replicas`]. Check [`Judge::is_deserted`] afterwards.
-    pub fn handle_replication(
-        &mut self,
-        role: Option<Role>,
-        replicas: Replicas,
-        now: Instant,
-    ) -> Demand {
-        if role == Some(Role::Replica) {
-            // Only a probe handles a change of role.
-            return Demand::Probe;
+    /// Applies what was read behind a write. Call it before that write's replies are counted.
+    pub fn handle_readings(&mut self, readings: &Readings, now: Instant) -> Demand {
+        let mut demand = Demand::default();
+        for news in readings.evictions.news().into_iter().flatten() {
+            demand.cause = self.memory.handle_evictions(news, now).or(demand.cause);
         }
-        self.setup.handle_primary(replicas, &self.rules, self.run, now);
-        Demand::Nothing
+        if let Some(marker) = readings.marker {
+            demand.doubts = marker.found() != self.marker.found();
+        }
+        if let Some(Replication { role, replicas }) = readings.replication {
+            if role == Some(Role::Replica) {
+                // Only a probe handles a change of role.
+                demand.doubts = true;
+            } else {
+                self.setup.handle_primary(replicas, &self.rules, self.run, now);
+            }
+        }
+        demand.leaves = self.is_deserted();
+        demand
+    }
+
+    /// Applies the result of the ledger's script without a lock. If this postpones the node's vote,
+    /// returns the reason.
+    pub fn handle_ledger_test(
+        &mut self,
+        result: Result<Birth, ScriptError<'_>>,
+        now: Instant,
+    ) -> Option<Evidence> {
+        let news = match result {
+            Ok(birth) => EvictionNews::ScriptRan(birth),
+            Err(error) if error.is_lasting() => EvictionNews::ScriptRefused,
+            Err(_) => return None,
+        };
+        self.memory.handle_evictions(news, now)
     }
 
     /// What the server's replies count for.

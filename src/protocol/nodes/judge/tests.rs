@@ -4,6 +4,8 @@ use super::*;
 use crate::protocol::fixtures::{at, ms, ttl};
 use crate::protocol::lock::Drift;
 use crate::protocol::lock::verdict::Refusal;
+use crate::protocol::nodes::ledger::EvictionReadings;
+use crate::protocol::nodes::replicas::Replicas;
 use crate::protocol::nodes::restart::Marker;
 
 fn judge() -> Judge {
@@ -74,8 +76,33 @@ fn the_marker_is_read_behind_a_write_unless_this_connection_tracks_it() {
 
     judge.handle_probe(&first_probe("a", 2));
     assert!(judge.readback().marker);
-    let demands = [marker("x"), marker("y"), MarkerSeen::Absent].map(|it| judge.handle_marker(it));
-    assert_eq!(demands, [Demand::Nothing, Demand::Probe, Demand::Probe]);
+    let doubts = [marker("x"), marker("y"), MarkerSeen::Absent].map(|marker| {
+        judge.handle_readings(&Readings { marker: Some(marker), ..no_readings() }, at(3)).doubts
+    });
+    assert_eq!(doubts, [false, true, true]);
+}
+
+fn no_readings() -> Readings {
+    let evictions = EvictionReadings::Ledger { script: None, has_failed_removal: false };
+    Readings { evictions, marker: None, replication: None }
+}
+
+#[test]
+fn a_demotion_behind_a_write_is_a_doubt_and_a_replica_that_has_left_ends_the_connection() {
+    let following = Replicas { listed: 1, in_sync: 1, ..Replicas::default() };
+    for (role, replicas, doubts, leaves) in [
+        (Role::Primary, following, false, false),
+        (Role::Replica, following, true, false),
+        (Role::Primary, Replicas::default(), false, true),
+    ] {
+        let mut judge = judge();
+        judge.handle_probe(&first_probe("a", 0));
+        judge.handle_probe(&with_replicas(probe("a", 1), 1));
+
+        let replication = Some(Replication { role: Some(role), replicas });
+        let demand = judge.handle_readings(&Readings { replication, ..no_readings() }, at(2));
+        assert_eq!((demand.doubts, demand.leaves), (doubts, leaves), "{role:?} {replicas:?}");
+    }
 }
 
 #[test]

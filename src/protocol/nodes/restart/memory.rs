@@ -5,10 +5,11 @@ use std::time::Duration;
 use super::coverage::{Snapshot, is_loss_covered};
 use super::probe_counter::{ProbeCounter, State};
 use super::{
-    Eligibility, EvictionNews, Evictions, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading,
-    RestartDelay, Role, Run, UPTIME_ROUNDING,
+    Eligibility, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading, RestartDelay, Role, Run,
+    UPTIME_ROUNDING,
 };
 use crate::protocol::lock::{Drift, Instant};
+use crate::protocol::nodes::ledger::{EvictionNews, Evictions};
 
 /// A node's clock counts as stepped if it gains or loses more than this between two probes, in
 /// addition to drift.
@@ -164,9 +165,8 @@ impl Memory {
             self.primary_time = before.time;
         }
         self.last_probe_sent = Some(reading.sent);
-        if let Some(can_evict) = reading.can_evict {
-            self.evictions.are_possible = can_evict;
-            self.evictions.has_policy = reading.has_evicting_policy;
+        if let Some(settings) = reading.eviction_settings {
+            self.evictions.handle_settings(settings);
         }
         let count = reading.evicted_keys.map(|count| EvictionNews::Count(Some(count)));
         let news = count.into_iter().chain(reading.ledger.map(EvictionNews::Born));

@@ -13,7 +13,6 @@
 //! | `memory` | The memory age of one node, from its probes |
 //! | `adoption`, `marker_policy`, `coverage` | Whether a node without a marker is new; when a marker is replaced |
 //! | `probe_counter` | Whether a node's data was rolled back |
-//! | `evictions` | When a client keeps the ledger of a node that evicts keys |
 //! | `long_locks` | The longer delay for a lock that was seen to outlast the client's own |
 //! | `episode` | Which symptoms of data loss belong to one event, for the log |
 //! | `identity` | Which nodes are the same server, or have a replicated marker |
@@ -28,7 +27,6 @@ mod adoption;
 mod client_clock;
 mod coverage;
 mod episode;
-mod evictions;
 mod identity;
 mod long_locks;
 mod loss_watch;
@@ -44,7 +42,6 @@ use std::time::Duration;
 pub use self::adoption::{Adoption, FirstUse};
 pub use self::client_clock::{ClientClock, Jump, Paused};
 pub use self::episode::Episode;
-pub use self::evictions::{EvictionCheck, EvictionNews, Evictions};
 pub use self::identity::{Double, Identity, double};
 pub use self::long_locks::LongLocks;
 pub use self::loss_watch::LossWatch;
@@ -52,7 +49,7 @@ pub use self::marker_policy::{CONNECTIONS_PER_REWRITE, MarkerPolicy, marker_date
 pub use self::memory::{CLOCK_SETTLES, Memory};
 pub use crate::protocol::lock::eligibility::{Eligibility, PROBE_INTERVAL, PROBE_VALIDITY};
 use crate::protocol::lock::{Drift, Instant, Ttl};
-use crate::protocol::nodes::ledger::Birth;
+use crate::protocol::nodes::ledger::{Birth, EvictionSettings};
 
 /// How long a node must have lost no data before its grants count: delay × (1 + drift) + 2 ms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -153,14 +150,11 @@ pub struct Reading {
     /// Whether the canary, a no-op script, is loaded. If so, clients have already used this server
     /// process as a primary.
     pub has_served: Option<bool>,
-    /// Whether the server's settings let it evict keys, or it hides them. [`Memory`] gets none of
-    /// these three if the address allows evictions.
-    pub can_evict: Option<bool>,
+    /// [`Memory`] gets none of these three if the address allows evictions.
+    pub eviction_settings: Option<EvictionSettings>,
     pub evicted_keys: Option<u64>,
     /// The birth of this run's ledger, if the probe has found one.
     pub ledger: Option<Birth>,
-    /// Whether the server's policy would evict under a memory limit. It is read with `can_evict`.
-    pub has_evicting_policy: bool,
 }
 
 /// Servers count uptime from the beginning of the second in which they started, so it can be up to
@@ -199,10 +193,9 @@ impl Reading {
             former: None,
             probe_count: None,
             has_served: None,
-            can_evict: None,
+            eviction_settings: None,
             evicted_keys: None,
             ledger: None,
-            has_evicting_policy: false,
         }
     }
 }

@@ -1,18 +1,16 @@
 //! Passes the judge what the replies show of a server's evictions and of its ledger.
 
-use redis::{Cmd, Value};
+use redis::Cmd;
 
-use super::{Findings, observation};
-use crate::node::redis::command::ledger::{Ledger, read_births, read_script};
-use crate::node::redis::probe::info::Info;
-use crate::node::redis::probe::readback::Readings;
-use crate::node::redis::query::{Response, is_withheld};
-use crate::protocol::lock::message::NodeFault;
-use crate::protocol::nodes::ledger::Birth;
-use crate::protocol::nodes::restart::{EvictionCheck, EvictionNews};
+use super::Findings;
+use crate::node::redis::command::ledger::{Ledger, read_error, read_script};
+use crate::node::redis::query::Response;
+use crate::protocol::lock::Instant;
+use crate::protocol::nodes::ledger::{EvictionCheck, EvictionSettings};
+use crate::protocol::nodes::restart::Evidence;
 
 impl Findings {
-    fn ledger<'a>(&'a self, prefix: &'a [u8]) -> Ledger<'a> {
+    pub(crate) fn ledger<'a>(&'a self, prefix: &'a [u8]) -> Ledger<'a> {
         Ledger { prefix, run_id: self.run_id() }
     }
 
@@ -24,8 +22,8 @@ impl Findings {
     pub(super) fn report_eviction_hazards(&mut self) {
         let server = &self.server_info;
         if server.allows_eviction {
-            let may_evict = observation::may_evict(server.eviction.as_deref(), server.max_memory);
-            self.hazards.eviction_allowed(may_evict);
+            let settings = EvictionSettings::new(server.eviction.as_deref(), server.max_memory);
+            self.hazards.eviction_allowed(settings.may_evict());
         } else {
             self.hazards.eviction(server.active_eviction());
         }
@@ -59,60 +57,22 @@ impl Findings {
             self.publish(None);
         }
 
-        match response {
-            Ok(reply) => self.handle_birth(read_script(reply).map(|(birth, _)| birth)),
-            Err(error) if is_lasting(error) => self.handle_news(EvictionNews::ScriptRefused),
-            Err(_) => {}
+        let result = match response {
+            Ok(reply) => read_script(reply).map(|reply| Ok(reply.birth)),
+            Err(error) => Some(Err(read_error(error))),
+        };
+        if let Some(result) = result {
+            let now = self.clock.now();
+            let cause = self.judge.handle_ledger_test(result, now);
+            self.publish_evictions(cause, now);
         }
     }
 
-    /// Applies the birth that the ledger's script has returned.
-    pub(crate) fn handle_birth(&mut self, birth: Option<Birth>) {
-        if let Some(birth) = birth {
-            self.handle_news(EvictionNews::ScriptRan(birth));
-        }
-    }
-
-    /// Applies the readings of a check that does not keep the ledger. Returns that check, unless it
-    /// has failed.
-    pub(crate) fn handle_eviction_check(
-        &mut self,
-        check: EvictionCheck,
-        readings: &mut Readings,
-        prefix: &[u8],
-    ) -> EvictionCheck {
-        let mut is_done = true;
-        if let Some(reply) = readings.births.take() {
-            // A client that may not read the ledger cannot keep it either, and goes by the count.
-            let is_forbidden =
-                matches!(&reply, Value::ServerError(error) if is_lasting(&error.clone().into()));
-            let births = read_births(reply);
-            is_done &= births.is_some() || is_forbidden;
-            if births.is_some_and(|births| self.ledger(prefix).birth_in(&births).is_some()) {
-                self.handle_news(EvictionNews::Ledger);
-            }
-        }
-        if let Some(stats) = &readings.stats {
-            let count = Info::evicted_keys_in(stats);
-            is_done &= count.is_some() || check == EvictionCheck::Count;
-            self.handle_news(EvictionNews::Count(count));
-        }
-        if is_done { check } else { EvictionCheck::None }
-    }
-
-    fn handle_news(&mut self, news: EvictionNews) {
-        let now = self.clock.now();
-        let cause = self.judge.handle_evictions(news, now);
+    /// Publishes the judgement if news of evictions has changed it.
+    pub(super) fn publish_evictions(&mut self, cause: Option<Evidence>, now: Instant) {
         if self.server_info.evictions != self.judge.memory().evictions() {
             self.publish(cause);
             self.log.vote(self.judge.memory().eligibility(), cause, now);
         }
     }
-}
-
-/// Whether the error will not pass by itself. A script wraps the errors of its commands, so their
-/// kind matters as well as their code.
-fn is_lasting(error: &redis::RedisError) -> bool {
-    let is_misplaced = matches!(error.code(), Some("CROSSSLOT" | "MOVED" | "WRONGTYPE"));
-    is_misplaced || (is_withheld(error) && !NodeFault::of_error(error).stops_all_writes())
 }

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use super::canary::Canary;
 use super::counter::Count;
+use super::dated_field;
 use super::hazards::ServerHazards;
 use super::info::Info;
 use super::log::Log;
-use super::readback::Readings;
-use super::reading::{Plan, Probe, read_marker};
-use super::{dated_field, marker};
+use super::reading::{Plan, Probe};
 use crate::clock::Clock;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::ledger;
@@ -27,9 +26,10 @@ use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::nodes::address_check::CheckResult;
 use crate::protocol::nodes::group::Confirmation;
-use crate::protocol::nodes::judge::{AddressCheck, Demand, Judge, Rules};
+use crate::protocol::nodes::judge::{AddressCheck, Demand, Judge, Readings, Rules};
+use crate::protocol::nodes::ledger::EvictionCheck;
 use crate::protocol::nodes::rank::NodeName;
-use crate::protocol::nodes::restart::{Eligibility, EvictionCheck, Evidence, RestartDelay};
+use crate::protocol::nodes::restart::{Eligibility, Evidence, RestartDelay};
 use crate::registry::{ListsInUse, NodeTable, Remembered, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
@@ -207,28 +207,19 @@ impl Findings {
         );
     }
 
-    /// Applies the marker and the replicas that were read behind a write.
-    /// Call it before that write's replies are counted.
-    pub(crate) fn handle_readings(&mut self, readings: Readings, address: &Address) {
-        if let Some(reply) = readings.marker {
-            let found = read_marker(Ok(reply)).unwrap_or_default();
-            self.meet(self.judge.handle_marker(marker::seen(&found)));
-        }
-        if let Some(replication) = &readings.replication {
-            let info = Info::of([replication], address);
-            let replicas = observation::replicas(&info);
-            let demand = self.judge.handle_replication(info.role, replicas, self.clock.now());
-            self.meet(demand);
-            if self.note_follower(&info) {
-                self.publish(None);
-            }
-        }
-    }
-
-    fn meet(&self, demand: Demand) {
-        if demand == Demand::Probe {
+    /// Applies what was read behind a write, before that write's replies are counted. `info` is the
+    /// source of [`Readings::replication`].
+    pub(crate) fn handle_readings(&mut self, readings: &Readings, info: Option<&Info>) -> Demand {
+        let now = self.clock.now();
+        let demand = self.judge.handle_readings(readings, now);
+        self.publish_evictions(demand.cause, now);
+        if demand.doubts {
             self.node_table.doubt(self.node);
         }
+        if info.is_some_and(|info| self.note_follower(info)) {
+            self.publish(None);
+        }
+        demand
     }
 
     pub(crate) fn handle_count(&mut self, count: &Count) {

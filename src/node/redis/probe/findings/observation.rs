@@ -5,14 +5,11 @@ use std::sync::Arc;
 
 use crate::node::redis::command::ledger::Ledger;
 use crate::node::redis::permissions::SET_MARKER;
-use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::marker;
 use crate::node::redis::probe::reading::Probe;
 use crate::protocol::nodes::judge::{Forbidden, Observation};
-use crate::protocol::nodes::ledger::Birth;
-use crate::protocol::nodes::replicas::Replicas;
+use crate::protocol::nodes::ledger::{Birth, EvictionSettings};
 use crate::protocol::nodes::restart::{Id, Reading, Run};
-use crate::registry::{Replica, can_evict};
 
 pub(super) fn of(probe: &Probe) -> Observation {
     let run_id = probe.info.run_id.as_deref().unwrap_or_default();
@@ -21,7 +18,7 @@ pub(super) fn of(probe: &Probe) -> Observation {
         is_first: probe.whole,
         doubts: probe.doubts,
         is_tracked: probe.tracked,
-        replicas: replicas(&probe.info),
+        replicas: probe.info.count_replicas(),
         is_cluster_node: probe.info.cluster,
         forbidden: Forbidden {
             info: probe.forbidden.contains(&"INFO"),
@@ -36,7 +33,7 @@ fn reading(probe: &Probe) -> Reading {
     let id = |text: &Arc<str>| Id::of(text.as_bytes());
     let info = &probe.info;
     let has_read_settings = probe.whole || info.eviction.is_some();
-    let policy = info.eviction.as_deref();
+    let eviction_settings = EvictionSettings::new(info.eviction.as_deref(), info.max_memory);
     let run_id = info.run_id.as_deref().unwrap_or_default();
     let born = Ledger { prefix: &[], run_id }.birth_in(&probe.births);
 
@@ -49,32 +46,9 @@ fn reading(probe: &Probe) -> Reading {
         former: info.former.as_ref().map(id),
         probe_count: probe.probe_count,
         has_served: probe.has_served,
-        can_evict: has_read_settings.then_some(may_evict(policy, info.max_memory)),
-        has_evicting_policy: can_evict(policy, None),
+        eviction_settings: has_read_settings.then_some(eviction_settings),
         evicted_keys: info.evicted_keys,
         ledger: born.map(|born| Birth::new(born, probe.time.unwrap_or(0) / 1_000)),
         ..Reading::nothing(probe.sent, probe.received)
     }
-}
-
-/// Whether the server can evict keys, or hides the settings that would rule it out.
-pub(super) fn may_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
-    policy != Some("noeviction") && max_memory != Some(0)
-}
-
-pub(super) fn replicas(info: &Info) -> Replicas {
-    let count = |test: fn(&Replica) -> bool| {
-        u8::try_from(servers(info).filter(|replica| test(replica)).count()).unwrap_or(u8::MAX)
-    };
-    Replicas {
-        are_hidden: info.may_hide_replicas(),
-        listed: count(|_| true),
-        silent: count(|replica| replica.is_silent),
-        in_sync: count(Replica::is_in_sync),
-    }
-}
-
-/// The listed replicas that could be promoted.
-pub(super) fn servers(info: &Info) -> impl Iterator<Item = &Replica> {
-    info.replicas.iter().filter(|replica| !replica.is_tool())
 }

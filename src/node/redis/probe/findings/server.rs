@@ -1,7 +1,7 @@
 //! Keeps what the probes show of the server for status reports and messages: its process, its
 //! settings and its replicas.
 
-use super::{Findings, observation};
+use super::Findings;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::marker;
 use crate::node::redis::probe::reading::{MarkerValue, Probe};
@@ -18,7 +18,7 @@ impl Findings {
 
     /// Remembers a replica that is in sync. Returns whether it is another one than before.
     pub(super) fn note_follower(&mut self, info: &Info) -> bool {
-        let Some(follower) = observation::servers(info).find(|replica| replica.is_in_sync()) else {
+        let Some(follower) = info.replica_servers().find(|replica| replica.is_in_sync()) else {
             return false;
         };
         let is_new =

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join3};
-use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
+use redis::{RedisResult, Value};
 use tokio::time::Instant as TokioInstant;
 
 use self::Reconnection::{Anywhere, Elsewhere};
@@ -15,7 +15,7 @@ use super::canary::Canary;
 use super::counter::{self, Count};
 use super::findings::Findings;
 use super::old_connections::{self, OldConnections};
-use super::readback::Readings;
+use super::readback::Trailer;
 use super::reading::{self, Probe};
 use super::writes::LockReplies;
 use super::{lists, marker};
@@ -28,7 +28,8 @@ use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
 use crate::protocol::nodes::address_check::CheckResult;
-use crate::protocol::nodes::judge::{AddressCheck, Departure, Readback};
+use crate::protocol::nodes::judge::{AddressCheck, Departure};
+use crate::protocol::nodes::ledger::{EvictionReadings, Readback};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::DEMOTED_PRIMARY_TIMEOUT;
 use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
@@ -202,14 +203,18 @@ impl<'a> Prober<'a> {
         self.findings.judge().readback()
     }
 
-    /// Applies what was read behind a write. After an error, that write's replies must not count.
-    pub(crate) fn handle_readings(
+    /// Takes the replies to a write's trailer off its `replies`, and applies them. After an error,
+    /// the other replies must not count.
+    pub(crate) fn handle_trailer(
         &mut self,
-        readings: Readings,
+        trailer: Trailer,
+        replies: &mut Vec<Value>,
         address: &Address,
-    ) -> Result<(), Reconnection> {
-        self.findings.handle_readings(readings, address);
-        if self.findings.judge().is_deserted() { Err(REPLICA_LOST) } else { Ok(()) }
+    ) -> Result<EvictionReadings, Reconnection> {
+        let ledger = self.findings.ledger(&self.settings.prefix);
+        let (readings, info) = trailer.take_readings(replies, ledger, address);
+        let demand = self.findings.handle_readings(&readings, info.as_deref());
+        if demand.leaves { Err(REPLICA_LOST) } else { Ok(readings.evictions) }
     }
 
     /// Checks the address for several servers, if that is due. `login` has the credentials that the

@@ -1,13 +1,15 @@
 //! When a client keeps a server's ledger, and when evictions delay its vote.
 
 use super::*;
-use crate::protocol::nodes::ledger::Birth;
+use crate::protocol::nodes::ledger::{Birth, EvictionCheck, EvictionNews, EvictionSettings};
 use EvictionNews::{Born, Count, Ledger, ScriptRan, ScriptRefused};
 
 fn first_reading(can_evict: bool, count: u64) -> Memory {
     let mut memory = Memory::new(Some(delay()));
-    let (can_evict, evicted_keys) = (Some(can_evict), Some(count));
-    let reading = Reading { can_evict, evicted_keys, ..connect(0, b"run", DAY, true) };
+    let policy = if can_evict { "volatile-lru" } else { "noeviction" };
+    let eviction_settings = Some(EvictionSettings::new(Some(policy), Some(1 << 30)));
+    let evicted_keys = Some(count);
+    let reading = Reading { eviction_settings, evicted_keys, ..connect(0, b"run", DAY, true) };
     assert_eq!(memory.handle_reading(&reading), None);
     memory
 }

@@ -6,23 +6,17 @@
 //!
 //! 1. Until the server's first eviction, a grant counts if the count behind it is 0, and a grant or
 //!    an extension only if no ledger of this run has begun.
-//! 2. From then on the client keeps the [ledger](crate::protocol::nodes::ledger), until that run of
-//!    the server ends. Turning eviction off does not bring an evicted lock back.
+//! 2. From then on the client keeps the ledger, until that run of the server ends.
+//!    Turning eviction off does not bring an evicted lock back.
 //! 3. No grant counts until the ledger is one restart delay old.
 //! 4. No restart is durable if the last run could evict, had evicted, or had a ledger.
 //! 5. Where the ledger's script cannot run, each eviction starts the restart delay.
 
 use std::time::Duration;
 
+use super::delay::{EvictionDelay, Loss};
+use super::script::Birth;
 use crate::protocol::lock::Instant;
-use crate::protocol::nodes::ledger::Birth;
-
-/// Each new end of a restart delay has all held locks checked. So further evictions move a running
-/// delay in steps of this length, or of a quarter of the delay if that is shorter.
-const LONGEST_STEP: Duration = Duration::from_secs(3);
-
-/// Evictions that go on for this long, or for a whole restart delay, are no single event.
-const BURST: Duration = Duration::from_secs(10);
 
 /// What follows a write, to protect it against evictions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -73,20 +67,46 @@ pub enum EvictionNews {
     ScriptRefused,
 }
 
+/// A server's `maxmemory-policy` and `maxmemory`, as far as it shows them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct EvictionSettings {
+    /// Whether the policy is another than `noeviction`.
+    has_evicting_policy: Option<bool>,
+    is_unlimited: bool,
+}
+
+impl EvictionSettings {
+    pub fn new(policy: Option<&str>, max_memory: Option<u64>) -> Self {
+        Self {
+            has_evicting_policy: policy.map(|policy| policy != "noeviction"),
+            is_unlimited: max_memory == Some(0),
+        }
+    }
+
+    /// Whether the settings that the server shows let it evict keys.
+    pub fn can_evict(self) -> bool {
+        self.has_evicting_policy == Some(true) && !self.is_unlimited
+    }
+
+    /// Whether the server can evict keys, or hides the settings that would rule it out.
+    pub fn may_evict(self) -> bool {
+        self.has_evicting_policy != Some(false) && !self.is_unlimited
+    }
+
+    /// Under an evicting policy, a limit that is set between two probes evicts at once.
+    fn need_watching(self) -> bool {
+        self.may_evict() || self.has_evicting_policy == Some(true)
+    }
+}
+
 /// What a client knows of one node's evictions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Evictions {
-    /// Whether the server's settings let it evict keys, or it hides them.
-    pub(super) are_possible: bool,
-    /// Whether its policy would evict. A limit that is set between two probes then does so at once.
-    pub(super) has_policy: bool,
+    /// `None` until a probe has read them.
+    settings: Option<EvictionSettings>,
     are_reported: bool,
     run: RunEvictions,
-    /// When the latest restart delay that evictions have caused began, and when it ends.
-    delay_began: Instant,
-    delay_ends: Instant,
-    /// Whether evictions have gone on for longer than a [`BURST`] during that delay.
-    have_persisted: bool,
+    delay: EvictionDelay,
 }
 
 /// The part that ends with the server's process.
@@ -101,16 +121,11 @@ struct RunEvictions {
     refuses_script: bool,
 }
 
-/// A possible loss, which was `age` ago at the time `at`.
-pub(super) struct Loss {
-    pub(super) at: Instant,
-    pub(super) age: Duration,
-}
-
 impl Evictions {
     /// What must follow a write that may grant.
     pub fn check(&self) -> EvictionCheck {
-        let is_watched = (self.are_possible || self.has_policy) && self.are_reported;
+        let is_watched =
+            self.are_reported && self.settings.is_some_and(EvictionSettings::need_watching);
         if self.run.refuses_script {
             if is_watched { EvictionCheck::Count } else { EvictionCheck::None }
         } else if self.run.have_begun {
@@ -129,34 +144,39 @@ impl Evictions {
     }
 
     /// Whether a ledger is needed, and the client knows of none.
-    pub fn lack_ledger(&self) -> bool {
+    pub fn is_ledger_missing(&self) -> bool {
         self.run.have_begun && (self.run.birth.is_none() || self.run.refuses_script)
     }
 
     /// Whether each eviction starts the restart delay, because the ledger's script cannot run.
-    pub fn delay_each_time(&self) -> bool {
+    pub fn is_script_refused(&self) -> bool {
         self.run.refuses_script
     }
 
     /// Whether evictions keep the node's grants from counting in a round that began at `started`.
-    pub fn delay_grants(&self, started: Instant) -> bool {
-        started < self.delay_ends
+    pub fn are_delaying_grants(&self, started: Instant) -> bool {
+        self.delay.covers(started)
     }
 
     /// Until when the node counts as one that keeps evicting, so that its restart delay may never
     /// end.
     pub fn persist_until(&self) -> Instant {
-        if self.have_persisted { self.delay_ends } else { Instant::default() }
+        self.delay.persists_until()
+    }
+
+    pub(in crate::protocol::nodes) fn handle_settings(&mut self, settings: EvictionSettings) {
+        self.settings = Some(settings);
     }
 
     /// Begins a new server process. Returns whether the last one may have evicted a lock, which its
     /// successor's count would hide.
-    pub(super) fn handle_restart(&mut self) -> bool {
-        std::mem::take(&mut self.run).have_begun || self.are_possible
+    pub(in crate::protocol::nodes) fn handle_restart(&mut self) -> bool {
+        std::mem::take(&mut self.run).have_begun
+            || self.settings.is_some_and(EvictionSettings::may_evict)
     }
 
     /// Returns the loss for which a restart delay of this length is due, if there is one.
-    pub(super) fn handle(
+    pub(in crate::protocol::nodes) fn handle(
         &mut self,
         news: EvictionNews,
         delay: Duration,
@@ -183,23 +203,13 @@ impl Evictions {
                 Duration::ZERO
             }
         };
-
-        if age < delay {
-            self.begin_delay(now.after(delay - age), now);
-        }
-        Some(Loss { at: now, age })
+        Some(self.delay.handle_loss(age, delay, now))
     }
 
     /// The ledger's age, if it is another than before.
     fn handle_birth(&mut self, birth: Birth) -> Option<Duration> {
         self.run.have_begun = true;
         (self.run.birth.replace(birth.at) != Some(birth.at)).then_some(birth.age)
-    }
-
-    fn begin_delay(&mut self, ends: Instant, now: Instant) {
-        self.delay_began = now;
-        self.delay_ends = self.delay_ends.max(ends);
-        self.have_persisted = false;
     }
 
     /// Without the script, a count that has fallen was reset, and like a hidden one may conceal an
@@ -212,17 +222,6 @@ impl Evictions {
         if !has_changed || !self.run.refuses_script {
             return None;
         }
-
-        if !self.delay_grants(now) {
-            self.begin_delay(now.after(delay), now);
-            return Some(Loss { at: now, age: Duration::ZERO });
-        }
-        self.have_persisted |= now.since(self.delay_began) >= BURST.min(delay);
-        if now.after(delay) <= self.delay_ends {
-            return None;
-        }
-        let ahead = now.after(LONGEST_STEP.min(delay / 4));
-        self.delay_ends = ahead.after(delay);
-        Some(Loss { at: ahead, age: Duration::ZERO })
+        self.delay.handle_eviction(delay, now)
     }
 }

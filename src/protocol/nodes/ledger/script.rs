@@ -1,20 +1,16 @@
-//! The ledger: what a client records on a server that evicts keys, and what the answer means.
-//!
-//! An evicted lock leaves no trace, so its server would grant it again. From its first eviction on,
-//! a server therefore has one key without an expiry, which records until when somebody relies on
-//! each lock. One script follows each write. A grant or an extension counts only if that script has
-//! found the key still ours, and no rival's entry. Only the ledger's own loss is then a loss of
-//! data, which its [`Birth`] shows.
-//!
-//! [`Evictions`](super::restart::Evictions) decides when a client keeps the ledger.
+//! The ledger's script: what a client records behind each operation, and what the answer means.
 
 use std::time::Duration;
 
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::message::{
-    Auxiliary, Found, Holder, Operation, Owner, ReaderAction, Reply, Unknown,
+    Auxiliary, Found, Holder, NodeFault, Operation, Owner, ReaderAction, Reply, Unknown,
 };
+
+/// The script looks for expired entries after so many steps, and deletes up to twice as many.
+const STEPS_PER_PRUNING: usize = 8;
+const MAX_PRUNED: usize = 1_000;
 
 /// When the ledger of a server process began. No grant counts until it is one restart delay old:
 /// by then, every holder has an entry or has expired.
@@ -65,6 +61,56 @@ pub enum Finding {
     Rival(Holder),
     /// The highest token that the ledger had before the step, and has now.
     Token { before: u64, now: u64 },
+}
+
+/// What the script has returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ScriptReply {
+    pub birth: Birth,
+    /// One for each step.
+    pub findings: Vec<Option<Finding>>,
+}
+
+/// A server's error for a command of the ledger.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptError<'a> {
+    pub code: Option<&'a str>,
+    /// Whether the server lacks or forbids the command, or one that the script calls.
+    pub is_withheld: bool,
+    pub fault: NodeFault,
+}
+
+impl ScriptError<'_> {
+    /// Whether the error will not pass by itself, as a lack of memory does. A script wraps the
+    /// errors of its commands, so their kind matters as well as their code.
+    pub fn is_lasting(&self) -> bool {
+        let is_misplaced = matches!(self.code, Some("CROSSSLOT" | "MOVED" | "WRONGTYPE"));
+        is_misplaced || (self.is_withheld && !self.fault.stops_all_writes())
+    }
+}
+
+/// When the scripts on one connection delete expired entries. The first one does, since a process
+/// may crash after that.
+#[derive(Clone, Copy, Debug)]
+pub struct Pruning {
+    steps: usize,
+}
+
+impl Default for Pruning {
+    fn default() -> Self {
+        Self { steps: STEPS_PER_PRUNING }
+    }
+}
+
+impl Pruning {
+    /// How many expired entries the next script may delete, if it has so many steps.
+    pub fn next_limit(&mut self, steps: usize) -> usize {
+        self.steps += steps;
+        if steps == 0 || self.steps < STEPS_PER_PRUNING {
+            return 0;
+        }
+        MAX_PRUNED.min(2 * std::mem::take(&mut self.steps))
+    }
 }
 
 /// The script's steps behind an operation. A reservation has none, since nobody relies on it.
@@ -127,16 +173,11 @@ pub fn removal(operation: &Operation) -> Option<Party> {
 
 /// Whether this reply counts only if the right readings have followed it. A release that may have
 /// left its entry must be repeated, and a key that seems free may only have been evicted.
-pub fn needs_cover(operation: &Operation, reply: &Reply) -> bool {
+pub(super) fn needs_cover(operation: &Operation, reply: &Reply) -> bool {
     if operation.releases() {
         return reply.answers_release();
     }
     reply.is_granted() && matches!(steps(operation).next(), Some(step) if step != Step::Query)
-}
-
-/// What replaces a reply that [needs cover](needs_cover), and has got none.
-pub fn uncovered() -> Reply {
-    Reply::Unknown(Unknown::Error("the server evicts keys, and its ledger did not reply".into()))
 }
 
 /// The reply to an operation as it counts, after the script has made this finding for it.

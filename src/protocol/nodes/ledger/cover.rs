@@ -1,0 +1,275 @@
+//! Holds a reply back until the right readings have followed it.
+//!
+//! That happens if the client learns of evictions from those very readings, or if the ledger's
+//! script fails, as after `SCRIPT FLUSH`. The next write then makes up for it.
+
+use super::evictions::EvictionCheck;
+use super::readback::{EvictionReadings, Readback};
+use super::script::{Finding, steps, weigh};
+use crate::protocol::lock::message::{Operation, Reply, Unknown};
+
+/// A client can learn in turn that a server can evict, and that it has.
+const MAX_HOLDS: u8 = 2;
+
+/// A request whose reply a [`Cover`] can hold back.
+pub trait Call {
+    /// `None` once it has been answered or taken.
+    fn operation(&self) -> Option<&Operation>;
+
+    /// Whether anything may still be written for it. An entry that followed its owner's release
+    /// would stay (rule 2).
+    fn may_repeat(&self) -> bool;
+
+    /// Moves the request out, to answer it later.
+    fn take(&mut self) -> Self;
+}
+
+/// A call whose reply waits for the readings of a later write.
+#[derive(Debug)]
+pub struct HeldBack<C> {
+    pub call: C,
+    reply: Reply,
+    /// How many writes have failed to cover it.
+    holds: u8,
+}
+
+/// What covers the replies on one connection.
+///
+/// Each write includes the calls of [`take_held_back`](Self::take_held_back) in its readback. When
+/// its replies arrive, the driver calls [`handle_readings`](Self::handle_readings), passes each
+/// reply and each of those calls, and then calls [`end_write`](Self::end_write).
+#[derive(Debug)]
+pub struct Cover<C> {
+    held_back: Vec<HeldBack<C>>,
+    /// The check that has followed the write whose replies are being handled, and its findings.
+    done: EvictionCheck,
+    findings: Vec<(Operation, Finding)>,
+}
+
+impl<C> Default for Cover<C> {
+    fn default() -> Self {
+        Self { held_back: Vec::new(), done: EvictionCheck::None, findings: Vec::new() }
+    }
+}
+
+impl<C: Call> Cover<C> {
+    /// Whether a write is due, even one without a request.
+    pub fn holds_replies_back(&self) -> bool {
+        !self.held_back.is_empty()
+    }
+
+    /// The calls that the next write must cover.
+    pub fn take_held_back(&mut self) -> impl Iterator<Item = HeldBack<C>> {
+        self.held_back.drain(..)
+    }
+
+    /// Applies the readings behind a write with these operations. Returns whether the ledger's
+    /// commands have failed, which needs a probe: one forbidden key fails the script too, so only
+    /// a probe decides that it cannot run.
+    pub fn handle_readings<'a>(
+        &mut self,
+        readings: &EvictionReadings,
+        operations: impl Iterator<Item = &'a Operation> + Clone,
+    ) -> bool {
+        let EvictionReadings::Ledger { script, has_failed_removal } = readings else {
+            self.done = readings.done();
+            return false;
+        };
+
+        let of_each_step = operations.flat_map(|it| steps(it).map(move |_| it));
+        let findings = script.as_ref().map_or(&[][..], |script| &script.findings);
+        if findings.len() != of_each_step.clone().count() {
+            return true;
+        }
+        let found = of_each_step.zip(findings).filter_map(|(it, found)| Some((it, found.clone()?)));
+        self.findings.extend(found.map(|(it, found)| (it.clone(), found)));
+
+        if !has_failed_removal {
+            self.done = EvictionCheck::Ledger;
+        }
+        *has_failed_removal
+    }
+
+    /// The reply as it counts. `None` if the call was taken, to wait for the next write.
+    ///
+    /// `needed` is what the judge asks for *after* it has got this write's readings.
+    #[inline]
+    pub fn handle_reply(&mut self, needed: Readback, call: &mut C, reply: Reply) -> Option<Reply> {
+        self.cover(needed, call, reply, 0)
+    }
+
+    /// Like [`handle_reply`](Self::handle_reply), for a call of an earlier write.
+    pub fn handle_held_back(&mut self, needed: Readback, held: HeldBack<C>) -> Option<(C, Reply)> {
+        let HeldBack { mut call, reply, holds } = held;
+        let reply = self.cover(needed, &mut call, reply, holds)?;
+        Some((call, reply))
+    }
+
+    /// Ends the replies of one write. Its readings cover no others.
+    pub fn end_write(&mut self) {
+        self.done = EvictionCheck::None;
+        self.findings.clear();
+    }
+
+    #[inline]
+    fn cover(&mut self, needed: Readback, call: &mut C, reply: Reply, holds: u8) -> Option<Reply> {
+        if needed.evictions == EvictionCheck::None && self.findings.is_empty() {
+            return Some(reply);
+        }
+        let Some(operation) = call.operation() else { return Some(reply) };
+        let findings = self.findings.iter().filter(|(of, _)| of == operation);
+        let reply = findings.fold(reply, |reply, (_, found)| weigh(operation, reply, found));
+        if needed.is_met_by(self.done, operation, &reply) {
+            return Some(reply);
+        }
+
+        if holds == MAX_HOLDS || !call.may_repeat() {
+            let why = "the server evicts keys, and its ledger did not reply";
+            return Some(Reply::Unknown(Unknown::Error(why.into())));
+        }
+        self.held_back.push(HeldBack { call: call.take(), reply, holds: holds + 1 });
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::assert_matches;
+
+    use super::*;
+    use crate::protocol::fixtures::ttl;
+    use crate::protocol::lock::message::{Holder, Key, Owner};
+    use crate::protocol::nodes::ledger::{Birth, Births, ScriptReply};
+
+    const OWNER: Owner = Owner::from_bytes([1; 16]);
+    const LEDGER: Readback =
+        Readback { evictions: EvictionCheck::Ledger, marker: false, replicas: false };
+
+    #[derive(Clone, Debug)]
+    struct TestCall {
+        operation: Operation,
+        is_released: bool,
+    }
+
+    impl Call for TestCall {
+        fn operation(&self) -> Option<&Operation> {
+            Some(&self.operation)
+        }
+
+        fn may_repeat(&self) -> bool {
+            !self.is_released
+        }
+
+        fn take(&mut self) -> Self {
+            self.clone()
+        }
+    }
+
+    fn set(key: u8) -> TestCall {
+        let operation = Operation::Set { key: Key::new([key]), owner: OWNER, ttl: ttl(100) };
+        TestCall { operation, is_released: false }
+    }
+
+    fn script(findings: &[Option<Finding>]) -> EvictionReadings {
+        let reply = ScriptReply { birth: Birth::new(0, 0), findings: findings.to_vec() };
+        EvictionReadings::Ledger { script: Some(reply), has_failed_removal: false }
+    }
+
+    fn failed_script() -> EvictionReadings {
+        EvictionReadings::Ledger { script: None, has_failed_removal: false }
+    }
+
+    /// A write whose one call is granted.
+    fn write(
+        cover: &mut Cover<TestCall>,
+        mut call: TestCall,
+        readings: &EvictionReadings,
+    ) -> Option<Reply> {
+        cover.handle_readings(readings, [&call.operation].into_iter());
+        let reply = cover.handle_reply(LEDGER, &mut call, Reply::Granted);
+        cover.end_write();
+        reply
+    }
+
+    /// A write with nothing but the one call that was held back.
+    fn later_write(cover: &mut Cover<TestCall>, readings: &EvictionReadings) -> Option<Reply> {
+        let held = cover.take_held_back().next().expect("a call was held back");
+        cover.handle_readings(readings, [&held.call.operation].into_iter());
+        let reply = cover.handle_held_back(LEDGER, held);
+        cover.end_write();
+        reply.map(|(_, reply)| reply)
+    }
+
+    #[test]
+    fn a_grant_whose_count_reveals_evictions_waits_for_the_ledger() {
+        let first_eviction = EvictionReadings::Watch {
+            check: EvictionCheck::BirthAndCount,
+            births: Births::Absent,
+            evicted_keys: Some(1),
+        };
+        for (finding, expected) in [
+            (None, Reply::Granted),
+            (Some(Finding::Rival(Holder::UNNAMED)), Reply::Held(Holder::UNNAMED)),
+        ] {
+            let mut cover = Cover::default();
+            assert_eq!(write(&mut cover, set(1), &first_eviction), None);
+            assert_eq!(later_write(&mut cover, &script(&[finding])), Some(expected));
+            assert!(!cover.holds_replies_back());
+        }
+    }
+
+    #[test]
+    fn a_grant_is_unknown_after_three_failed_scripts() {
+        let mut cover = Cover::default();
+
+        assert_eq!(write(&mut cover, set(1), &failed_script()), None);
+        assert_eq!(later_write(&mut cover, &failed_script()), None);
+        assert_matches!(later_write(&mut cover, &failed_script()), Some(Reply::Unknown(_)));
+        assert!(!cover.holds_replies_back());
+    }
+
+    #[test]
+    fn a_grant_is_not_recorded_after_its_release() {
+        let mut cover = Cover::default();
+        let released = TestCall { is_released: true, ..set(1) };
+
+        assert_matches!(write(&mut cover, released, &failed_script()), Some(Reply::Unknown(_)));
+        assert!(!cover.holds_replies_back());
+    }
+
+    #[test]
+    fn a_script_covers_only_its_own_write() {
+        let mut cover = Cover::default();
+        assert_eq!(write(&mut cover, set(1), &script(&[None])), Some(Reply::Granted));
+
+        assert_eq!(cover.handle_reply(LEDGER, &mut set(2), Reply::Granted), None);
+    }
+
+    #[test]
+    fn each_finding_goes_to_its_own_call_unless_one_is_missing() {
+        let mut calls = [set(1), set(2)];
+        let operations = calls.clone().map(|call| call.operation);
+        let mut cover = Cover::default();
+
+        assert!(cover.handle_readings(&script(&[None]), operations.iter()));
+        assert_eq!(cover.handle_reply(LEDGER, &mut calls[0], Reply::Granted), None);
+        cover.end_write();
+
+        assert!(
+            !cover.handle_readings(&script(&[None, Some(Finding::KeyGone)]), operations.iter())
+        );
+        let replies = calls.map(|mut call| cover.handle_reply(LEDGER, &mut call, Reply::Granted));
+        assert_matches!(replies, [Some(Reply::Granted), Some(Reply::Unknown(_))]);
+    }
+
+    #[test]
+    fn a_release_whose_entry_may_have_stayed_is_held_back_but_a_denial_is_not() {
+        let operation = Operation::Release { key: Key::new([1]), owner: OWNER, asks: false };
+        let failed_removal = EvictionReadings::Ledger { script: None, has_failed_removal: true };
+        let mut cover = Cover::default();
+
+        assert_eq!(write(&mut cover, TestCall { operation, ..set(1) }, &failed_removal), None);
+        let held = Reply::Held(Holder::UNNAMED);
+        assert_eq!(cover.handle_reply(LEDGER, &mut set(1), held.clone()), Some(held));
+    }
+}
