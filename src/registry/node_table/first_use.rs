@@ -6,9 +6,30 @@ use std::time::Duration;
 use super::NodeTable;
 use crate::clock::Clock;
 use crate::protocol::lock::{Instant, NodeId};
+use crate::protocol::nodes::judge::Peers;
 use crate::protocol::nodes::restart::{Adoption, MarkerSeen};
 
+struct PeersOf<'a> {
+    table: &'a NodeTable,
+    node: NodeId,
+}
+
+impl Peers for PeersOf<'_> {
+    fn shares_server(&self) -> bool {
+        self.table.shares_server(self.node)
+    }
+
+    fn adoption(&mut self, now: Instant) -> Adoption {
+        self.table.adopt(self.node, false, now)
+    }
+}
+
 impl NodeTable {
+    /// What the other nodes show about this one, for its judge.
+    pub(crate) fn peers_of(&self, node: NodeId) -> impl Peers {
+        PeersOf { table: self, node }
+    }
+
     pub(crate) fn saw_marker(&self, node: NodeId, marker: MarkerSeen, has_canary: bool) {
         self.first_use.send_modify(|first_use| first_use.handle_probe(node, marker, has_canary));
     }

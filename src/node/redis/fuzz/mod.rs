@@ -109,7 +109,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
         info.read(&text);
         info.read_config(&config);
         assert!(
-            !info.is_durable()
+            !info.persistence().is_durable()
                 || (meaning.contains("aof_enabled:") && format!("{config:?}").contains("always"))
         );
         assert!(info.version().is_none() || meaning.contains("_version:"), "{meaning:?}");

@@ -83,7 +83,7 @@ pub(super) async fn run(
 
     // This precedes the greeting, whose tracking would leave an entry on a replica, where the
     // client cannot rewrite the marker.
-    if findings.judge().demotion().awaits_primary()
+    if findings.judge().awaits_primary()
         && read_info(connection, "replication", address).await?.role == Some(Role::Replica)
     {
         return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));
@@ -126,9 +126,8 @@ pub(super) async fn run(
     if let Some(why) = findings.lost_replica() {
         return Err(Aborted::Unusable(Failed::refused(why)));
     }
-    if findings.judge().memory().evictions().is_ledger_missing()
-        && let Some(test) = findings.test_ledger(&settings.prefix)
-    {
+    if findings.judge().needs_ledger_before_use() {
+        let test = findings.ledger(&settings.prefix).test();
         findings.handle_ledger_test(&query(connection, test).await?);
     }
 
@@ -152,7 +151,7 @@ pub(super) async fn run(
     let by_version = probe.info.capabilities();
     let sent = settings.clock.now();
     let lacks_canary =
-        !needs_marker && findings.may_leave_canary() && probe.has_canary == Some(false);
+        !needs_marker && findings.follow_up().leaves_canary && probe.has_canary == Some(false);
     let has_set_get = by_version.set_get && findings.has_marker();
     let untested = pushes.filter(|_| matches!(subscription, Subscription::Untested));
     let has_more_to_send = needs_marker || lacks_canary || needs_scripts || untested.is_some();
@@ -361,7 +360,7 @@ async fn mark(
         }
     }
 
-    let Some(age) = adoption.age(findings.uptime()) else { return Ok(()) };
+    let Some(age) = findings.judge().marker_age(adoption) else { return Ok(()) };
     let plan = findings.plan(settings, false, tracked);
     let mut marked = marker::set(connection, &settings.clock, &plan, age).boxed().await?;
     findings.handle_probe(&marked);

@@ -11,6 +11,7 @@ use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, NativeDelete};
 use crate::node::redis::sanitize::{shown, word};
 use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::nodes::judge::Persistence;
 use crate::protocol::nodes::replicas::Replicas;
 use crate::protocol::nodes::restart::{Id, Role};
 use crate::registry::Replica;
@@ -49,11 +50,8 @@ pub struct Info {
     pub(crate) max_memory: Option<u64>,
     pub(crate) evicted_keys: Option<u64>,
     pub(crate) fsync: Option<Arc<str>>,
-    /// Whether the append-only file is also synced during a rewrite.
     syncs_in_rewrite: bool,
     has_io_threads: bool,
-    /// How many commands failed while the server loaded its append-only file or replicated. Each
-    /// may be a lost write.
     replay_errors: Option<u64>,
     /// Whether it is a node of a cluster, so that the keys of one command must share a slot.
     pub(crate) cluster: bool,
@@ -252,19 +250,17 @@ impl Info {
         }
     }
 
-    /// Whether the server syncs every write to disk before the reply, and has loaded all of them at
-    /// its start.
-    ///
-    /// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that
-    /// user may not write.
-    pub(crate) fn is_durable(&self) -> bool {
-        self.syncs_every_write() && !self.can_reply_before_sync() && self.replay_errors == Some(0)
-    }
-
-    /// Whether I/O threads can send a reply before the write is in the append-only file. Those of
-    /// Redis 8 do that, and those of Valkey from 8.0 (valkey#5803).
-    pub fn can_reply_before_sync(&self) -> bool {
-        self.has_io_threads && matches!(self.product(), Some(("Redis" | "Valkey", (8.., _, _))))
+    /// What the server shows of its persistence.
+    pub fn persistence(&self) -> Persistence {
+        let product = self.product().filter(|(name, _)| matches!(*name, "Redis" | "Valkey"));
+        Persistence {
+            has_append_only_file: self.append_only == Some(true),
+            syncs_always: self.fsync.as_deref() == Some("always"),
+            syncs_in_rewrite: self.syncs_in_rewrite,
+            has_io_threads: self.has_io_threads,
+            major_version: product.map(|(_, (major, _, _))| major),
+            replay_errors: self.replay_errors,
+        }
     }
 
     /// Whether `SET … IFEQ` can overwrite another key, or crash the server, while its table of keys
@@ -282,13 +278,6 @@ impl Info {
     /// Whether `CONFIG GET` shows `appendonly`. Hosted services hide it.
     pub fn has_append_only_setting(&self) -> bool {
         self.has_append_only_setting
-    }
-
-    /// Whether the settings for persistence promise to keep every write across a crash.
-    pub fn syncs_every_write(&self) -> bool {
-        self.append_only == Some(true)
-            && self.fsync.as_deref() == Some("always")
-            && self.syncs_in_rewrite
     }
 
     pub(crate) fn capabilities(&self) -> Capabilities {
@@ -506,7 +495,7 @@ mod tests {
         let is_durable = |text: &str, config: &Value| {
             let mut info = info(&format!("{text}unexpected_error_replies:0"));
             info.read_config(config);
-            info.is_durable()
+            info.persistence().is_durable()
         };
         let good = config("always", "no");
         let map = Value::Map(vec![
@@ -532,7 +521,7 @@ mod tests {
         ] {
             let mut info = info(&format!("aof_enabled:1\r\n{stats}"));
             info.read_config(&Value::Array(config.to_vec()));
-            assert_eq!(info.is_durable(), expected, "{stats}");
+            assert_eq!(info.persistence().is_durable(), expected, "{stats}");
         }
     }
 

@@ -68,7 +68,7 @@ impl History {
         let Settings { node, address, node_table, delay, clock, .. } = settings;
         let mut findings =
             Findings::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
-        findings.set_address(address, settings.checks_address());
+        findings.apply_settings(settings);
         let (late, old_connections, long_values) = Default::default();
         Self { findings, late, old_connections, long_values, login: None, is_name_deleted: false }
     }
@@ -413,7 +413,7 @@ impl<'a> Session<'a> {
         }
 
         self.prober.tick(now, self.pipeline.capabilities);
-        self.prober.check_address(&self.link.address, now);
+        self.prober.check_address(&self.link.address);
         self.inbox.report_vote(self.settings.clock.now());
         if let Some(monitor) = &mut self.monitor {
             monitor.tick(&self.link)?;

@@ -1,20 +1,23 @@
-//! Judges the server behind one address: what its replies may count for, and what to read behind a
-//! write to keep that true.
+//! Judges the server behind one address: what its replies may count for, and what to read or write
+//! to keep that true.
 //!
-//! Every rule about a single server belongs here. Whoever drives a [`Judge`] reads the server,
-//! passes each result to a `handle_*` method, and then publishes [`Judge::judgement`], before it
-//! counts any later reply. It decides nothing itself.
+//! Every rule about a single server belongs here. Whoever drives a [`Judge`] carries out each
+//! [`Judge::poll_action`], passes the result to a `handle_*` method, and then publishes
+//! [`Judge::judgement`], before it counts any later reply. It decides nothing itself.
 //!
 //! | File | Has |
 //! | --- | --- |
-//! | `observation` | What a probe has found |
+//! | `schedule` | What to read or write next, and when |
+//! | `observation`, `persistence` | What a probe has found |
 //! | `readings` | What was read behind a write |
 //! | `setup` | The set-ups that are refused |
 //! | `judgement` | The result |
 
 mod judgement;
 mod observation;
+mod persistence;
 mod readings;
+mod schedule;
 mod setup;
 #[cfg(test)]
 mod tests;
@@ -23,15 +26,20 @@ use std::time::Duration;
 
 pub use self::judgement::Judgement;
 pub use self::observation::{Forbidden, Observation};
+pub use self::persistence::Persistence;
 pub use self::readings::{Demand, Readings, Replication};
+use self::schedule::Schedule;
+pub use self::schedule::{
+    Action, FollowUp, MARKER_RETRY_INTERVAL, MIN_PROBE_INTERVAL, Peers, ProbePlan,
+};
 use self::setup::{ServerId, Setup};
 use super::address_check::CheckResult;
 use super::ledger::{Birth, EvictionCheck, EvictionNews, Readback, ScriptError};
 use super::reconnect::Demotion;
 use super::replicas::Confirm;
 use super::restart::{
-    Eligibility, Evidence, Id, MarkerPolicy, MarkerSeen, Memory, PROBE_VALIDITY, Paused, Reading,
-    RestartDelay, Role, Run,
+    Adoption, Eligibility, Evidence, Id, Jump, MarkerPolicy, MarkerSeen, Memory, PROBE_INTERVAL,
+    PROBE_VALIDITY, Paused, Reading, RestartDelay, Role, Run,
 };
 use crate::protocol::lock::Instant;
 
@@ -42,6 +50,8 @@ pub struct Rules {
     pub delay: Option<RestartDelay>,
     /// For how long a probe vouches for the server.
     pub probe_validity: Duration,
+    /// The time between the probes of an idle client.
+    pub probe_interval: Duration,
     pub confirm: Confirm,
     /// Whether the address names a replicated group, so that its server is expected to change.
     pub is_group: bool,
@@ -58,6 +68,7 @@ impl Rules {
         Self {
             delay,
             probe_validity: PROBE_VALIDITY,
+            probe_interval: PROBE_INTERVAL,
             confirm: Confirm::Absent,
             is_group: false,
             allows_eviction: false,
@@ -78,9 +89,11 @@ pub enum Departure {
     /// The server is refused for a replica that has long been gone. Only a new connection can show
     /// that the address still leads to it.
     Outdated,
+    /// The check of the address has found that it no longer leads to this server.
+    Elsewhere,
 }
 
-/// When the driver must [check the address](super::address_check) for several servers.
+/// When the client must [check the address](super::address_check) for several servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AddressCheck {
     NotNeeded,
@@ -89,8 +102,7 @@ pub enum AddressCheck {
     BeforeUse,
     /// At once, while the connection serves. No grant counts meanwhile.
     BesideRenewals,
-    /// From time to time, to notice a cure. After [`CheckResult::Elsewhere`], the driver
-    /// reconnects.
+    /// From time to time, to notice a cure.
     Periodic,
 }
 
@@ -104,6 +116,7 @@ pub struct Judge {
     memory: Memory,
     markers: MarkerPolicy,
     setup: Setup,
+    schedule: Schedule,
     demotion: Demotion,
     /// Whether the server has been a replica for long enough to look for the primary.
     is_demoted: bool,
@@ -111,6 +124,8 @@ pub struct Judge {
     run: Option<Id>,
     role: Option<Role>,
     marker: MarkerSeen,
+    uptime: Option<Duration>,
+    has_replication_id: bool,
     /// Whether the server reports a change of the marker on this connection.
     is_tracked: bool,
     valid_until: Instant,
@@ -143,11 +158,14 @@ impl Judge {
             memory,
             markers: MarkerPolicy::default(),
             setup,
+            schedule: Schedule::default(),
             demotion,
             is_demoted: false,
             run,
             role: None,
             marker: MarkerSeen::Unread,
+            uptime: None,
+            has_replication_id: false,
             is_tracked: false,
             valid_until: Instant::FAR_FUTURE,
             checked_doubts: 0,
@@ -167,10 +185,11 @@ impl Judge {
         self.is_demoted =
             self.demotion.handle_role(self.is_replica(), probe.is_first, reading.received);
 
-        if self.rules.delay.is_some() {
+        if self.has_delay() {
             self.valid_until = reading.sent.after(self.rules.probe_validity);
         }
         self.checked_doubts = self.checked_doubts.max(probe.doubts);
+        self.after_probe(reading.received);
         cause
     }
 
@@ -180,6 +199,9 @@ impl Judge {
         // A periodic probe does not read the persistence settings, so it must not replace what is
         // known of the same process.
         reading.run = reading.run.filter(|run| probe.is_first || self.may_be_another(run));
+        if let Some(run) = &mut reading.run {
+            run.durable = probe.persistence.is_durable();
+        }
         if self.rules.allows_eviction {
             reading.eviction_settings = None;
             reading.evicted_keys = None;
@@ -203,11 +225,15 @@ impl Judge {
             self.run = None;
             self.role = None;
             self.is_tracked = false;
+            self.uptime = None;
+            self.has_replication_id = false;
         }
         self.run = reading.run.and_then(|run| run.id).or(self.run);
         self.role = reading.role.or(self.role);
         self.is_tracked = probe.is_tracked.unwrap_or(self.is_tracked);
         self.marker = reading.marker;
+        self.uptime = probe.reading.run.and_then(|run| run.uptime).or(self.uptime);
+        self.has_replication_id |= reading.replication.is_some();
     }
 
     /// Applies the result of incrementing the probe counter: its new value, or `None` if the server
@@ -233,6 +259,9 @@ impl Judge {
     /// Applies the result of a [check for several servers](super::address_check).
     pub fn handle_address_check(&mut self, result: CheckResult) {
         self.setup.handle_address_check(result, ServerId::of(self.run, self.marker));
+        if result == CheckResult::Elsewhere {
+            self.schedule.departure = Some(Departure::Elsewhere);
+        }
     }
 
     /// What to read behind each write that may grant a lock.
@@ -244,7 +273,7 @@ impl Judge {
             } else {
                 self.memory.evictions().check()
             },
-            marker: self.rules.delay.is_some() && !self.is_tracked,
+            marker: self.has_delay() && !self.is_tracked,
             replicas: self.setup.needs_watching(),
         }
     }
@@ -303,7 +332,7 @@ impl Judge {
     }
 
     /// Why the connection must end after the last probe, if it must.
-    pub fn departure(&self, now: Instant) -> Option<Departure> {
+    fn departure(&self, now: Instant) -> Option<Departure> {
         if self.is_demoted || (self.is_replica() && self.rules.is_group) {
             return Some(Departure::Demoted);
         }
@@ -326,26 +355,53 @@ impl Judge {
         self.role == Some(Role::Replica)
     }
 
-    /// See [`MarkerPolicy::needs_marker`].
-    pub fn needs_marker(&self, shares_server: bool) -> bool {
-        self.markers.needs_marker(&self.memory, shares_server)
+    pub fn has_delay(&self) -> bool {
+        self.rules.delay.is_some()
     }
 
-    /// See [`MarkerPolicy::may_leave_canary`].
-    pub fn may_leave_canary(&self, shares_server: bool) -> bool {
-        self.markers.may_leave_canary(&self.memory, shares_server)
+    /// Whether a connection attempt must fail if it finds a replica.
+    pub fn awaits_primary(&self) -> bool {
+        self.demotion.awaits_primary()
+    }
+
+    /// Whether the handshake must test the ledger, so that the first lock need not wait for that.
+    pub fn needs_ledger_before_use(&self) -> bool {
+        self.memory.evictions().is_ledger_missing() && !self.is_replica()
+    }
+
+    /// See [`MarkerPolicy::needs_marker`].
+    pub fn needs_marker(&self, peers: &impl Peers) -> bool {
+        self.markers.needs_marker(&self.memory, peers.shares_server())
+    }
+
+    /// How far to backdate a new marker. `None` if it must not be written yet.
+    pub fn marker_age(&self, adoption: Adoption) -> Option<Duration> {
+        // An `INFO` without a replication ID may be a proxy's, whose uptime outlasts a restart of
+        // the server.
+        adoption.age(self.uptime.filter(|_| self.has_replication_id).unwrap_or_default())
+    }
+
+    fn may_leave_canary(&self, peers: &impl Peers) -> bool {
+        self.markers.may_leave_canary(&self.memory, peers.shares_server())
+    }
+
+    /// The forward jump of the server's clock that the last probe has shown. The other nodes tell
+    /// whether the client's own clock has paused instead.
+    pub fn jump(&self) -> Option<Jump> {
+        self.memory.jump()
+    }
+
+    /// Whether a pause of the client's clock could still explain a jump.
+    pub fn has_unexplained_jump(&self) -> bool {
+        self.memory.has_unexplained_jump()
     }
 
     pub fn rules(&self) -> &Rules {
         &self.rules
     }
 
-    /// The evidence of data loss and of clock jumps.
+    /// The evidence of data loss, for logs and reports.
     pub fn memory(&self) -> &Memory {
         &self.memory
-    }
-
-    pub fn demotion(&self) -> &Demotion {
-        &self.demotion
     }
 }

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use super::Persistence;
 use crate::protocol::nodes::replicas::Replicas;
 use crate::protocol::nodes::restart::Reading;
 
 /// The input of [`Judge::handle_probe`](super::Judge::handle_probe).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Observation {
+    /// The judge sets [`Run::durable`](crate::protocol::nodes::restart::Run) from `persistence`.
     pub reading: Reading,
+    pub persistence: Persistence,
     /// Whether this is the first probe of its connection, which reads everything.
     pub is_first: bool,
     /// How many doubts the driver had counted when it sent the probe, which checks only those.
@@ -35,6 +38,7 @@ impl From<Reading> for Observation {
     fn from(reading: Reading) -> Self {
         Self {
             reading,
+            persistence: Persistence::default(),
             is_first: false,
             doubts: 0,
             is_tracked: None,

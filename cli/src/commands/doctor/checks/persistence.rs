@@ -20,7 +20,7 @@ const STEPS: &str = "follow \"Change persistence\" in docs/operations.md";
 fn unsafe_io_threads(server: &ServerInfo) -> Option<u64> {
     server
         .setting_number("io-threads")
-        .filter(|_| server.as_read_by_clients().can_reply_before_sync())
+        .filter(|_| server.as_read_by_clients().persistence().can_reply_before_sync())
 }
 
 /// Offers to accept a setting under which locks stay safe, or else names the `wanted` one.
@@ -152,7 +152,7 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
 
 pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
-        if !server.as_read_by_clients().syncs_every_write()
+        if !server.as_read_by_clients().persistence().syncs_every_write()
             || server.setting("aof-load-truncated") != Some("yes")
         {
             return None;
@@ -181,7 +181,7 @@ pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
 pub fn io_threads(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, _, server| {
         let threads = unsafe_io_threads(server)?;
-        if !server.as_read_by_clients().syncs_every_write() {
+        if !server.as_read_by_clients().persistence().syncs_every_write() {
             return None;
         }
 

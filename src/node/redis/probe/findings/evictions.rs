@@ -1,7 +1,5 @@
 //! Passes the judge what the replies show of a server's evictions and of its ledger.
 
-use redis::Cmd;
-
 use super::Findings;
 use crate::node::redis::command::ledger::{Ledger, read_error, read_script};
 use crate::node::redis::query::Response;
@@ -43,13 +41,7 @@ impl Findings {
         self.hazards.no_hash_tag(spans_slots.then_some(prefix));
     }
 
-    /// The command that begins or touches the ledger, if the server needs one.
-    pub(crate) fn test_ledger(&self, prefix: &[u8]) -> Option<Cmd> {
-        let is_needed = self.judge.memory().evictions().have_begun() && !self.judge.is_replica();
-        is_needed.then(|| self.ledger(prefix).test())
-    }
-
-    /// Applies the reply to [`Findings::test_ledger`].
+    /// Applies the reply to [`Ledger::test`].
     pub(crate) fn handle_ledger_test(&mut self, response: &Response) {
         // Redis 6.2 wraps the error of a script's command in one of its own.
         let is_foreign = response.as_ref().is_err_and(|it| it.to_string().contains("WRONGTYPE"));

@@ -8,7 +8,6 @@ mod refusals;
 mod server;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::canary::Canary;
 use super::counter::Count;
@@ -18,18 +17,17 @@ use super::info::Info;
 use super::log::Log;
 use super::reading::{Plan, Probe};
 use crate::clock::Clock;
-use crate::node::redis::address::Address;
 use crate::node::redis::command::ledger;
 use crate::node::redis::settings::Settings;
 use crate::node::refusal;
-use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::verdict::Verdict;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::address_check::CheckResult;
 use crate::protocol::nodes::group::Confirmation;
-use crate::protocol::nodes::judge::{AddressCheck, Demand, Judge, Readings, Rules};
-use crate::protocol::nodes::ledger::EvictionCheck;
+use crate::protocol::nodes::judge::{Action, Demand, FollowUp, Judge, Readings, Rules};
 use crate::protocol::nodes::rank::NodeName;
-use crate::protocol::nodes::restart::{Eligibility, Evidence, RestartDelay};
+use crate::protocol::nodes::restart::{Evidence, RestartDelay};
 use crate::registry::{ListsInUse, NodeTable, Remembered, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
@@ -82,15 +80,17 @@ impl Findings {
     }
 
     /// Applies the address's options. Called once, before the first probe.
-    pub(crate) fn set_address(&mut self, address: &Address, checks_address: bool) {
+    pub(crate) fn apply_settings(&mut self, settings: &Settings) {
+        let address = &settings.address;
         let topology = address.topology();
         let rules = Rules {
             confirm: topology.confirm_choice(),
             is_group: topology.is_group(),
             allows_eviction: topology.allows_eviction,
             is_test: topology.is_test,
-            checks_address,
-            ..*self.judge.rules()
+            checks_address: settings.checks_address(),
+            probe_interval: settings.connection.probe_interval,
+            ..Rules::new(settings.delay)
         };
         self.judge = self.judge.with_rules(rules);
         self.option_separator = address.option_separator();
@@ -109,32 +109,37 @@ impl Findings {
         &self.judge
     }
 
-    fn has_delay(&self) -> bool {
-        self.judge.rules().delay.is_some()
+    /// For the inputs that change only its schedule, and so need no publishing.
+    pub(crate) fn schedule(&mut self) -> &mut Judge {
+        &mut self.judge
     }
 
-    /// Chooses the commands for the next probe.
+    pub(crate) fn poll_action(&mut self, now: Instant) -> Option<Action> {
+        self.judge.poll_action(&mut self.node_table.peers_of(self.node), now)
+    }
+
+    pub(crate) fn follow_up(&self) -> FollowUp {
+        self.judge.follow_up(&self.node_table.peers_of(self.node))
+    }
+
+    /// The commands for the probe that the judge plans.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
+        let plan = self.judge.probe_plan(whole, &self.node_table.peers_of(self.node));
         let needs_trial = !self.judge.is_replica() && self.refusals.needs_trial_write();
-        let minds_evictions = !self.judge.rules().allows_eviction;
-        let check = self.judge.readback().evictions;
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
             rereads_settings: false,
-            tracked: tracked && self.has_delay(),
-            run: self.server_info.run_id.clone().filter(|_| self.has_delay()),
+            tracked: tracked && plan.watches_data,
+            run: self.server_info.run_id.clone().filter(|_| plan.watches_data),
             doubts: self.node_table.doubts(self.node),
             replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
             avoids_set_ifeq: self.server_info.has_faulty_set_ifeq,
             canary: Canary::of(settings),
-            // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH`
-            // may have removed it.
-            checks_canary: whole || (self.has_delay() && self.may_leave_canary()),
-            reads_evictions: minds_evictions && (whole || check != EvictionCheck::None),
-            reads_births: (minds_evictions && (whole || check.reads_birth()))
-                .then(|| ledger::births(&settings.prefix)),
-            reads_pass: (whole && settings.checks_address()).then(|| {
+            checks_canary: plan.checks_canary,
+            reads_evictions: plan.reads_evictions,
+            reads_births: plan.reads_births.then(|| ledger::births(&settings.prefix)),
+            reads_pass: plan.reads_pass.then(|| {
                 dated_field::get(&settings.prefix, &dated_field::alone(&settings.address))
             }),
             tries_write: (whole || needs_trial).then(|| settings.prefix.clone()),
@@ -169,7 +174,7 @@ impl Findings {
 
     /// Reports a jump of the node's clock, which may prove that the client's own has paused.
     fn report_jump(&self) {
-        let Some(jump) = self.judge.memory().jump() else { return };
+        let Some(jump) = self.judge.jump() else { return };
         self.node_table.jumped(self.node, jump, |by| {
             self.clock.put_forward(by);
             tracing::warn!(
@@ -191,11 +196,11 @@ impl Findings {
     }
 
     fn log_probe(&mut self, probe: &Probe, cause: Option<Evidence>) {
-        let has_jumped = cause == Some(Evidence::ClockSet) && self.judge.memory().jump().is_some();
+        let has_jumped = cause == Some(Evidence::ClockSet) && self.judge.jump().is_some();
         let earlier =
             std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
-        if self.has_delay() && !self.judge.is_replica() {
+        if self.judge.has_delay() && !self.judge.is_replica() {
             self.log.marker(probe);
         }
         self.hazards.version(&probe.info);
@@ -286,7 +291,7 @@ impl Findings {
     /// Returns whether there was a pause to apply.
     fn apply_pause(&mut self) -> bool {
         let pauses = self.node_table.pause_count();
-        if self.pauses == pauses && !self.judge.memory().has_unexplained_jump() {
+        if self.pauses == pauses && !self.judge.has_unexplained_jump() {
             return false;
         }
         self.pauses = pauses;
@@ -297,32 +302,19 @@ impl Findings {
         true
     }
 
+    /// The node's verdict by its probes, with the doubts that they have not checked yet.
+    pub(crate) fn verdict(&self, now: Instant) -> Verdict {
+        self.node_table.server_verdict(self.node, now)
+    }
+
     /// Whether the node's votes are suspended until it is probed again.
-    pub(crate) fn is_out_of_date(&self) -> bool {
-        self.has_delay()
-            && self.judge.address_check() != AddressCheck::BesideRenewals
-            && self.node_table.server_verdict(self.node, self.clock.now()).eligibility
-                == Eligibility::UNSEEN
+    fn is_out_of_date(&self) -> bool {
+        self.judge.is_out_of_date(self.verdict(self.clock.now()))
     }
 
-    /// Whether the next probe should come early, to get another reading of the node's clock.
-    pub(crate) fn awaits_clock(&self) -> bool {
-        self.judge.memory().awaits_clock()
-    }
-
-    /// The server's uptime at the last probe, by which a first marker is backdated.
-    pub(crate) fn uptime(&self) -> Duration {
-        // Such an `INFO` may be a proxy's, whose uptime outlasts a restart of the server.
-        if self.server_info.replication.is_none() {
-            return Duration::ZERO;
-        }
-        self.server_info.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
-    }
-
-    /// The run ID under which the probe counter is incremented. `None` if no counter is kept, which
-    /// is the case on a replica or without a restart delay.
+    /// The run ID under which the probe counter is incremented, if one is kept.
     pub(crate) fn run_to_count(&self) -> Option<Arc<str>> {
-        self.server_info.run_id.clone().filter(|_| self.has_delay() && !self.judge.is_replica())
+        self.server_info.run_id.clone().filter(|_| self.follow_up().counts)
     }
 
     /// Whether the node has a marker, usable or not.
@@ -331,11 +323,7 @@ impl Findings {
     }
 
     pub(crate) fn needs_marker(&self) -> bool {
-        self.judge.needs_marker(self.node_table.shares_server(self.node))
-    }
-
-    pub(crate) fn may_leave_canary(&self) -> bool {
-        self.judge.may_leave_canary(self.node_table.shares_server(self.node))
+        self.judge.needs_marker(&self.node_table.peers_of(self.node))
     }
 
     /// The marker, if it was copied from another node and must be replaced.

@@ -15,6 +15,7 @@ pub(super) fn of(probe: &Probe) -> Observation {
     let run_id = probe.info.run_id.as_deref().unwrap_or_default();
     Observation {
         reading: reading(probe),
+        persistence: probe.info.persistence(),
         is_first: probe.whole,
         doubts: probe.doubts,
         is_tracked: probe.tracked,
@@ -42,7 +43,7 @@ fn reading(probe: &Probe) -> Reading {
         replication: info.replication.as_ref().map(id),
         role: info.role,
         marker: marker::seen(&probe.marker),
-        run: Some(Run { id: info.run(), uptime: info.uptime, durable: info.is_durable() }),
+        run: Some(Run { id: info.run(), uptime: info.uptime, ..Run::default() }),
         former: info.former.as_ref().map(id),
         probe_count: probe.probe_count,
         has_served: probe.has_served,

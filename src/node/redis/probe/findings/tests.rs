@@ -1,14 +1,17 @@
 //! What a sequence of probes makes of one node.
 
+use std::time::Duration;
+
 use super::*;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::reading::MarkerValue;
+use crate::node::redis::tests::settings;
 use crate::protocol::fixtures::{at, ms};
 use crate::protocol::lock::{Instant, Quorum};
-use crate::protocol::nodes::restart::Id;
+use crate::protocol::nodes::restart::{Adoption, Eligibility, Id};
 use crate::registry::Scripts;
 use crate::registry::warnings::Warnings;
 
@@ -139,7 +142,7 @@ fn a_promoted_replica_needs_a_new_marker() {
     assert_eq!(primary.name(), None);
     primary.handle_probe(&probe("a", "master", "x"));
     replica.handle_probe(&probe("b", "slave", "x"));
-    assert!(primary.may_leave_canary() && !replica.may_leave_canary());
+    assert!(primary.follow_up().leaves_canary && !replica.follow_up().leaves_canary);
     assert_eq!(primary.name(), Some(NodeName::of(b"x")), "all clients rank it by its marker");
     let unmarked = Probe { marker: MarkerValue::Unread, ..probe("c", "master", "") };
     primary.handle_probe(&unmarked);
@@ -184,12 +187,18 @@ fn a_periodic_probe_notices_another_server_process() {
         probe("a", "master", "x:0"),
         "uptime_in_seconds:500\nmaster_replid:1",
     ));
-    assert_eq!((findings.run_to_count(), findings.uptime().as_secs()), (Some("a".into()), 500));
+    assert_eq!(
+        (findings.run_to_count(), findings.judge.marker_age(Adoption::Adopt).unwrap().as_secs()),
+        (Some("a".into()), 500)
+    );
 
     let replaced = with_info(probe("b", "master", "x:0"), "uptime_in_seconds:1");
     findings.handle_probe(&Probe { whole: false, ..replaced });
 
-    assert_eq!((findings.run_to_count(), findings.uptime().as_secs()), (Some("b".into()), 1));
+    assert_eq!(
+        (findings.run_to_count(), findings.judge.marker_age(Adoption::Adopt).unwrap().as_secs()),
+        (Some("b".into()), 1)
+    );
 }
 
 #[test]
@@ -256,7 +265,7 @@ fn only_a_step_of_the_nodes_clock_asks_for_an_early_probe() {
             time: Some(node_second * 1_000_000),
             ..probe
         });
-        assert_eq!(findings.awaits_clock(), expected, "at {second} s");
+        assert_eq!(findings.judge.memory().awaits_clock(), expected, "at {second} s");
     }
 }
 
@@ -370,7 +379,7 @@ fn a_canary_without_a_marker_shows_that_a_server_is_not_new() {
 fn an_address_with_confirm_needs_confirmation_and_no_warning_about_replicas() {
     let (warnings, _listening) = Warnings::listen();
     let mut findings = delayed();
-    findings.set_address(&Address::parse("redis://192.0.2.1?confirm=1").unwrap(), false);
+    findings.apply_settings(&settings("redis://192.0.2.1?confirm=1"));
 
     findings.handle_probe(&probe("a", "", "x:0"));
     findings.handle_probe(&with_info(
@@ -422,9 +431,16 @@ fn a_pause_of_the_client_costs_no_node_its_vote_whenever_it_reports_the_jump() {
         findings.handle_probe(&timed(run, 5, 1_065));
     }
 
-    assert_eq!(nodes.each_ref().map(|(findings, _)| findings.awaits_clock()), [true, false, false]);
+    assert_eq!(
+        nodes.each_ref().map(|(findings, _)| findings.judge.memory().awaits_clock()),
+        [true, false, false]
+    );
     nodes[0].0.sync_clock();
-    assert!(nodes.iter().all(|(findings, _)| !findings.awaits_clock() && votes(findings)));
+    assert!(
+        nodes
+            .iter()
+            .all(|(findings, _)| !findings.judge.memory().awaits_clock() && votes(findings))
+    );
 }
 
 /// The length of a pause is known only to within the probes' round trips.

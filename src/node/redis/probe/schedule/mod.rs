@@ -1,5 +1,6 @@
-//! Schedules a session's probes and the housekeeping that follows them. Only one job runs at a
-//! time, so that results are handled in the order in which the server produced them.
+//! Runs a session's probes and other actions when its judge asks for them, and its housekeeping in
+//! between. Only one job runs at a time, so that results are handled in the order in which the
+//! server produced them.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -28,36 +29,17 @@ use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
 use crate::protocol::nodes::address_check::CheckResult;
-use crate::protocol::nodes::judge::{AddressCheck, Departure};
+use crate::protocol::nodes::judge::{Action, Departure, FollowUp, MARKER_RETRY_INTERVAL};
 use crate::protocol::nodes::ledger::{EvictionReadings, Readback};
 use crate::protocol::nodes::rank::NodeName;
-use crate::protocol::nodes::reconnect::DEMOTED_PRIMARY_TIMEOUT;
-use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
-
-/// The minimum interval between event-triggered probes.
-const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+use crate::protocol::nodes::restart::PROBE_INTERVAL;
 
 /// The initial delay between checks of old connections. It doubles each time.
 const OLD_CONNECTION_PAUSE: Duration = Duration::from_millis(50);
 
-/// The retry interval for writing a marker to a server that refuses it, such as a full one.
-const MARKER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
 /// How far the wall clock and the client's clock may diverge between ticks before a pause is
 /// suspected.
 const MAX_CLOCK_DIVERGENCE: Duration = Duration::from_secs(1);
-
-/// An address that has led to several servers is checked again after this many probe intervals.
-const PROBES_PER_ADDRESS_CHECK: u32 = 6;
-
-/// The pause after a check of the address that had no result.
-const ADDRESS_CHECK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-const DEMOTED: Reconnection =
-    Elsewhere("the node is a replica, and its address may lead to the primary by now");
-const REPLICA_GONE: Reconnection =
-    Elsewhere("the replica has long been gone, and the address may lead elsewhere by now");
-const REPLICA_LOST: Reconnection = Elsewhere("the primary has lost its replica");
 
 /// A probe result that the session must act on.
 pub(crate) enum ProbeEvent {
@@ -76,6 +58,21 @@ pub(crate) enum Reconnection {
     Anywhere(&'static str),
 }
 
+impl From<Departure> for Reconnection {
+    fn from(departure: Departure) -> Self {
+        Elsewhere(match departure {
+            Departure::Demoted => {
+                "the node is a replica, and its address may lead to the primary by now"
+            }
+            Departure::Deserted => "the primary has lost its replica",
+            Departure::Outdated => {
+                "the replica has long been gone, and the address may lead elsewhere by now"
+            }
+            Departure::Elsewhere => "the address no longer leads to this server",
+        })
+    }
+}
+
 /// The result of a job.
 enum Done {
     Probed(Box<Probe>),
@@ -89,10 +86,9 @@ enum Done {
     OldConnection(u64, Option<bool>),
 }
 
-/// When each kind of job may begin.
+/// When each kind of housekeeping may begin.
 struct Due {
-    probe: TokioInstant,
-    marker: TokioInstant,
+    copied_marker: TokioInstant,
     permissions: TokioInstant,
     /// When to check next whether old connections are closed, and the delay before the check after
     /// that.
@@ -108,13 +104,10 @@ pub(crate) struct Prober<'a> {
     tracked: bool,
     job: Option<BoxFuture<'a, RedisResult<Done>>>,
     due: Due,
-    /// When the last probe began, by tokio's clock and by the client's clock. Only the latter
-    /// advances during system suspend.
-    last: (TokioInstant, Instant),
-    /// When the last check of the address began, if the handshake or this session has made one.
-    checked_address: Option<TokioInstant>,
-    /// Whether no request has been sent since the last probe.
-    is_idle: bool,
+    /// Whether the judge has asked for a check of the address, which has not begun.
+    wants_address_check: bool,
+    /// Whether the last probe has found that the canary is not loaded.
+    lacks_canary: bool,
     /// Whether the next probe must include a trial write.
     wants_trial: bool,
     /// Whether the next probe must read the server's settings again.
@@ -138,11 +131,7 @@ impl<'a> Prober<'a> {
     ) -> Self {
         let now = TokioInstant::now();
         let clock = &settings.clock;
-        let next = now + settings.connection.probe_interval;
-        // The handshake, or the previous connection, may have seen the node's clock jump, or a
-        // replica.
-        let probe = next_probe(findings, next, now);
-        let is_unchecked = findings.judge().address_check() == AddressCheck::BesideRenewals;
+        findings.schedule().handle_connected(clock.now());
 
         Self {
             settings,
@@ -152,14 +141,12 @@ impl<'a> Prober<'a> {
             tracked,
             job: None,
             due: Due {
-                probe,
-                marker: now,
-                permissions: next,
+                copied_marker: now,
+                permissions: now + settings.connection.probe_interval,
                 old_connections: (now, OLD_CONNECTION_PAUSE),
             },
-            last: (now, clock.now()),
-            checked_address: (!is_unchecked).then_some(now),
-            is_idle: true,
+            wants_address_check: false,
+            lacks_canary: false,
             wants_trial: false,
             wants_settings: false,
             has_tested_slots: false,
@@ -178,9 +165,9 @@ impl<'a> Prober<'a> {
         });
     }
 
-    /// Schedules a probe as soon as [`MIN_PROBE_INTERVAL`] allows.
     pub(crate) fn probe_soon(&mut self) {
-        self.probe_by(self.last.0 + MIN_PROBE_INTERVAL);
+        self.findings.schedule().request_probe();
+        self.probe_if_due(self.settings.clock.now());
     }
 
     /// Like [`probe_soon`](Self::probe_soon), after a reply that suggests a change in whether the
@@ -214,23 +201,16 @@ impl<'a> Prober<'a> {
         let ledger = self.findings.ledger(&self.settings.prefix);
         let (readings, info) = trailer.take_readings(replies, ledger, address);
         let demand = self.findings.handle_readings(&readings, info.as_deref());
-        if demand.leaves { Err(REPLICA_LOST) } else { Ok(readings.evictions) }
+        if demand.leaves { Err(Departure::Deserted.into()) } else { Ok(readings.evictions) }
     }
 
-    /// Checks the address for several servers, if that is due. `login` has the credentials that the
-    /// server has accepted.
-    pub(crate) fn check_address(&mut self, login: &Address, now: TokioInstant) {
-        let settings = self.settings;
-        let pause = match self.findings.judge().address_check() {
-            AddressCheck::NotNeeded | AddressCheck::BeforeUse => return,
-            AddressCheck::BesideRenewals => ADDRESS_CHECK_RETRY_INTERVAL,
-            AddressCheck::Periodic => PROBES_PER_ADDRESS_CHECK * settings.connection.probe_interval,
-        };
-        if self.job.is_some() || self.checked_address.is_some_and(|last| now < last + pause) {
+    /// Checks the address for several servers, if the judge has asked for that. `login` has the
+    /// credentials that the server has accepted.
+    pub(crate) fn check_address(&mut self, login: &Address) {
+        if self.job.is_some() || !std::mem::take(&mut self.wants_address_check) {
             return;
         }
-
-        self.checked_address = Some(now);
+        let settings = self.settings;
         let login = login.clone();
         self.begin(|connection| async move {
             let check = address_check::run(settings, &login, &connection, PROBE_INTERVAL);
@@ -241,18 +221,12 @@ impl<'a> Prober<'a> {
     /// Call this before sending requests. If the last probe is too old for the node's votes to
     /// count, it starts a new probe ahead of those requests.
     pub(crate) fn before_requests(&mut self) {
-        if self.findings.is_out_of_date() {
-            // Discard a probe that began before the client was paused, because its result would be
-            // stale.
-            if self.settings.clock.now().since(self.last.1) > PROBE_VALIDITY {
-                self.job = None;
-            }
-            if self.job.is_none() {
-                self.probe_by(TokioInstant::now());
-            }
-        } else if std::mem::take(&mut self.is_idle) {
-            self.probe_by(self.last.0 + PROBE_INTERVAL);
+        let now = self.settings.clock.now();
+        let verdict = self.findings.verdict(now);
+        if self.findings.schedule().handle_requests(verdict, self.job.is_some(), now) {
+            self.job = None;
         }
+        self.probe_if_due(now);
     }
 
     /// Schedules a probe if one was requested for all nodes, or this node has sent an invalidation.
@@ -270,7 +244,8 @@ impl<'a> Prober<'a> {
         }
     }
 
-    /// Begins the most urgent job that is due.
+    /// Begins the most urgent job that is due. The session calls this at least four times a second,
+    /// which stands in for a timer at the judge's `poll_timeout`.
     pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
         self.findings.handle_script_refusal(capabilities);
@@ -282,15 +257,15 @@ impl<'a> Prober<'a> {
             self.probe_soon();
         }
 
-        self.probe_by(self.due.probe);
-        self.mark_if_due(now);
+        self.act();
         self.test_slots_if_due();
         if self.job.is_some() {
             return;
         }
 
-        if let Some(copy) = self.findings.copied_marker().filter(|_| self.due.marker <= now) {
-            self.due.marker = now + MARKER_RETRY_INTERVAL;
+        if let Some(copy) = self.findings.copied_marker().filter(|_| self.due.copied_marker <= now)
+        {
+            self.due.copied_marker = now + MARKER_RETRY_INTERVAL;
             self.begin(|connection| async move {
                 marker::delete(&connection, &settings.prefix, &copy, capabilities.delete)
                     .await
@@ -362,16 +337,8 @@ impl<'a> Prober<'a> {
                 self.findings.handle_probe(&probe);
                 self.findings.handle_writes(&probe.writes, address);
                 self.findings.share_lists(&mut probe, &self.settings.lists_in_use);
-                if let Some(departure) = self.findings.judge().departure(probe.received) {
-                    return Some(ProbeEvent::Reconnect(match departure {
-                        Departure::Demoted => DEMOTED,
-                        Departure::Deserted => REPLICA_LOST,
-                        Departure::Outdated => REPLICA_GONE,
-                    }));
-                }
-
-                self.follow_up(&probe, now);
-                return self.findings.name().map(ProbeEvent::Named);
+                self.lacks_canary = probe.has_canary == Some(false);
+                return self.act().or_else(|| self.findings.name().map(ProbeEvent::Named));
             }
             Done::FollowedUp(count, ledger) => {
                 if let Some(response) = &ledger {
@@ -384,11 +351,10 @@ impl<'a> Prober<'a> {
             Done::SlotsTested(response) => {
                 self.findings.handle_slot_test(&response, &self.settings.prefix);
             }
-            // The copied marker is deleted. Probe again, which finds either no marker or one that
-            // another client has just written.
             Done::CopiedMarkerDeleted(true) => {
-                self.due.marker = now;
-                self.probe_by(now);
+                self.due.copied_marker = now;
+                self.findings.schedule().handle_deleted_marker(self.settings.clock.now());
+                return self.act();
             }
             // Only a handshake enables them.
             Done::ScriptsAllowed(true) => {
@@ -396,10 +362,7 @@ impl<'a> Prober<'a> {
             }
             Done::AddressChecked(result) => {
                 self.findings.handle_address_check(result);
-                if result == CheckResult::Elsewhere {
-                    let why = "the address no longer leads to this server";
-                    return Some(ProbeEvent::Reconnect(Elsewhere(why)));
-                }
+                return self.act();
             }
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
@@ -418,23 +381,39 @@ impl<'a> Prober<'a> {
         None
     }
 
-    /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe
-    /// counter, the node lists, the ledger and the canary script.
-    fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
-        self.due.probe = next_probe(self.findings, self.due.probe, now);
-        self.mark_if_due(now);
+    /// Begins the judge's next action, unless a job is running. Only the result of a job makes the
+    /// judge ask for a reconnection.
+    fn act(&mut self) -> Option<ProbeEvent> {
         if self.job.is_some() {
-            return;
+            return None;
         }
+        match self.findings.poll_action(self.settings.clock.now())? {
+            Action::Probe => self.probe(),
+            Action::WriteMarker { age } => self.write_marker(age),
+            Action::FollowUp(follow_up) => self.follow_up(follow_up),
+            Action::CheckAddress => self.wants_address_check = true,
+            Action::Reconnect(departure) => return Some(ProbeEvent::Reconnect(departure.into())),
+        }
+        None
+    }
+
+    fn probe_if_due(&mut self, now: Instant) {
+        if self.findings.judge().is_probe_due(now) {
+            self.act();
+        }
+    }
+
+    /// Starts the writes that follow a probe, with those of the node lists.
+    fn follow_up(&mut self, follow_up: FollowUp) {
         let settings = self.settings;
         let run = self.findings.run_to_count();
         let change = settings.lists_in_use.change(settings.node, settings.clock.now());
         let mut writes =
             change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
-        if probe.has_canary == Some(false) && self.findings.may_leave_canary() {
+        if self.lacks_canary && follow_up.leaves_canary {
             writes.push(Canary::of(settings).load());
         }
-        let ledger = self.findings.test_ledger(&settings.prefix);
+        let ledger = follow_up.tests_ledger.then(|| self.findings.ledger(&settings.prefix).test());
         self.begin(|connection| async move {
             let count = OptionFuture::from(
                 run.map(|run| counter::increment(&connection, settings, run).boxed()),
@@ -447,36 +426,22 @@ impl<'a> Prober<'a> {
         });
     }
 
-    /// Brings the next probe forward to `due` at the latest, and starts it if that time has come.
-    fn probe_by(&mut self, due: TokioInstant) {
+    fn probe(&mut self) {
         let settings = self.settings;
-        let now = TokioInstant::now();
-        self.due.probe = self.due.probe.min(due);
-        if self.job.is_none() && self.due.probe <= now {
-            self.due.probe = now + settings.connection.probe_interval;
-            self.last = (now, settings.clock.now());
-            self.is_idle = true;
-            let mut plan = self.findings.plan(settings, false, self.tracked);
-            plan.rereads_settings = std::mem::take(&mut self.wants_settings);
-            if std::mem::take(&mut self.wants_trial) && !self.findings.judge().is_replica() {
-                plan.tries_write = Some(settings.prefix.clone());
-            }
-            self.begin(|connection| async move {
-                Ok(Done::Probed(Box::new(
-                    reading::read(&connection, &settings.clock, &plan).boxed().await?,
-                )))
-            });
+        let mut plan = self.findings.plan(settings, false, self.tracked);
+        plan.rereads_settings = std::mem::take(&mut self.wants_settings);
+        if std::mem::take(&mut self.wants_trial) && !self.findings.judge().is_replica() {
+            plan.tries_write = Some(settings.prefix.clone());
         }
+        self.begin(|connection| async move {
+            Ok(Done::Probed(Box::new(
+                reading::read(&connection, &settings.clock, &plan).boxed().await?,
+            )))
+        });
     }
 
-    fn mark_if_due(&mut self, now: TokioInstant) {
-        if self.job.is_some() || now < self.due.marker || !self.findings.needs_marker() {
-            return;
-        }
+    fn write_marker(&mut self, age: Duration) {
         let settings = self.settings;
-        self.due.marker = now + MARKER_RETRY_INTERVAL;
-        let adoption = settings.node_table.adopt(settings.node, false, settings.clock.now());
-        let Some(age) = adoption.age(self.findings.uptime()) else { return };
         let plan = self.findings.plan(settings, false, self.tracked);
         self.begin(|connection| async move {
             Ok(Done::Probed(Box::new(
@@ -503,17 +468,6 @@ impl<'a> Prober<'a> {
         job: impl FnOnce(MultiplexedConnection) -> F,
     ) {
         self.job = Some(Box::pin(job(self.connection.clone())));
-    }
-}
-
-/// When to probe next: as `planned`, or earlier if the last probe needs a second reading.
-fn next_probe(findings: &Findings, planned: TokioInstant, now: TokioInstant) -> TokioInstant {
-    if findings.judge().demotion().needs_early_probe() {
-        planned.min(now + DEMOTED_PRIMARY_TIMEOUT)
-    } else if findings.awaits_clock() {
-        planned.min(now + CLOCK_SETTLES)
-    } else {
-        planned
     }
 }
 

@@ -7,7 +7,8 @@ use crate::node::redis::probe::reading::MarkerValue;
 use crate::node::redis::tests::{Received, bulk, connected, count, round_trip, settings};
 use crate::protocol::fixtures::{ms, ttl};
 use crate::protocol::lock::{NodeId, Quorum};
-use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::nodes::judge::MIN_PROBE_INTERVAL;
+use crate::protocol::nodes::restart::{PROBE_VALIDITY, RestartDelay};
 use crate::registry::NodeTable;
 
 /// What a prober borrows: the state of the first of three nodes, with a restart delay.
@@ -57,7 +58,7 @@ fn findings(settings: &Settings, node: usize) -> Findings {
     let Settings { node_table, delay, clock, .. } = settings;
     let mut findings =
         Findings::new(NodeId::new(node), "node".into(), node_table.clone(), *delay, clock.clone());
-    findings.set_address(&settings.address, settings.checks_address());
+    findings.apply_settings(settings);
     findings
 }
 
