@@ -160,6 +160,12 @@ counters! {
     ToldOfLoss,
     /// A probe was sent before a command, since the last one was out of date.
     ProbedFirst,
+    /// A reply waited for the readings of a later write.
+    ReplyHeldBack,
+    /// A request for a lock was not sent to a node that its client has refused.
+    RefusedAsUnsafe,
+    /// An attempt failed because only a refused node could have replaced a young one.
+    FailedBesideRefusedNode,
     /// A node came back with an older state of itself.
     Restored,
     /// Another server took a node's place.

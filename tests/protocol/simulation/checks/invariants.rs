@@ -70,6 +70,7 @@ pub enum Invariant {
     TokensAreBounded,
     LostConnectionIsRetried,
     CrowdQueues,
+    SleepsBesideRefusedNode,
     FailureAwaitsUndo,
     LossIsFinal,
     NoDeadlock,

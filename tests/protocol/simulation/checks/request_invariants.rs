@@ -14,6 +14,12 @@ pub fn retries_at_once(is_still_due: bool) -> Finding {
     require(!is_still_due, || "no immediate retry, although the connections are back".into())
 }
 
+/// A waiter that needs a node in its restart delay sleeps, even if a refused node could take that
+/// one's place.
+pub fn sleeps_beside_refused_node(needed_young_node: bool, still_does: bool) -> Finding {
+    require(!(needed_young_node && still_does), || "attempts again during the delay".into())
+}
+
 /// A request that may queue makes no direct attempt while many of its client's tasks are attempting
 /// the key.
 pub fn crowd_queues(acquiring: &Acquiring, is_crowded: bool) -> Finding {

@@ -81,6 +81,8 @@ pub struct Acquiring {
     /// Whether its first attempt failed only on connections that have recovered, so that it must
     /// retry immediately.
     must_retry: bool,
+    /// Whether its last attempt failed while [`World::needs_young_node`].
+    needed_young_node: bool,
     /// Whether one of its claims needed a second round for its token.
     pub raises: bool,
     /// When an extension of one of its early keys last ended.
@@ -481,6 +483,7 @@ impl World {
             acquiring.must_retry = false;
             self.counters.add(Seen::RetriedAtOnce);
         }
+        let had_to_sleep = std::mem::take(&mut acquiring.needed_young_node) && is_fresh && !is_late;
         let acquiring = &self.tasks[task].acquiring;
         let may_queue = self.clients[client].in_queue && !is_late;
         let findings = [
@@ -489,6 +492,13 @@ impl World {
             (
                 Invariant::CrowdQueues,
                 request_invariants::crowd_queues(acquiring, is_crowded && may_queue),
+            ),
+            (
+                Invariant::SleepsBesideRefusedNode,
+                request_invariants::sleeps_beside_refused_node(
+                    had_to_sleep,
+                    self.needs_young_node(client),
+                ),
             ),
             (Invariant::WaitEndsInTime, request_invariants::one_late_attempt(acquiring, index)),
         ];
@@ -568,6 +578,11 @@ impl World {
         let has_one_holder = voters.filter_map(value).any(|held| {
             quorum.is_reached_by(voters.filter(|node| value(*node) == Some(held)).collect())
         });
+        let needs_young_node =
+            matches!(failure, Failure::TooYoung { .. }) && self.needs_young_node(client);
+        if needs_young_node {
+            self.counters.add(Seen::FailedBesideRefusedNode);
+        }
         let acquiring = &mut self.tasks[task].acquiring;
         // With several keys, other parts of the request have rounds of their own.
         let is_single = acquiring.target.as_ref().is_some_and(|target| target.leases() == 1);
@@ -581,6 +596,7 @@ impl World {
             is_split && acquiring.deadline <= now.after(self.plan.timeouts().longest());
         let must_go_on = is_single && is_attempt && !may_settle_split;
         acquiring.must_retry = must_go_on && can_succeed && acquiring.rounds[index].all == 1;
+        acquiring.needed_young_node = must_go_on && needs_young_node;
         acquiring.spent |=
             is_single && quorum.is_reached_by(round.spent) && round.uncounted.is_empty();
         acquiring.must_queue =

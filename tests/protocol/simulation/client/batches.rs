@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    fn may_repeat(&self, set: usize) -> bool {
+    pub fn may_repeat(&self, set: usize) -> bool {
         let Purpose::Lease { driver, .. } = self.calls[set].purpose else { return false };
         self.drivers[driver].lease.may_resend_writes()
             || self.injected_bug == Some(Bug::SetRepeatedAfterRelease)

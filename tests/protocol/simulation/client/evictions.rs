@@ -1,26 +1,16 @@
-//! Servers that evict locks or are flushed while they run, and the readings behind each grant by
-//! which clients notice that in time.
+//! Servers that evict locks or are flushed while they run, and the transport of the readings behind
+//! each write, by which clients notice that in time.
 
 use redquorum::protocol::lock::NodeId;
-use redquorum::protocol::lock::message::Reply;
-use redquorum::protocol::nodes::judge::{Demand, Readback};
-use redquorum::protocol::nodes::ledger::{self, Birth};
-use redquorum::protocol::nodes::restart::{EvictionCheck, EvictionNews, MarkerSeen};
+use redquorum::protocol::nodes::judge::Readings;
+use redquorum::protocol::nodes::ledger::{Births, EvictionReadings, Readback};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::engine::trace::note;
-use crate::simulation::engine::world::World;
+use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
-use crate::simulation::nodes::network::{Call, Connection};
-
-/// What a server has replied behind a command.
-#[derive(Clone, Copy, Debug)]
-pub struct Readings {
-    evicted_keys: u64,
-    /// The birth that the ledger's script has returned, or that a reading has found.
-    birth: Option<Birth>,
-    marker: MarkerSeen,
-}
+use crate::simulation::node_client::{EvictingServer, Request, Write};
+use crate::simulation::nodes::network::Connection;
 
 impl World {
     /// Evicts one key: on this server, or on all at once, as caches with the same load do.
@@ -56,71 +46,87 @@ impl World {
             return Readback::default();
         }
         let Connection { client, node, .. } = self.connections[self.calls[call].connection];
-        let mut readback = self.links[self.link_of(client, node)].judge.readback();
+        let task = &self.links[self.link_of(client, node)].task;
+        let mut readback = task.readback(&self.calls[call].operation);
         readback.marker &= self.injected_bug != Some(Bug::OnlyProbesSeeFlushes);
-        readback.behind([&self.calls[call].operation])
+        readback
     }
 
     /// The server executes the readings that follow a call, and the ledger's script.
     pub fn read_back(&mut self, call: usize) {
-        if !self.calls[call].readback.is_needed() {
+        if !self.plan.evictions {
             return;
         }
         let Connection { client, node, server, .. } = self.connections[self.calls[call].connection];
-        let delay = self.links[self.link_of(client, node)].judge.rules().delay;
-        let is_blind = self.injected_bug == Some(Bug::OnlyProbesSeeEvictions);
+        let retention = self.links[self.link_of(client, node)].task.token_retention();
         let (server, call) = (&mut self.servers[server], &mut self.calls[call]);
-        let (run, now) = (server.run, server.clock.at(self.now));
+        let (run, evicted_keys, now) = (server.run, server.evicted_keys, server.clock.at(self.now));
 
-        let mut birth = server.store.birth(run, now).filter(|_| !is_blind);
-        if call.readback.evictions == EvictionCheck::Ledger {
-            let retention = ledger::token_retention(delay.map(|it| it.min_age()));
-            let (born, findings) = server.store.record(run, &call.operation, retention, now);
-            let weigh = |reply| {
-                let findings = findings.iter().filter(|_| !is_blind);
-                findings.fold(reply, |reply, found| ledger::weigh(&call.operation, reply, found))
-            };
-            call.reply = call.reply.take().map(weigh);
-            birth = born;
+        let mut evictions = EvictingServer { store: &mut server.store, run, evicted_keys, now }
+            .read(call.readback.evictions, &call.operation, retention);
+        if self.injected_bug == Some(Bug::OnlyProbesSeeEvictions) {
+            hide_evictions(&mut evictions);
         }
-        let evicted_keys = if is_blind { 0 } else { server.evicted_keys };
-        call.readings = Some(Readings { evicted_keys, birth, marker: server.marker() });
+        let marker = call.readback.marker.then(|| server.marker());
+        call.readings = Some(Readings { evictions, marker, replication: None });
     }
 
-    /// The client passes those readings to its judge, before it counts the call's reply.
-    pub fn judge_readings(&mut self, call: usize) {
-        let Call { connection, readback, readings, .. } = self.calls[call];
-        let Connection { client, node, .. } = self.connections[connection];
-        let link = self.link_of(client, node);
-        if let Some(readings) = readings {
-            self.judge_evictions(link, readback.evictions, readings);
-            let judge = &self.links[link].judge;
-            if readback.marker && judge.handle_marker(readings.marker) == Demand::Probe {
-                self.doubt(link);
+    /// The client gets those readings. Returns whether it holds the call's reply back.
+    pub fn holds_back(&mut self, call: usize) -> bool {
+        let Some(readings) = self.calls[call].readings.take() else { return false };
+        let Connection { client, node, .. } = self.connections[self.calls[call].connection];
+        let (link, now) = (self.link_of(client, node), self.client_now(client));
+        let may_repeat = !self.calls[call].operation.creates() || self.may_repeat(call);
+        let answered = &mut self.calls[call];
+        let write = match (answered.cover.take(), answered.reply.take()) {
+            (Some(Write::Cover(mut held)), _) => {
+                held.call.may_repeat = may_repeat;
+                Write::Cover(held)
             }
-        }
+            (_, Some(reply)) => {
+                Write::New(Request { operation: answered.operation.clone(), may_repeat }, reply)
+            }
+            (_, None) => return false,
+        };
 
-        let needed = self.links[link].judge.readback();
-        let call = &mut self.calls[call];
-        let is_met = |reply: &Reply| needed.is_met_by(readback.evictions, &call.operation, reply);
-        if !call.reply.as_ref().is_none_or(is_met) {
-            call.reply = Some(ledger::uncovered());
+        let result = self.links[link].task.handle_write(write, &readings, now);
+        if result.cause.is_some() {
+            self.counters.add(Seen::EvictionSeenBehindGrant);
+            note!(self, "c{client}: {} has evicted a key", NodeId::new(node));
+        }
+        (self.calls[call].reply, self.calls[call].cover) = (result.reply, result.next);
+        let is_held_back = self.calls[call].cover.is_some();
+        if is_held_back {
+            self.write_cover(call);
+        }
+        self.drive_judge(link);
+        is_held_back
+    }
+
+    /// Sends the readings alone. If they are lost, the call times out with its connection.
+    fn write_cover(&mut self, call: usize) {
+        note!(self, "the reply for o{} is held back", self.calls[call].owner);
+        self.counters.add(Seen::ReplyHeldBack);
+        self.calls[call].readback = self.readback(call);
+        if let Some(at) = self.arrival_in_order(self.calls[call].connection) {
+            self.schedule(at, Event::CoverArrives(call));
         }
     }
 
-    fn judge_evictions(&mut self, link: usize, check: EvictionCheck, readings: Readings) {
-        let news = [
-            readings.birth.filter(|_| check == EvictionCheck::Ledger).map(EvictionNews::ScriptRan),
-            readings.birth.filter(|_| check.reads_birth()).map(|_| EvictionNews::Ledger),
-            check.reads_count().then_some(EvictionNews::Count(Some(readings.evicted_keys))),
-        ];
-        let (client, node) = (link / self.plan.nodes, NodeId::new(link % self.plan.nodes));
-        let now = self.client_now(client);
-        for news in news.into_iter().flatten() {
-            if self.links[link].judge.handle_evictions(news, now).is_some() {
-                self.counters.add(Seen::EvictionSeenBehindGrant);
-                note!(self, "c{client}: {node} has evicted a key");
-            }
+    pub fn cover_arrives(&mut self, call: usize) {
+        if self.reaches_server(self.calls[call].connection) {
+            self.respond(call);
+        }
+    }
+}
+
+fn hide_evictions(readings: &mut EvictionReadings) {
+    match readings {
+        EvictionReadings::Watch { births, evicted_keys, .. } => {
+            (*births, *evicted_keys) = (Births::Absent, Some(0));
+        }
+        EvictionReadings::Ledger { script, .. } => {
+            script.iter_mut().for_each(|script| script.findings.fill(None));
         }
     }
 }

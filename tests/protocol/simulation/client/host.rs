@@ -304,7 +304,9 @@ impl Host for Actor<'_> {
 
     fn verdict(&self, node: NodeId) -> Option<Verdict> {
         let link = &self.world.links[self.world.link_of(self.client, node.index())];
-        link.connection.map(|_| self.world.verdict(self.client, node.index()))
+        let mut verdict = self.world.verdict(self.client, node.index());
+        verdict.refusal.take_if(|_| self.world.injected_bug == Some(Bug::CountsOnRefusedNode));
+        link.connection.map(|_| verdict)
     }
 
     fn slowest(&self) -> RoundTrip {

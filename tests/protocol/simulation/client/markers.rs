@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::{Drift, Instant, NodeId, Quorum, Ttl};
+use redquorum::protocol::nodes::judge::{Action, Peers, Rules};
 use redquorum::protocol::nodes::restart::{
-    Adoption, FirstUse, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Run,
-    marker_date,
+    Adoption, FirstUse, Id, Marker, MarkerSeen, Reading, RestartDelay, Run, marker_date,
 };
 
 use crate::simulation::engine::draw::Draw;
+use crate::simulation::node_client::{NodeClient, Response};
 
 const NODES: usize = 3;
 const TTL: Duration = Duration::from_secs(10);
@@ -35,15 +36,37 @@ struct Node {
 
 struct Client {
     first_use: FirstUse,
-    views: [(Memory, MarkerPolicy); NODES],
+    tasks: [NodeClient; NODES],
 }
 
 impl Client {
     fn new() -> Self {
-        let memory = Memory::new(Some(RestartDelay::new(Ttl::unchecked(TTL), Drift::default())));
+        let rules = Rules::new(Some(RestartDelay::new(Ttl::unchecked(TTL), Drift::default())));
         Self {
             first_use: FirstUse::new(Quorum::of(NODES).unwrap()),
-            views: [(memory, MarkerPolicy::default()); NODES],
+            tasks: [(); NODES].map(|()| NodeClient::new(rules)),
+        }
+    }
+}
+
+struct OtherNodes<'a> {
+    first_use: &'a mut FirstUse,
+    node: NodeId,
+    can_wait: bool,
+    bug: Option<Bug>,
+}
+
+impl Peers for OtherNodes<'_> {
+    fn shares_server(&self) -> bool {
+        false
+    }
+
+    fn adoption(&mut self, now: Instant) -> Adoption {
+        match self.first_use.decide(self.node, self.can_wait, now) {
+            Adoption::Undecided if self.bug == Some(Bug::AdoptsBeforeAllAreProbed) => {
+                Adoption::Adopt
+            }
+            adoption => adoption,
         }
     }
 }
@@ -69,48 +92,56 @@ impl World {
         }
     }
 
-    fn read(&mut self, client: usize, index: usize) {
-        let (node, client) = (self.nodes[index], &mut self.clients[client]);
+    fn serve(&mut self, index: usize, action: Action) -> Response {
+        let node = &mut self.nodes[index];
+        let time = self.now.as_nanos() / 1_000;
+        match action {
+            Action::FollowUp(follow_up) => {
+                node.has_canary |= follow_up.leaves_canary;
+                return Response::FollowedUp { count: None, ledger: None };
+            }
+            Action::WriteMarker { age }
+                if node.marker.is_none() || self.bug != Some(Bug::KeepsOutdatedMarker) =>
+            {
+                self.markers += 1;
+                let since = marker_date(time, age, node.marker.is_some());
+                node.marker = Some(Marker { id: Id::of(&self.markers.to_le_bytes()), since });
+            }
+            _ => {}
+        }
+
+        let id = Some(Id::of(&node.run.to_le_bytes()));
         let uptime = Some(Duration::from_secs(self.now.since(node.started).as_secs()));
         let reading = Reading {
-            time: Some(self.now.as_nanos() / 1_000),
+            time: Some(time),
             marker: node.marker.map_or(MarkerSeen::Absent, MarkerSeen::Found),
-            run: Some(Run { id: Some(Id::of(&node.run.to_le_bytes())), uptime, durable: false }),
+            run: Some(Run { id, uptime, durable: false }),
+            replication: id,
             ..Reading::nothing(self.now, self.now)
         };
-        let has_canary = node.has_canary && self.bug != Some(Bug::IgnoresCanary);
-        client.first_use.handle_probe(NodeId::new(index), reading.marker, has_canary);
-        client.views[index].0.handle_reading(&reading);
-        client.views[index].1.handle_reading(&reading, true, false);
+        Response::Observed(reading.into())
     }
 
-    /// Probes a node and maintains its marker, as the node's task does. Returns whether it votes;
-    /// `None` if it votes but must not.
+    /// Connects to a node anew. Returns whether it votes; `None` if it votes but must not.
     fn probe(&mut self, client: usize, index: usize, can_wait: bool) -> Option<bool> {
-        self.read(client, index);
-        let (node, Client { first_use, views }) =
-            (&mut self.nodes[index], &mut self.clients[client]);
-        let replaces = node.marker.is_some();
-        if views[index].1.needs_marker(&views[index].0, false)
-            && !(replaces && self.bug == Some(Bug::KeepsOutdatedMarker))
-        {
-            let adoption = match first_use.decide(NodeId::new(index), can_wait, self.now) {
-                Adoption::Undecided if self.bug == Some(Bug::AdoptsBeforeAllAreProbed) => {
-                    Adoption::Adopt
-                }
-                adoption => adoption,
-            };
-            if let Some(age) = adoption.age(self.now.since(node.started)) {
-                self.markers += 1;
-                let since = marker_date(self.now.as_nanos() / 1_000, age, replaces);
-                node.marker = Some(Marker { id: Id::of(&self.markers.to_le_bytes()), since });
-                self.read(client, index);
+        let (node, now, bug) = (NodeId::new(index), self.now, self.bug);
+        self.clients[client].tasks[index].connect(now);
+        loop {
+            let Client { first_use, tasks } = &mut self.clients[client];
+            let mut peers = OtherNodes { first_use, node, can_wait, bug };
+            let Some(action) = tasks[index].poll(&mut peers, now) else { break };
+
+            let response = self.serve(index, action);
+            let Client { first_use, tasks } = &mut self.clients[client];
+            if let Response::Observed(seen) = response {
+                let has_canary = self.nodes[index].has_canary && bug != Some(Bug::IgnoresCanary);
+                first_use.handle_probe(node, seen.reading.marker, has_canary);
             }
+            tasks[index].handle_response(response, now);
         }
-        let (node, (memory, policy)) = (&mut self.nodes[index], &self.clients[client].views[index]);
-        node.has_canary |= policy.may_leave_canary(memory, false);
-        let votes = memory.eligibility().objection(self.now).is_none();
-        (!votes || node.unsafe_until <= self.now).then_some(votes)
+
+        let votes = self.clients[client].tasks[index].verdict(now).counts_grant(now);
+        (!votes || self.nodes[index].unsafe_until <= now).then_some(votes)
     }
 
     /// Without a marker the node has had no vote, and so no lock to lose.

@@ -67,8 +67,10 @@ pub enum Event {
     FlushAll,
     /// A node executes the second of two commands that were sent in one write.
     SecondCommand(usize),
-    /// A probe reaches its node.
+    /// A judge's action reaches its node.
     ProbeArrives(usize),
+    /// The readings for a reply that was held back reach their node.
+    CoverArrives(usize),
     GroupFault,
     /// A server of a group is told to follow the current primary.
     Rejoin(usize),
@@ -88,9 +90,7 @@ pub enum Event {
     Lost(usize),
     Watch(usize),
     Connect(usize),
-    /// A client sends a regular probe.
-    Probe(usize),
-    ProbeAgain(usize),
+    JudgesTimer(usize),
     ProbeAnswered(usize),
     /// A client receives a node's invalidation.
     ToldOfLoss(usize),
@@ -153,16 +153,13 @@ impl Events {
 /// The latest end of all faults.
 const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 
-/// A history with more events than this is stuck in a loop. Regular probes before
+/// A history with more events than this is stuck in a loop. Probes before
 /// [`Event::Deadline`] do not count, since their number depends only on the history's length.
 const MOST_EVENTS: u64 = 200_000;
 
 /// The same limit if a lock has queues on two nodes, whose first waiters can wake each other
 /// without a pause.
 const MOST_EVENTS_WITH_SPLIT_QUEUES: u64 = 10 * MOST_EVENTS;
-
-/// A probe is sent, arrives and is answered.
-const EVENTS_PER_PROBE: u64 = 3;
 
 /// After the last fault, every task must get its lock within the settling time plus this time,
 /// which is for many tasks that retry in random order.
@@ -284,7 +281,7 @@ impl World {
             name: None,
             other_marker: draw.happens(plan.other_markers),
             speed: draw.between(300, 1_200),
-            judge: probes.new_judge(&plan, node, injected_bug),
+            task: probes.new_task(&plan, node, injected_bug),
             probed: Probed::default(),
             left: false,
         };
@@ -359,7 +356,6 @@ impl World {
             self.occupy_minority();
         }
         self.begin_overload();
-        self.begin_probes();
         self.schedule_group_fault();
         let first = self.draw.below(2 * self.plan.fault_pause);
         self.schedule(first, Event::Fault);
@@ -398,17 +394,16 @@ impl World {
     pub fn run(&mut self) -> Option<Violation> {
         let mut events = 0;
         let mut most_events = MOST_EVENTS;
-        let mut regular_probes = 0;
         let mut is_overdue = false;
         while let Some((at, event)) = self.queue.pop() {
             self.now = at;
-            events += 1;
-            match event {
-                Event::Probe(_) if !is_overdue => regular_probes += 1,
-                Event::Deadline => is_overdue = true,
-                _ => {}
-            }
-            if events > most_events + EVENTS_PER_PROBE * regular_probes {
+            is_overdue |= matches!(event, Event::Deadline);
+            let is_probe = matches!(
+                event,
+                Event::JudgesTimer(_) | Event::ProbeArrives(_) | Event::ProbeAnswered(_)
+            );
+            events += u64::from(is_overdue || !is_probe);
+            if events > most_events {
                 let detail = format!("no end after {most_events} events; the next is {event:?}");
                 if most_events > MOST_EVENTS || !self.has_split_queues() {
                     self.demand(Invariant::Progress, Err(detail));
@@ -498,8 +493,8 @@ impl World {
             Event::FlushAll => self.flush_all(),
             Event::SecondCommand(call) => self.second_command(call),
             Event::ProbeArrives(probe) => self.probe_arrives(probe),
-            Event::Probe(link) => self.probe_regularly(link),
-            Event::ProbeAgain(link) => self.probe_again(link),
+            Event::CoverArrives(call) => self.cover_arrives(call),
+            Event::JudgesTimer(link) => _ = self.drive_judge(link),
             Event::ProbeAnswered(probe) => self.probe_answered(probe),
             Event::ToldOfLoss(connection) => self.receive_invalidation(connection),
         }
@@ -517,9 +512,7 @@ impl World {
             Event::ProbeAnswered(probe) => {
                 Some(self.connections[self.probes.connection(probe)].client)
             }
-            Event::Connect(link) | Event::Probe(link) | Event::ProbeAgain(link) => {
-                Some(link / self.plan.nodes)
-            }
+            Event::Connect(link) | Event::JudgesTimer(link) => Some(link / self.plan.nodes),
             Event::LeaseTimer(driver) | Event::Drain(driver) | Event::LossAlarm(driver) => {
                 Some(self.drivers[driver].client)
             }

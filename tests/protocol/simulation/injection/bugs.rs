@@ -53,6 +53,8 @@ bugs! {
     OnlyProbesSeeEvictions => MutualExclusion,
     /// Clients without invalidations do not read the marker behind a grant.
     OnlyProbesSeeFlushes => MutualExclusion,
+    /// A waiter expects a refused node to complete its quorum.
+    CountsOnRefusedNode => SleepsBesideRefusedNode,
     /// The result of a probe never expires.
     EligibilityNeverExpires => MutualExclusion,
     /// Clients do not notice that they were paused together with their clock.

@@ -116,7 +116,9 @@ impl World {
             Some(bug) if bug.is_about_groups() => self.draw.pick(&[Fault::Reset, Fault::Pause]),
             Some(Bug::ServerClockSteps) if self.draw.chance(200) => Fault::ServerStep,
             Some(Bug::WallClock) if self.draw.chance(200) => Fault::WallStep,
-            Some(Bug::RanksAreKept) if self.draw.chance(300) => Fault::Amnesia,
+            Some(Bug::RanksAreKept | Bug::CountsOnRefusedNode) if self.draw.chance(300) => {
+                Fault::Amnesia
+            }
             Some(bug) if bug.is_about_moving() && self.draw.chance(800) => {
                 self.draw.pick(&[Fault::Stall, Fault::Mute, Fault::Foreign])
             }

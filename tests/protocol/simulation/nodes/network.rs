@@ -9,7 +9,8 @@ use redquorum::protocol::lock::message::{
 };
 use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Instant, NodeId};
-use redquorum::protocol::nodes::judge::{Judge, Readback};
+use redquorum::protocol::nodes::judge::Readings;
+use redquorum::protocol::nodes::ledger::Readback;
 use redquorum::protocol::nodes::rank::NodeName;
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::nodes::set_batching::SetBatching;
@@ -19,13 +20,13 @@ use super::server::Presence;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::client::confirmations::Confirmations;
-use crate::simulation::client::evictions::Readings;
-use crate::simulation::client::probes::{ProbeReplies, Probed};
+use crate::simulation::client::probes::Probed;
 use crate::simulation::engine::clock::{MILLI, TrueTime};
 use crate::simulation::engine::draw::PerMille;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
+use crate::simulation::node_client::{NodeClient, Write};
 
 /// One client's access to one node.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ pub struct Link {
     pub other_marker: bool,
     /// Per mille of the mean latency.
     pub speed: u64,
-    pub judge: Judge,
+    pub task: NodeClient,
     pub probed: Probed,
     /// Whether an earlier connection ended with an unanswered call, and the node has not confirmed
     /// that it closed it.
@@ -136,6 +137,8 @@ pub struct Call {
     /// What the client has asked for behind it, and what the server had then.
     pub readback: Readback,
     pub readings: Option<Readings>,
+    /// Its reply, while that is held back.
+    pub cover: Option<Write>,
 }
 
 impl Connection {
@@ -217,6 +220,7 @@ impl World {
             acks: None,
             readback: Readback::default(),
             readings: None,
+            cover: None,
         });
         if !self.join_batch(call) {
             self.write(call);
@@ -253,6 +257,9 @@ impl World {
         let link = &self.links[self.link_of(client, node)];
         let refusal = match link.connection {
             None => (Seen::RefusedAsDown, NotSent::Down(self.words.lost.clone())),
+            Some(_) if creates && self.is_refused(client, node) => {
+                (Seen::RefusedAsUnsafe, NotSent::Unsafe)
+            }
             Some(_) if link.suspect && !is_first_release => {
                 (Seen::RefusedAsSuspect, NotSent::Suspect)
             }
@@ -337,10 +344,9 @@ impl World {
     /// A reply reaches its client.
     pub fn answer(&mut self, call: usize) {
         let connection = self.calls[call].connection;
-        if self.connections[connection].closed {
+        if self.connections[connection].closed || self.holds_back(call) {
             return;
         }
-        self.judge_readings(call);
         if let Some(batch) = self.batch_of(call) {
             return self.answer_batch(connection, batch);
         }
@@ -402,6 +408,7 @@ impl World {
         let open = std::mem::take(&mut line.outstanding);
         let link = self.link_of(client, node);
         self.links[link].connection = None;
+        self.links[link].task.disconnect();
         note!(
             self,
             "c{client}: #{connection} to {} is gone, {} open",
@@ -489,35 +496,10 @@ impl World {
             self.links[link].suspect = false;
         }
         note!(self, "c{client}: connected to {} (s{server}) by #{connection}", NodeId::new(node));
-        self.read_node(link);
+        self.shake_hands(link, connection);
         self.begin_confirmations(connection);
         self.node_is_usable(client, node);
         self.ask_about_earlier(connection);
-    }
-
-    /// Probes the node on a new connection. Sometimes the client first forgets its earlier
-    /// evidence, like a client that was just started.
-    fn read_node(&mut self, link: usize) {
-        let (client, server) = (link / self.plan.nodes, self.links[link].server);
-        if self.draw.chance(100) {
-            self.links[link].judge =
-                self.probes.new_judge(&self.plan, link % self.plan.nodes, self.injected_bug);
-            // As in the real client, an earlier pause is applied before any reading of the
-            // corrected clock.
-            if let Some(pause) = self.clients[client].client_clock.paused() {
-                self.links[link].judge.handle_pause(pause);
-            }
-            self.links[link].probed.probe_counter = None;
-            self.links[link].probed.known_since = self.now;
-        }
-        let read = self.client_now(client);
-        let known = self.links[link].probed.probe_counter.map(|counter| counter.run);
-        let readings = self.servers[server].reading(self.now, read, known);
-        let raised = self.servers[server].raise_probe_counter();
-        let doubts = self.links[link].probed.doubts;
-        let sent = self.now;
-        self.judge_probe(link, ProbeReplies { readings, raised, is_first: true, doubts, sent });
-        self.links[link].probed.began = read;
     }
 
     /// What a node's replies count for, as a client sees it.
@@ -534,8 +516,7 @@ impl World {
         if self.injected_bug == Some(Bug::MemoryLossUnguarded) {
             return Eligibility::COUNTS.into();
         }
-        let link = &self.links[self.link_of(client, node)];
-        link.judge.judgement().verdict(link.probed.doubts, self.client_now(client))
+        self.links[self.link_of(client, node)].task.verdict(self.client_now(client))
     }
 
     /// A connection listens for wake-ups, if the node can send them.

@@ -9,8 +9,9 @@ use redquorum::protocol::lock::fencing::{Fence, FencingToken};
 use redquorum::protocol::lock::message::{
     Holder, HolderValue, Key, Operation, Owner, Reply, Unknown,
 };
+use redquorum::protocol::nodes::judge::{Action, Forbidden, Observation};
 use redquorum::protocol::nodes::rank::NodeName;
-use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Run};
+use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Run, marker_date};
 
 use super::groups::Membership;
 use super::network::{Connection, NO_OWNER, Purpose};
@@ -24,6 +25,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::injection::inject;
+use crate::simulation::node_client::{Response, eviction_settings, persistence};
 use crate::simulation::workload::primitives::{carries, exclusive_form, holder_for, meets_writer};
 
 /// The state of a server.
@@ -176,12 +178,45 @@ impl Server {
         self.run += 1;
     }
 
-    /// The result of a probe, before and after the client has set a missing marker. Clients here
-    /// know that these nodes have been used before.
-    ///
-    /// `known` is the run that the client saw last, whose probe counter it reads.
-    pub fn reading(&mut self, now: TrueTime, read: Instant, known: Option<u64>) -> [Reading; 2] {
-        let time = self.clock.at(now).as_nanos() / 1_000;
+    /// Executes a judge's action. `known` is the run that the client saw last, whose probe counter
+    /// it reads.
+    pub fn serve(
+        &mut self,
+        action: Action,
+        known: Option<u64>,
+        can_evict: bool,
+        now: TrueTime,
+    ) -> Response {
+        let local = self.clock.at(now);
+        match action {
+            Action::Probe => Response::Observed(self.observe(now, known, can_evict)),
+            Action::WriteMarker { age } => {
+                // It forbids replacing its marker, which would move the queues. The other worlds
+                // replace theirs.
+                let forbidden =
+                    Forbidden { marker_write: self.marked.is_some(), ..Forbidden::default() };
+                let time = local.as_nanos() / 1_000;
+                self.marked.get_or_insert(marker_date(time, age, false));
+                let reading = Reading {
+                    time: Some(time),
+                    marker: self.marker(),
+                    ..Reading::nothing(local, local)
+                };
+                Response::Observed(Observation { forbidden, ..reading.into() })
+            }
+            Action::FollowUp(follow_up) => Response::FollowedUp {
+                count: follow_up.counts.then(|| self.raise_probe_counter()),
+                ledger: follow_up
+                    .tests_ledger
+                    .then(|| Ok(self.store.touch_ledger(self.run, local))),
+            },
+            Action::CheckAddress | Action::Reconnect(_) => panic!("{action:?} has no cause here"),
+        }
+    }
+
+    fn observe(&self, now: TrueTime, known: Option<u64>, can_evict: bool) -> Observation {
+        let local = self.clock.at(now);
+        let time = local.as_nanos() / 1_000;
         // Whole seconds, as the difference of two rounded times.
         let seconds = |moment: Instant| moment.as_nanos() / 1_000_000_000;
         let uptime = self.started.map_or(100_000, |started| time / 1_000_000 - seconds(started));
@@ -189,14 +224,14 @@ impl Server {
         let run = Run {
             id: Some(id(self.run)),
             uptime: Some(Duration::from_secs(uptime)),
-            durable: self.durable,
+            ..Run::default()
         };
         let marker = self.marker();
         let kept = known.map(|run| self.probe_counters.get(&run).copied().unwrap_or_default());
         // Until then the server looks like a promoted replica to new clients: it has a marker, but
         // no canary script.
         let is_copy = now < self.is_replaced_until;
-        let first = Reading {
+        let reading = Reading {
             time: Some(time),
             marker,
             run: Some(run),
@@ -204,11 +239,11 @@ impl Server {
             former: is_copy.then(|| Id::of(b"its primary's")),
             has_served: Some(!is_copy),
             evicted_keys: Some(self.evicted_keys),
-            ledger: self.store.birth(self.run, self.clock.at(now)),
-            ..Reading::nothing(read, read)
+            eviction_settings: Some(eviction_settings(can_evict)),
+            ledger: self.store.birth(self.run, local),
+            ..Reading::nothing(local, local)
         };
-        self.marked.get_or_insert(time);
-        [first, Reading { run: None, marker: self.marker(), probe_count: None, ..first }]
+        Observation { persistence: persistence(self.durable), ..reading.into() }
     }
 
     /// When it last lost the key with this index, alone or with all others.
@@ -227,10 +262,10 @@ impl Server {
     }
 
     /// Increments the probe counter of the current run.
-    pub fn raise_probe_counter(&mut self) -> ProbeCount {
+    fn raise_probe_counter(&mut self) -> u64 {
         let count = self.probe_counters.entry(self.run).or_default();
         *count += 1;
-        ProbeCount { run: self.run, count: *count }
+        *count
     }
 
     /// Rolls the probe counters back below the values that the clients remember.

@@ -1,4 +1,4 @@
-//! A client: drives its judge as a node's task does, and takes one lock by its verdict.
+//! A client: takes one lock by its judge's verdict.
 
 use std::time::Duration;
 
@@ -6,34 +6,30 @@ use redquorum::protocol::lock::fencing::{FencingToken, Retention};
 use redquorum::protocol::lock::message::{HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Drift, Instant, Quorum, Ttl, Validity};
-use redquorum::protocol::nodes::address_check::{CONNECTIONS, CheckResult};
-use redquorum::protocol::nodes::judge::{AddressCheck, Demand, Departure, Judge, Readback, Rules};
-use redquorum::protocol::nodes::ledger::Finding;
+use redquorum::protocol::nodes::judge::{Readings, Replication, Rules};
+use redquorum::protocol::nodes::ledger::{EvictionCheck, Finding, Readback};
 use redquorum::protocol::nodes::replicas::Confirm;
-use redquorum::protocol::nodes::restart::{
-    EvictionCheck, LongLocks, Marker, PROBE_INTERVAL, RestartDelay, Role, marker_date,
-};
+use redquorum::protocol::nodes::restart::{LongLocks, RestartDelay, Role};
 use redquorum::protocol::primitives::once::{Storage, VolatileNodes};
 
 use super::bugs::Bug;
 use super::server::micros;
 use super::world::{Kind, Violation, World};
-
-const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+use crate::simulation::node_client::{NodeClient, Request, Write};
 
 #[derive(Debug)]
 pub struct Client {
     pub ttl: Ttl,
-    pub judge: Judge,
-    pub doubts: u64,
+    pub task: NodeClient,
     /// The server to which it is connected.
     pub server: Option<usize>,
     pub probed: Instant,
-    checked_address: Instant,
+    /// The number of a check of the address that is under way.
+    pub address_check: Option<u64>,
     pub paused_until: Instant,
     pub guard: Option<Guard>,
     /// A command that the server has executed, while the readings behind it are still due.
-    pub write: Option<Write>,
+    pub write: Option<InFlight>,
     long_locks: LongLocks,
     /// When it last saw a rival's lock with two thirds of a long TTL left, unless it has had the
     /// lock since.
@@ -50,9 +46,8 @@ pub struct Guard {
 }
 
 #[derive(Debug)]
-pub struct Write {
-    operation: Operation,
-    reply: Reply,
+pub struct InFlight {
+    write: Write,
     started: Instant,
     readback: Readback,
 }
@@ -63,16 +58,15 @@ impl Client {
         let delay = RestartDelay::new(ttl, Drift::default());
         Self {
             ttl,
-            judge: Judge::new(Rules {
+            task: NodeClient::new(Rules {
                 confirm,
                 is_group,
                 checks_address: !is_group,
                 ..Rules::new(Some(delay))
             }),
-            doubts: 0,
             server: None,
             probed: Instant::default(),
-            checked_address: Instant::default(),
+            address_check: None,
             paused_until: Instant::default(),
             guard: None,
             write: None,
@@ -86,6 +80,7 @@ impl Client {
     pub fn disconnect(&mut self) {
         self.server = None;
         self.write = None;
+        self.task.disconnect();
     }
 
     pub fn holds(&self, now: Instant) -> bool {
@@ -101,7 +96,9 @@ impl World {
             return Ok(());
         }
         let Some(server) = client.server else {
-            self.connect(index);
+            client.server = Some(self.draw.pick(&self.route));
+            client.task.connect(self.now);
+            self.drive_judge(index);
             return Ok(());
         };
         if let Some(write) = client.write.take() {
@@ -109,118 +106,29 @@ impl World {
         }
 
         // As in the real client, a write follows a probe without waiting for its reply.
-        let readback = client.judge.readback();
-        let is_doubted = client.doubts != client.judge.judgement().checked_doubts;
-        if is_doubted || self.now.since(client.probed) >= PROBE_INTERVAL {
-            self.probe(index, server, false);
-        }
-        self.recheck_address(index);
+        client.task.before_requests(self.now);
+        let readback = client.task.judge.readback();
+        let is_refused = self.verdict(index).refusal.is_some();
+        self.drive_judge(index);
         if self.clients[index].server.is_none() {
             return Ok(());
         }
         if self.draw.chance(20) {
             return self.run_job(index, server);
         }
-        self.use_lock(index, server, readback);
+        if self.clients[index].guard.is_some() || (!is_refused && self.wants_lock(index)) {
+            self.use_lock(index, server, readback);
+        }
         Ok(())
-    }
-
-    fn connect(&mut self, index: usize) {
-        let server = self.draw.pick(&self.route);
-        self.clients[index].server = Some(server);
-        self.probe(index, server, true);
-        if self.clients[index].judge.address_check() == AddressCheck::BeforeUse {
-            self.check_address(index);
-        }
-    }
-
-    fn probe(&mut self, index: usize, server: usize, is_first: bool) {
-        self.observe(index, server, is_first);
-        let departure = self.clients[index].judge.departure(self.now);
-        let stays = self.has(match departure {
-            Some(Departure::Outdated) => Bug::NeverLeavesRefusedServer,
-            _ => Bug::StaysWithDesertedPrimary,
-        });
-        let is_unconfirmed = self.is_group && self.servers[server].replicas == 0;
-        if is_unconfirmed || (departure.is_some() && !stays) {
-            self.note(format!("c{index} leaves s{server}: {departure:?}"));
-            return self.clients[index].disconnect();
-        }
-
-        let may_mark = !self.settings.forbids_time && !self.settings.forbids_marker;
-        if may_mark && self.clients[index].judge.needs_marker(false) {
-            let replaces = self.servers[server].marker.is_some();
-            let since = marker_date(micros(self.now), Duration::ZERO, replaces);
-            self.servers[server].marker = Some(Marker { id: self.new_id(), since });
-            self.tell_of_marker(server);
-            self.observe(index, server, false);
-        }
-        self.test_ledger(index, server);
-        self.servers[server].has_canary |= self.clients[index].judge.may_leave_canary(false);
-    }
-
-    fn observe(&mut self, index: usize, server: usize, is_first: bool) {
-        let mut observation = self.servers[server].observe(self.settings, is_first, self.now);
-        self.falsify_evictions(index, &mut observation);
-        let client = &mut self.clients[index];
-        observation.doubts = client.doubts;
-        client.probed = self.now;
-        client.saw_replicas = self.servers[server].replicas;
-        if let Some(cause) = client.judge.handle_probe(&observation) {
-            self.note(format!("c{index}: s{server} is too young: {cause}"));
-        }
-        let count = self.new_number();
-        self.clients[index].judge.handle_count(Some(count), self.now);
-    }
-
-    /// A server tells the clients that track its marker of a change.
-    pub fn tell_of_marker(&mut self, server: usize) {
-        let is_tracked = self.settings.tracks_marker && !self.settings.forbids_marker;
-        for client in &mut self.clients {
-            client.doubts += u64::from(is_tracked && client.server == Some(server));
-        }
-    }
-
-    /// A check beside the renewals takes some steps.
-    fn recheck_address(&mut self, index: usize) {
-        let client = &self.clients[index];
-        let is_due = match client.judge.address_check() {
-            AddressCheck::NotNeeded | AddressCheck::BeforeUse => false,
-            AddressCheck::BesideRenewals => self.draw.chance(30) || self.turn.is_some(),
-            AddressCheck::Periodic => {
-                self.now.since(client.checked_address) >= ADDRESS_CHECK_INTERVAL
-                    && !self.has(Bug::ChecksAddressOnlyOnce)
-            }
-        };
-        if is_due && self.check_address(index) == Some(CheckResult::Elsewhere) {
-            self.clients[index].disconnect();
-        }
-    }
-
-    fn check_address(&mut self, index: usize) -> Option<CheckResult> {
-        let client = &mut self.clients[index];
-        let server = client.server?;
-        let sample = |server: &usize| self.servers[*server].sample(self.settings);
-        let own = sample(&server);
-        let others: Vec<_> = self.route.iter().cycle().take(CONNECTIONS).map(sample).collect();
-        let result = own.judge(&others, Some(own));
-
-        client.checked_address = self.now;
-        client.judge.handle_address_check(result);
-        if matches!(result, CheckResult::Passed { .. }) {
-            self.servers[server].passed = Some(self.now);
-        }
-        Some(result)
     }
 
     pub fn verdict(&self, index: usize) -> Verdict {
         let client = &self.clients[index];
-        let mut judgement = client.judge.judgement();
-        if self.has(Bug::GrantsDuringAddressCheck) {
-            judgement.eligibility = client.judge.memory().eligibility();
+        let mut verdict = client.task.verdict(self.now);
+        if self.has(Bug::GrantsDuringAddressCheck) && client.address_check.is_some() {
+            verdict.eligibility = client.task.judge.memory().eligibility();
         }
-        let mut verdict = judgement.verdict(client.doubts, self.now);
-        verdict.refusal = verdict.refusal.filter(|refusal| !self.has(Bug::ignoring(*refusal)));
+        verdict.refusal.take_if(|refusal| self.has(Bug::ignoring(*refusal)));
         verdict
     }
 
@@ -228,7 +136,6 @@ impl World {
     fn use_lock(&mut self, index: usize, server: usize, readback: Readback) {
         let (key, ttl) = (self.key.clone(), self.clients[index].ttl);
         let operation = match self.clients[index].guard {
-            None if self.verdict(index).refusal.is_some() || !self.wants_lock(index) => return,
             // A token's step would hide a fault in that of the grant.
             None if self.draw.chance(500) => Operation::Set { key, owner: self.new_owner(), ttl },
             None => {
@@ -250,23 +157,90 @@ impl World {
     }
 
     fn send(&mut self, index: usize, server: usize, operation: Operation, readback: Readback) {
-        let reply = self.servers[server].store.execute(&operation, self.now);
-        let mut readback = readback.behind([&operation]);
-        readback.replicas &= !self.has(Bug::ReadsNoReplicasBehindWrites);
-        self.clients[index].write = Some(Write { operation, reply, started: self.now, readback });
+        let reply = self.servers[server].execute(&operation, self.now);
+        let readback = readback.behind([&operation]);
+        let write = Write::New(Request { operation, may_repeat: true }, reply);
+        self.clients[index].write = Some(InFlight { write, started: self.now, readback });
     }
 
-    fn finish_write(&mut self, index: usize, server: usize, write: Write) -> Result<(), Violation> {
-        let Write { operation, reply, started, readback } = write;
-        let reply = self.check_evictions(index, server, readback.evictions, &operation, reply);
-        self.read_back(index, server, readback);
-        let is_deserted =
-            self.clients[index].judge.is_deserted() && !self.has(Bug::StaysWithDesertedPrimary);
-        if is_deserted || (self.is_group && self.servers[server].replicas == 0) {
+    /// The server executes the readings behind a write, and the client reads all its replies.
+    fn finish_write(
+        &mut self,
+        index: usize,
+        server: usize,
+        sent: InFlight,
+    ) -> Result<(), Violation> {
+        let InFlight { write, started, readback } = sent;
+        let operation = write.request().operation.clone();
+        let readings = self.read_back(index, server, readback, &operation);
+        let is_overlooked =
+            readback.evictions == EvictionCheck::None && self.has(Bug::CountsGrantBehindProbe);
+        let overlooked = match &write {
+            Write::New(_, reply) if is_overlooked => Some(reply.clone()),
+            _ => None,
+        };
+
+        let result = self.clients[index].task.handle_write(write, &readings, self.now);
+        if result.cause.is_some() {
+            self.note(format!("c{index} waits after {:?}", readings.evictions));
+        }
+        let is_deserted = result.leaves && !self.has(Bug::StaysWithDesertedPrimary);
+        if is_deserted || self.is_unconfirmed(server) {
             self.clients[index].disconnect();
             return Ok(());
         }
 
+        let client = &mut self.clients[index];
+        let Some(reply) = overlooked.or(result.reply) else {
+            let readback = client.task.readback(&operation);
+            client.write = result.next.map(|write| InFlight { write, started, readback });
+            return Ok(());
+        };
+        let grants = client.grants;
+        self.count_reply(index, server, operation, reply, started, readback)?;
+        if self.clients[index].grants > grants {
+            self.check_grant(index, &readings)?;
+        }
+        Ok(())
+    }
+
+    fn read_back(
+        &mut self,
+        index: usize,
+        server: usize,
+        readback: Readback,
+        operation: &Operation,
+    ) -> Readings {
+        let evictions = self.check_evictions(index, server, readback.evictions, operation);
+        let server = &self.servers[server];
+        let replication =
+            Replication { role: Some(server.role), replicas: server.replicas(self.settings) };
+        let reads_replicas = readback.replicas && !self.has(Bug::ReadsNoReplicasBehindWrites);
+        Readings {
+            evictions,
+            marker: readback.marker.then(|| server.marker(self.settings)),
+            replication: reads_replicas.then_some(replication),
+        }
+    }
+
+    /// No grant counts on a server that its client has refused, or has just seen as a replica.
+    fn check_grant(&self, index: usize, readings: &Readings) -> Result<(), Violation> {
+        let is_replica = readings.replication.is_some_and(|it| it.role == Some(Role::Replica));
+        if is_replica || self.verdict(index).refusal.is_some() {
+            return Err(Violation::UnsafeGrant);
+        }
+        Ok(())
+    }
+
+    fn count_reply(
+        &mut self,
+        index: usize,
+        server: usize,
+        operation: Operation,
+        reply: Reply,
+        started: Instant,
+        readback: Readback,
+    ) -> Result<(), Violation> {
         let eligibility = self.verdict(index).for_reply_to(&operation);
         let client = &mut self.clients[index];
         let validity = Validity::new(started, client.ttl, Drift::default());
@@ -285,7 +259,7 @@ impl World {
                     }
                     Reply::Held(_) => self.meet_holder(index, server),
                     _ => {
-                        let readback = client.judge.readback();
+                        let readback = client.task.judge.readback();
                         let undo = Operation::Release { key, owner, asks: false };
                         self.send(index, server, undo, readback);
                     }
@@ -322,26 +296,13 @@ impl World {
         if findings.iter().any(is_own) { Err(Violation::EntryLeft) } else { Ok(()) }
     }
 
-    fn read_back(&mut self, index: usize, server: usize, readback: Readback) {
-        let (client, server) = (&mut self.clients[index], &self.servers[server]);
-        let mut demands = Vec::new();
-        if readback.marker {
-            demands.push(client.judge.handle_marker(server.marker(self.settings)));
-        }
-        if readback.replicas {
-            let replicas = server.replicas(self.settings);
-            demands.push(client.judge.handle_replication(Some(Role::Primary), replicas, self.now));
-        }
-        client.doubts += u64::from(demands.contains(&Demand::Probe));
-    }
-
     /// A waiter's poll shows the holder's remaining TTL.
     fn meet_holder(&mut self, index: usize, server: usize) {
         let holder = self.servers[server].store.holder(&self.key, self.now);
         let Some(remaining) = holder.and_then(|holder| holder.remaining) else { return };
         let remembers = !self.has(Bug::ForgetsLongLocks);
         let client = &mut self.clients[index];
-        if let Some(delay) = client.judge.rules().delay.filter(|_| remembers) {
+        if let Some(delay) = client.task.judge.rules().delay.filter(|_| remembers) {
             client.long_locks.handle_holder(&self.key, remaining, delay, self.now);
         }
         if remaining >= super::world::LONG_TTL * 2 / 3 {

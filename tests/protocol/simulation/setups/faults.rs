@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::Instant;
-use redquorum::protocol::nodes::restart::PROBE_VALIDITY;
+use redquorum::protocol::lock::message::{HolderValue, Operation};
+use redquorum::protocol::lock::{Instant, Ttl};
+use redquorum::protocol::nodes::restart::{PROBE_VALIDITY, Role};
 
 use super::client::Client;
 use super::server::Server;
@@ -15,17 +16,24 @@ pub enum Fault {
     ReplicaLeaves,
     /// The old primary keeps running, and its clients stay connected.
     ReplicaIsPromoted,
+    /// The same, but the old primary becomes a replica, which another one may still follow.
+    Switchover,
     /// The address comes to lead to a second, independent server too.
     SecondServerJoins,
     /// Two new servers take the place of the one behind the address.
     ReplacedByTwo,
     Flush,
     Restart,
+    /// It restarts from a snapshot with its marker. The proxy's errors make its clients probe it.
+    RestartBehindProxy,
     /// The lock's key is evicted, or its fencing counter, the ledger or another key.
     Evict,
     EvictCounter,
     EvictLedger,
     EvictOther,
+    /// The holder's entry gives way to a rival's, whose key was evicted. A holder meets that on a
+    /// node where its script has failed, if the other nodes have granted.
+    RivalEntry,
     /// Eviction is turned on or off. The first is done while some clients are paused.
     EvictionSetting,
     ResetStatistics,
@@ -42,10 +50,13 @@ impl Kind {
     fn faults(self) -> &'static [Fault] {
         use Fault::*;
         match self {
-            Self::Replicas => &[ReplicaJoins, ReplicaJoins, ReplicaLeaves, ReplicaIsPromoted],
+            Self::Replicas => {
+                &[ReplicaJoins, ReplicaJoins, ReplicaLeaves, ReplicaIsPromoted, Switchover]
+            }
             Self::HiddenReplicas => &[ReplicaJoins, ReplicaIsPromoted],
             Self::Sentinel => &[ReplicaIsPromoted],
             Self::Balancer => &[SecondServerJoins, ReplacedByTwo, Restart],
+            Self::Proxy => &[RestartBehindProxy],
             Self::Permissions => &[MarkerPermission, TimePermission, Flush, Flush],
             Self::LongLocks => &[Flush, Restart],
             Self::Jobs => &[Evict, Evict, Restart],
@@ -57,6 +68,7 @@ impl Kind {
                 EvictCounter,
                 EvictLedger,
                 EvictOther,
+                RivalEntry,
                 EvictionSetting,
                 ResetStatistics,
                 Restart,
@@ -83,6 +95,11 @@ impl World {
             Fault::ReplicaJoins => self.servers[primary].replicas = 1,
             Fault::ReplicaLeaves => self.servers[primary].replicas = 0,
             Fault::ReplicaIsPromoted => self.promote(primary),
+            Fault::Switchover => {
+                self.promote(primary);
+                self.servers[primary].role = Role::Replica;
+                self.servers[primary].replicas = self.draw.pick(&[0, 1]);
+            }
             Fault::SecondServerJoins => self.add_server(),
             Fault::ReplacedByTwo => {
                 std::mem::take(&mut self.route).into_iter().for_each(|server| self.stop(server));
@@ -95,6 +112,12 @@ impl World {
                 self.tell_of_marker(primary);
             }
             Fault::Restart => self.restart(primary),
+            Fault::RestartBehindProxy => {
+                let marker = self.servers[primary].marker;
+                self.servers[primary] = Server { marker, ..Server::new(self.new_id(), self.now) };
+                self.make_clients_doubt(primary);
+            }
+            Fault::RivalEntry => self.enter_rival(primary),
             Fault::Evict | Fault::EvictCounter | Fault::EvictLedger | Fault::EvictOther => {
                 self.evict(primary, fault)
             }
@@ -127,7 +150,7 @@ impl World {
             Fault::ReplicaJoins => !is_moving,
             Fault::NewProcess => !is_moving && self.now > self.long_lock_lost_until,
             // Nor can a client that was paused or cut off while the replica was there.
-            Fault::ReplicaIsPromoted => {
+            Fault::ReplicaIsPromoted | Fault::Switchover => {
                 let knows = |client: &Client| {
                     client.saw_replicas > 0 && client.server == Some(self.route[0])
                 };
@@ -154,8 +177,8 @@ impl World {
             Fault::EvictionSetting if self.settings.can_evict => {
                 self.clients.iter().all(|client| client.probed > self.evicts_since)
             }
-            // A reset hides evictions while the server has no ledger.
-            Fault::ResetStatistics => {
+            // A reset hides evictions while the server has no ledger, and an entry needs one.
+            Fault::ResetStatistics | Fault::RivalEntry => {
                 let run = primary.ledger_run(self.settings);
                 primary.store.birth(run, self.now).is_some()
             }
@@ -210,6 +233,25 @@ impl World {
             next.store = last.store;
             next.marker = last.marker;
         }
+    }
+
+    fn enter_rival(&mut self, server: usize) {
+        let (key, now, rival) = (self.key.clone(), self.now, self.new_owner());
+        let set = |owner, ttl| Operation::Set { key: key.clone(), owner, ttl };
+        let run = self.servers[server].ledger_run(self.settings);
+        let store = &mut self.servers[server].store;
+        let Some(holder) = store.holder(&key, now) else { return };
+        let (HolderValue::Owner(owner), Some(left)) = (holder.value, holder.remaining) else {
+            return;
+        };
+
+        let release = Operation::Release { key: key.clone(), owner, asks: false };
+        for operation in [release, set(rival, self.clients[0].ttl)] {
+            store.execute(&operation, now);
+            store.record(run, &operation, Duration::ZERO, now);
+        }
+        store.remove(&key);
+        store.execute(&set(owner, Ttl::unchecked(left)), now);
     }
 
     fn switch_eviction(&mut self) {

@@ -9,6 +9,7 @@
 //! `faults.rs` avoids the cases that `docs/safety.md` lists as undetected, and says so at each.
 //! `REDQUORUM_FROM` sets the first seed.
 
+mod actions;
 mod bugs;
 mod client;
 mod evictions;

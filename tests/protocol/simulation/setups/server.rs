@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::Instant;
+use redquorum::protocol::lock::message::{Operation, Reply};
 use redquorum::protocol::nodes::address_check::Sample;
 use redquorum::protocol::nodes::judge::{Forbidden, Observation};
 use redquorum::protocol::nodes::replicas::Replicas;
 use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Role, Run};
+
+use crate::simulation::node_client::{eviction_settings, persistence};
 
 /// The settings and permissions that all servers of a history share.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,6 +33,7 @@ pub struct Settings {
 pub struct Server {
     pub run: Id,
     pub started: Instant,
+    pub role: Role,
     pub replication: Id,
     pub former: Option<Id>,
     /// The replicas that are in sync. One gets a `Server` only when it is promoted.
@@ -53,6 +57,7 @@ impl Server {
         Self {
             run: id,
             started,
+            role: Role::Primary,
             replication: id,
             former: None,
             replicas: 0,
@@ -84,6 +89,13 @@ impl Server {
         if settings.hides_run_id { 0 } else { self.restarts }
     }
 
+    pub fn execute(&mut self, operation: &Operation, now: Instant) -> Reply {
+        if self.role == Role::Replica {
+            return Reply::Refused("READONLY".into());
+        }
+        self.store.execute(operation, now)
+    }
+
     pub fn flush(&mut self) {
         self.store.wipe();
         self.marker = None;
@@ -106,35 +118,35 @@ impl Server {
     pub fn sample(&self, settings: Settings) -> Sample {
         Sample {
             marker: self.marker(settings),
-            role: Some(Role::Primary),
+            role: Some(self.role),
             replication: Some(self.replication),
         }
     }
 
-    pub fn observe(&self, settings: Settings, is_first: bool, now: Instant) -> Observation {
+    pub fn observe(&self, settings: Settings, now: Instant) -> Observation {
         let uptime = Some(Duration::from_secs(now.since(self.started).as_secs()));
         let id = (!settings.hides_run_id).then_some(self.run);
         let reading = Reading {
             time: (!settings.forbids_time).then(|| micros(now)),
             replication: Some(self.replication),
-            role: Some(Role::Primary),
+            role: Some(self.role),
             marker: self.marker(settings),
-            run: Some(Run { id, uptime, durable: settings.is_durable }),
+            run: Some(Run { id, uptime, ..Run::default() }),
             former: self.former,
             // No history rolls data back.
             probe_count: Some(u64::MAX),
-            has_served: is_first.then_some(self.has_canary),
-            can_evict: Some(settings.can_evict),
+            has_served: Some(self.has_canary),
+            eviction_settings: Some(eviction_settings(settings.can_evict)),
             evicted_keys: Some(self.evicted_keys),
             ledger: self.store.birth(self.ledger_run(settings), now),
             ..Reading::nothing(now, now)
         };
         Observation {
-            is_first,
+            persistence: persistence(settings.is_durable),
             is_tracked: Some(settings.tracks_marker),
             replicas: self.replicas(settings),
             forbidden: Forbidden { time: settings.forbids_time, ..Forbidden::default() },
-            pass_age: self.passed.filter(|_| is_first).map(|passed| now.since(passed)),
+            pass_age: self.passed.map(|passed| now.since(passed)),
             ..reading.into()
         }
     }

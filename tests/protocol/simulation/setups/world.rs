@@ -30,6 +30,7 @@ pub enum Violation {
     NoRecovery,
     TokenFalls,
     EntryLeft,
+    UnsafeGrant,
 }
 
 /// The subject of a history.
@@ -39,6 +40,8 @@ pub enum Kind {
     HiddenReplicas,
     Sentinel,
     Balancer,
+    /// The clients' connections outlast the server's restarts.
+    Proxy,
     Permissions,
     /// The first client has a longer TTL than the others' restart delay.
     LongLocks,
@@ -85,6 +88,7 @@ impl World {
             HiddenReplicas,
             Sentinel,
             Balancer,
+            Proxy,
             Permissions,
             LongLocks,
             Jobs,
@@ -203,7 +207,7 @@ impl World {
             let before = self.clients[index].grants;
             self.pass(TURN, 0)?;
             if self.clients[index].grants == before {
-                self.note(format!("c{index} is not served: {:?}", self.clients[index].judge));
+                self.note(format!("c{index} is not served: {:?}", self.clients[index].task));
                 return Err(Violation::NoRecovery);
             }
         }
