@@ -2,52 +2,52 @@
 
 use crate::config::BuilderOption::WithoutAddressCheck;
 use crate::protocol::lock::message::{Explanation, NodeFault, ServerMessage};
-use crate::protocol::lock::verdict::Refusal;
+use crate::protocol::lock::verdict::UnsafeSetup;
 use crate::protocol::nodes::replicas::safe_confirm;
 
 /// The node is refused for fenced locks too, so the tokens alone are no cure.
 const FENCING: &str = "Or use fencing tokens with confirm=0, so that two holders do no harm";
 
 /// The cause, the cure and the opt-out. `separator` appends an option to the node's address.
-pub(crate) fn describe(refusal: Refusal, separator: char) -> ServerMessage {
+pub(crate) fn describe(refusal: UnsafeSetup, separator: char) -> ServerMessage {
     let accept = format!(
         "If nothing ever promotes a replica, or to accept two holders after a failover, add \
          {separator}confirm=0 to its address"
     );
 
     let explanation = match refusal {
-        Refusal::SeveralServers { are_shards: true } => Explanation::sentences(
+        UnsafeSetup::SeveralServers { are_shards: true } => Explanation::sentences(
             "its address leads to several nodes of a Redis Cluster, each of which has only some of \
              the keys",
             "Begin the address with redis+cluster://, and use a prefix with a hash tag, such as \
              {locks}:",
         ),
-        Refusal::SeveralServers { are_shards: false } => Explanation::sentences(
+        UnsafeSetup::SeveralServers { are_shards: false } => Explanation::sentences(
             "its address leads to several independent servers, and each would grant the same lock",
             format_args!(
                 "Give every server its own address, and list them all. To accept two holders, use \
                  {WithoutAddressCheck}"
             ),
         ),
-        Refusal::NoMarker => Explanation::sentences(
+        UnsafeSetup::NoMarker => Explanation::sentences(
             "this client may not use its key redquorum:node, by which it notices a flush, so a \
              flush could give a lock two holders",
             "Check the client's prefix, and let its ACL user run TIME, and GET and SET on keys \
              with that prefix",
         ),
-        Refusal::NoTime => Explanation::sentences(
+        UnsafeSetup::NoTime => Explanation::sentences(
             "this client may not run TIME, and so cannot write the key redquorum:node, by which it \
              notices a flush. A flush could then give a lock two holders",
             "Let its ACL user run TIME (+time), and GET and SET on keys with its prefix",
         ),
-        Refusal::TooManyReplicas { count } => too_many_replicas(count, separator),
-        Refusal::Replicas { count, supports_confirm } => {
+        UnsafeSetup::TooManyReplicas { count } => too_many_replicas(count, separator),
+        UnsafeSetup::Replicas { count, supports_confirm } => {
             replicas(count, supports_confirm, separator).with_cure(". ", accept)
         }
-        Refusal::HiddenReplicas { is_info_forbidden } => {
+        UnsafeSetup::HiddenReplicas { is_info_forbidden } => {
             hidden_replicas(is_info_forbidden).with_cure(". ", accept)
         }
-        Refusal::ReplicaLeft => Explanation::sentences(
+        UnsafeSetup::ReplicaLeft => Explanation::sentences(
             "its replica has left it, and may be the primary now, which would give a lock two \
              holders",
             format_args!(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::every_order;
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::verdict::Refusal;
+use crate::protocol::lock::verdict::UnsafeSetup;
 use crate::protocol::nodes::judge::Judgement;
 use crate::protocol::nodes::restart::Eligibility;
 
@@ -22,7 +22,7 @@ fn a_suspended_node_never_counts_on_its_way_to_a_delay_or_a_refusal() {
     let unfit = [
         Judgement::from(Eligibility::CountsFrom(Instant::from_nanos(20))),
         Judgement::from(Eligibility::Replica),
-        Judgement { refusal: Some(Refusal::NoMarker), ..counts },
+        Judgement { refusal: Some(UnsafeSetup::NoMarker), ..counts },
     ];
     for next in unfit {
         for is_doubted in [true, false] {

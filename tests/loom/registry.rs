@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::message::Operation;
-use crate::protocol::lock::verdict::{Refusal, Verdict};
+use crate::protocol::lock::verdict::{UnsafeSetup, Verdict};
 use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::restart::Eligibility;
 
@@ -30,7 +30,7 @@ impl NodeTable {
         Eligibility::COUNTS
     }
 
-    pub(crate) fn refusal(&self, _: NodeId) -> Option<Refusal> {
+    pub(crate) fn refusal(&self, _: NodeId) -> Option<UnsafeSetup> {
         None
     }
 

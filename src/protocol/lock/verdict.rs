@@ -11,7 +11,7 @@ use crate::protocol::lock::message::{Operation, Uncounted};
 /// A refused node stays connected. It still extends, releases and shows the locks that it has, and
 /// the client notices a cure.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Refusal {
+pub enum UnsafeSetup {
     /// The server has replicas, and its address has no `confirm`.
     Replicas { count: u8, supports_confirm: bool },
     /// A Sentinel group has more replicas than its address's default `confirm` provides for.
@@ -36,7 +36,7 @@ pub struct Verdict {
     pub eligibility: Eligibility,
     /// It stands beside `eligibility`, because a Sentinel group can be both refused and
     /// unconfirmed.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<UnsafeSetup>,
     /// Whether the server rejects all locks by itself, as a full one does. If it grants one after
     /// all, that counts.
     pub refuses_writes: bool,
@@ -86,7 +86,7 @@ impl Verdict {
 
     /// Why the node's lack of a key does not show that the lock is free.
     pub fn objection_to_absence(self, now: Instant) -> Option<Uncounted> {
-        if matches!(self.refusal, Some(Refusal::SeveralServers { .. })) {
+        if matches!(self.refusal, Some(UnsafeSetup::SeveralServers { .. })) {
             return Some(Uncounted::SeveralServers);
         }
         self.eligibility.objection(now)
@@ -103,13 +103,13 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::at;
 
-    fn refused(eligibility: Eligibility, refusal: Refusal) -> Verdict {
+    fn refused(eligibility: Eligibility, refusal: UnsafeSetup) -> Verdict {
         Verdict { refusal: Some(refusal), ..eligibility.into() }
     }
 
     #[test]
     fn a_refused_node_grants_nothing_but_still_extends() {
-        let verdict = refused(Eligibility::COUNTS, Refusal::NoMarker);
+        let verdict = refused(Eligibility::COUNTS, UnsafeSetup::NoMarker);
 
         assert_eq!((verdict.grants_from(), verdict.votes(at(1))), (None, false));
         assert_eq!(verdict.for_grants(), Eligibility::UNSEEN);
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_group_that_is_refused_and_unconfirmed_extends_nothing() {
-        let verdict = refused(Eligibility::Unconfirmed, Refusal::TooManyReplicas { count: 3 });
+        let verdict = refused(Eligibility::Unconfirmed, UnsafeSetup::TooManyReplicas { count: 3 });
         assert_eq!([verdict.for_grants(), verdict.for_held_keys()], [Eligibility::Unconfirmed; 2]);
     }
 
@@ -127,10 +127,10 @@ mod tests {
         let objection = |refusal| refused(Eligibility::COUNTS, refusal).objection_to_absence(at(1));
 
         assert_eq!(
-            objection(Refusal::SeveralServers { are_shards: false }),
+            objection(UnsafeSetup::SeveralServers { are_shards: false }),
             Some(Uncounted::SeveralServers)
         );
-        assert_eq!(objection(Refusal::NoMarker), None);
+        assert_eq!(objection(UnsafeSetup::NoMarker), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use futures::task::AtomicWaker;
 use super::judgement::JudgementCell;
 use super::{NodeEntry, NodeTable};
 use crate::protocol::lock::message::Operation;
-use crate::protocol::lock::verdict::{Refusal, Verdict};
+use crate::protocol::lock::verdict::{UnsafeSetup, Verdict};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::judge::Judgement;
 use crate::protocol::nodes::restart::{Double, Eligibility};
@@ -100,7 +100,7 @@ impl NodeTable {
     }
 
     /// The verdict's refusal alone, which is read before each request for a lock.
-    pub(crate) fn refusal(&self, node: NodeId) -> Option<Refusal> {
+    pub(crate) fn refusal(&self, node: NodeId) -> Option<UnsafeSetup> {
         self.cell(node)?.judgement.refusal()
     }
 

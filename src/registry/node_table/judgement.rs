@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::rare::Rare;
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::verdict::{Refusal, Verdict};
+use crate::protocol::lock::verdict::{UnsafeSetup, Verdict};
 use crate::protocol::nodes::judge::Judgement;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::sync::AtomicU64;
@@ -19,7 +19,7 @@ pub(super) struct JudgementCell {
     votes_from: AtomicU64,
     /// The eligibility, unless it is [`Eligibility::CountsFrom`].
     exclusion: Rare<Eligibility>,
-    refusal: Rare<Refusal>,
+    refusal: Rare<UnsafeSetup>,
     evicts_until: AtomicU64,
     valid_until: AtomicU64,
     checked_doubts: AtomicU64,
@@ -80,7 +80,7 @@ impl JudgementCell {
     }
 
     #[inline]
-    pub(super) fn refusal(&self) -> Option<Refusal> {
+    pub(super) fn refusal(&self) -> Option<UnsafeSetup> {
         self.refusal.get()
     }
 

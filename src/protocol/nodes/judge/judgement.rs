@@ -2,13 +2,13 @@
 
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::eligibility::Eligibility;
-use crate::protocol::lock::verdict::{Refusal, Verdict};
+use crate::protocol::lock::verdict::{UnsafeSetup, Verdict};
 
 /// The conclusion from the readings so far, and for how long it holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Judgement {
     pub eligibility: Eligibility,
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<UnsafeSetup>,
     /// See [`Verdict::evicts_until`].
     pub evicts_until: Instant,
     /// After this time the server may have lost data unnoticed, as while the client was paused.

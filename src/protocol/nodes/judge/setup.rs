@@ -3,7 +3,7 @@
 
 use super::{AddressCheck, Observation, Rules};
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::verdict::Refusal;
+use crate::protocol::lock::verdict::UnsafeSetup;
 use crate::protocol::nodes::address_check::{CheckResult, PASS_VALIDITY};
 use crate::protocol::nodes::replicas::{ReplicaCheck, ReplicaState, Replicas};
 use crate::protocol::nodes::restart::{Id, MarkerSeen, Role};
@@ -17,7 +17,7 @@ pub(super) struct Setup {
     lacks_confirm: bool,
     has_replication_id: bool,
     is_info_forbidden: bool,
-    marker_refusal: Option<Refusal>,
+    marker_refusal: Option<UnsafeSetup>,
     /// The server that has last passed the address check.
     passed: Option<ServerId>,
     /// Whether this connection, or the process behind it, has yet to be checked.
@@ -96,8 +96,8 @@ impl Setup {
             MarkerSeen::Absent => self.marker_refusal,
             MarkerSeen::Found(_) => None,
             MarkerSeen::Unread if role == Some(Role::Replica) => None,
-            MarkerSeen::Unread if probe.forbidden.time => Some(Refusal::NoTime),
-            MarkerSeen::Unread => Some(Refusal::NoMarker),
+            MarkerSeen::Unread if probe.forbidden.time => Some(UnsafeSetup::NoTime),
+            MarkerSeen::Unread => Some(UnsafeSetup::NoMarker),
         };
     }
 
@@ -149,21 +149,21 @@ impl Setup {
         self.replicas == ReplicaState::Deserted
     }
 
-    pub(super) fn refusal(&self) -> Option<Refusal> {
+    pub(super) fn refusal(&self) -> Option<UnsafeSetup> {
         if self.has_several_servers {
-            return Some(Refusal::SeveralServers { are_shards: self.is_cluster_node });
+            return Some(UnsafeSetup::SeveralServers { are_shards: self.is_cluster_node });
         }
         match self.replicas {
             ReplicaState::Safe | ReplicaState::Deserted => self.marker_refusal,
-            ReplicaState::Unconfirmed(count) => Some(Refusal::Replicas {
+            ReplicaState::Unconfirmed(count) => Some(UnsafeSetup::Replicas {
                 count,
                 supports_confirm: self.has_replication_id && !self.lacks_confirm,
             }),
-            ReplicaState::TooMany(count) => Some(Refusal::TooManyReplicas { count }),
+            ReplicaState::TooMany(count) => Some(UnsafeSetup::TooManyReplicas { count }),
             ReplicaState::Hidden => {
-                Some(Refusal::HiddenReplicas { is_info_forbidden: self.is_info_forbidden })
+                Some(UnsafeSetup::HiddenReplicas { is_info_forbidden: self.is_info_forbidden })
             }
-            ReplicaState::LeftBeforeUse => Some(Refusal::ReplicaLeft),
+            ReplicaState::LeftBeforeUse => Some(UnsafeSetup::ReplicaLeft),
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocol::fixtures::{at, ms, ttl};
 use crate::protocol::lock::Drift;
-use crate::protocol::lock::verdict::Refusal;
+use crate::protocol::lock::verdict::UnsafeSetup;
 use crate::protocol::nodes::ledger::EvictionReadings;
 use crate::protocol::nodes::replicas::Replicas;
 use crate::protocol::nodes::restart::Marker;
@@ -115,7 +115,7 @@ fn a_marker_that_cannot_be_written_is_refused_until_it_is_found() {
             judge.handle_probe(&probe);
             judge.judgement().refusal
         });
-    assert_eq!(refusals, [None, Some(Refusal::NoMarker), Some(Refusal::NoMarker), None]);
+    assert_eq!(refusals, [None, Some(UnsafeSetup::NoMarker), Some(UnsafeSetup::NoMarker), None]);
 }
 
 fn with_replicas(probe: Observation, count: u8) -> Observation {
@@ -148,7 +148,7 @@ fn a_client_that_was_refused_for_a_replica_reconnects_two_minutes_after_that_has
     let mut judge = judge();
     judge.handle_probe(&with_replicas(first_probe("a", 0), 1));
     judge.handle_probe(&probe("a", 1_000));
-    assert_eq!(judge.judgement().refusal, Some(Refusal::ReplicaLeft));
+    assert_eq!(judge.judgement().refusal, Some(UnsafeSetup::ReplicaLeft));
     assert_eq!(
         [120_999, 121_000].map(|now| judge.departure(at(now))),
         [None, Some(Departure::Outdated)]

@@ -1,6 +1,6 @@
 //! The injected bugs. Each makes a client ignore one thing that its judge has said.
 
-use redquorum::protocol::lock::verdict::Refusal;
+use redquorum::protocol::lock::verdict::UnsafeSetup;
 
 use super::world::Violation::{self, EntryLeft, JobRepeated, NoRecovery, TokenFalls, TwoHolders};
 
@@ -64,15 +64,15 @@ pub const ALL: &[(Bug, Violation)] = &[
 
 impl Bug {
     /// The bug that ignores this refusal. A new refusal needs one.
-    pub fn ignoring(refusal: Refusal) -> Self {
+    pub fn ignoring(refusal: UnsafeSetup) -> Self {
         match refusal {
-            Refusal::Replicas { .. } => Self::AcceptsReplicas,
-            Refusal::TooManyReplicas { .. } => Self::AcceptsLargeSentinelGroup,
-            Refusal::HiddenReplicas { .. } => Self::AcceptsHiddenReplicas,
-            Refusal::ReplicaLeft => Self::AcceptsLeftReplica,
-            Refusal::NoMarker => Self::AcceptsForbiddenMarker,
-            Refusal::NoTime => Self::AcceptsForbiddenTime,
-            Refusal::SeveralServers { .. } => Self::AcceptsSeveralServers,
+            UnsafeSetup::Replicas { .. } => Self::AcceptsReplicas,
+            UnsafeSetup::TooManyReplicas { .. } => Self::AcceptsLargeSentinelGroup,
+            UnsafeSetup::HiddenReplicas { .. } => Self::AcceptsHiddenReplicas,
+            UnsafeSetup::ReplicaLeft => Self::AcceptsLeftReplica,
+            UnsafeSetup::NoMarker => Self::AcceptsForbiddenMarker,
+            UnsafeSetup::NoTime => Self::AcceptsForbiddenTime,
+            UnsafeSetup::SeveralServers { .. } => Self::AcceptsSeveralServers,
         }
     }
 }

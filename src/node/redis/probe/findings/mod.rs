@@ -4,8 +4,8 @@
 
 mod evictions;
 mod observation;
-mod refusals;
 mod server;
+mod write_errors;
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub(crate) struct Findings {
     /// Whether the node's clock jumped ahead. Logging waits for the next probe, because the cause
     /// may turn out to be a pause of the client's clock.
     unlogged_jump: bool,
-    refusals: refusals::Refusals,
+    write_errors: write_errors::WriteErrors,
     hazards: ServerHazards,
     pub(crate) log: Log,
 }
@@ -73,7 +73,7 @@ impl Findings {
             option_separator: '?',
             pauses: 0,
             unlogged_jump: false,
-            refusals: Default::default(),
+            write_errors: Default::default(),
             hazards: ServerHazards::new(node, address.clone()),
             log: Log::new(node, address),
         }
@@ -125,7 +125,7 @@ impl Findings {
     /// The commands for the probe that the judge plans.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
         let plan = self.judge.probe_plan(whole, &self.node_table.peers_of(self.node));
-        let needs_trial = !self.judge.is_replica() && self.refusals.needs_trial_write();
+        let needs_trial = !self.judge.is_replica() && self.write_errors.needs_trial_write();
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
@@ -229,7 +229,7 @@ impl Findings {
 
     pub(crate) fn handle_count(&mut self, count: &Count) {
         let cause = self.judge.handle_count(count.count, count.received);
-        self.refusals.handle_count(count.count.is_some());
+        self.write_errors.handle_count(count.count.is_some());
         self.publish(cause);
         self.log.note_missing(&count.forbidden);
         self.log.vote(self.judge.memory().eligibility(), cause, count.received);

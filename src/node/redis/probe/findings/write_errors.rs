@@ -14,7 +14,7 @@ use crate::registry::Scripts;
 
 /// The evidence that a server accepts or refuses locks.
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(super) struct WriteErrors {
     /// Whether the last probe incremented the probe counter. The next increment then makes a trial
     /// write unnecessary.
     is_counting: bool,
@@ -25,7 +25,7 @@ pub(super) struct Refusals {
     scripts: Option<ServerMessage>,
 }
 
-impl Refusals {
+impl WriteErrors {
     pub(super) fn needs_trial_write(&self) -> bool {
         !self.is_counting || self.writes.is_some()
     }
@@ -43,7 +43,7 @@ impl Findings {
     /// role.
     pub(crate) fn handle_writes(&mut self, writes: &Writes, address: &Address) {
         let now = self.clock.now();
-        let known = &mut self.refusals;
+        let known = &mut self.write_errors;
         let refusal = match writes {
             Writes::Unknown => known.writes.take(),
             Writes::Accepted => {
@@ -61,8 +61,8 @@ impl Findings {
             }
         };
         // A replica's role says it all.
-        self.refusals.writes = refusal.filter(|_| !self.judge.is_replica());
-        self.log.writes(self.refusals.writes.as_ref(), now);
+        self.write_errors.writes = refusal.filter(|_| !self.judge.is_replica());
+        self.log.writes(self.write_errors.writes.as_ref(), now);
         self.publish_refusal();
     }
 
@@ -72,7 +72,7 @@ impl Findings {
         if !is_reply {
             return;
         }
-        self.refusals.is_counting = false;
+        self.write_errors.is_counting = false;
         // Whatever the error means, no grant counts once the last good probe is out of date.
         let is_refusal = NodeFault::of_error(error).stops_all_writes() || self.is_out_of_date();
         let writes = if is_refusal { Writes::Refused } else { Writes::Inconclusive };
@@ -82,11 +82,11 @@ impl Findings {
     /// The next probe publishes any change that these replies cause.
     pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
         if replies.has_grant {
-            self.refusals.unknown_errors.handle_grant();
+            self.write_errors.unknown_errors.handle_grant();
         }
         if let Some(error) = &replies.error {
             let now = self.clock.now();
-            self.refusals.unknown_errors.handle_lock_error(now);
+            self.write_errors.unknown_errors.handle_lock_error(now);
             self.log.lock_error(error, now);
         }
     }
@@ -95,8 +95,8 @@ impl Findings {
     /// that permission.
     pub(crate) fn handle_script_refusal(&mut self, capabilities: Capabilities) {
         let refusal = capabilities.refuses_all_locks();
-        if self.refusals.scripts != refusal {
-            self.refusals.scripts = refusal;
+        if self.write_errors.scripts != refusal {
+            self.write_errors.scripts = refusal;
             self.publish_refusal();
         }
         let scripts = script_use(capabilities);
@@ -120,7 +120,7 @@ impl Findings {
     }
 
     fn publish_refusal(&self) {
-        let refusal = self.refusals.writes.as_ref().or(self.refusals.scripts.as_ref());
+        let refusal = self.write_errors.writes.as_ref().or(self.write_errors.scripts.as_ref());
         self.node_table.set_write_error(self.node, refusal.cloned());
     }
 }
