@@ -16,6 +16,8 @@
 --   lacks the key, a rival's party and remaining ms, or the token before and after.
 local ledger, call, sub = KEYS[1], redis.call, string.sub
 local MAX_BIRTHS, MAX_ARGUMENTS = 8, 1000
+-- 'X' or 'R', and the owner's 32 digits.
+local PARTY_LENGTH = 33
 
 local time = call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -66,8 +68,8 @@ end
 local function rival(key, party, index)
     local last = sub(party, 1, 1) == 'R' and index or index + 1
     for _, member in ipairs(call('ZRANGE', ledger, index, last, 'BYSCORE')) do
-        local other = sub(member, 1, 33)
-        if other ~= party and sub(member, 34) == key then
+        local other = sub(member, 1, PARTY_LENGTH)
+        if other ~= party and sub(member, PARTY_LENGTH + 1) == key then
             local left = (score('D' .. member) or 0) - now
             if left >= 0 then return { other, left } end
             call('ZREM', ledger, member, 'D' .. member)
