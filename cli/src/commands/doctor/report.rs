@@ -9,6 +9,7 @@ use super::merge::{Merged, Shown, merge};
 use super::model::{Check, Diagnosis, Finding, Level, Member};
 use super::survey::Survey;
 use crate::client::nodes::{lists, node_names};
+use crate::client::quorum::majority;
 use crate::config::endpoint::pasteable;
 use crate::exit::Failure;
 use crate::output::format::{count, escape_controls, wrap};
@@ -181,7 +182,7 @@ impl Page<'_> {
         for (role, list) in lists(self.survey.probes.iter(), |node| node.list) {
             let nodes = list.len();
             let voting = list.iter().filter(|node| node.votes).count();
-            let margin = match voting.checked_sub(nodes / 2 + 1) {
+            let margin = match voting.checked_sub(majority(nodes)) {
                 None => continue,
                 Some(_) if voting == nodes => continue,
                 Some(0) => "one more failure stops all locks".to_owned(),

@@ -7,6 +7,7 @@ use redquorum::NodeFault;
 use super::fault_advice::{advice_on_connection, advice_on_refusal};
 use super::restart_delay;
 use crate::client::nodes::{ListRole, lists, node_names};
+use crate::client::quorum::majority;
 use crate::commands::doctor::change::Change;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
@@ -120,7 +121,7 @@ fn no_majority_of(survey: &Survey, role: ListRole, list: &[(usize, &NodeView)]) 
     } else {
         (list.len(), list.iter().filter(|(_, node)| node.votes).count())
     };
-    let needed = nodes / 2 + 1;
+    let needed = majority(nodes);
     if voting >= needed {
         return None;
     }
@@ -180,7 +181,7 @@ pub fn even(survey: &Survey) -> Vec<Finding> {
         return Vec::new();
     }
 
-    let what = format!("there are {nodes} nodes, and a lock needs {} of them", nodes / 2 + 1);
+    let what = format!("there are {nodes} nodes, and a lock needs {} of them", majority(nodes));
     let fix = Fix::advise(format!("use {} nodes, or {}", nodes + 1, count(nodes - 1, "node")));
     vec![Finding::new(what, fix.note(Note::ChangeNodes))]
 }
