@@ -15,6 +15,8 @@ pub enum BuilderOption {
     WithoutRestartDelay,
     WithoutAddressCheck,
     AllowVolatileRecords,
+    TlsRoots,
+    TlsClientCertificate,
 }
 
 impl BuilderOption {
@@ -30,6 +32,8 @@ impl BuilderOption {
             Self::WithoutRestartDelay => "`without_restart_delay`",
             Self::WithoutAddressCheck => "`without_address_check`",
             Self::AllowVolatileRecords => "`allow_volatile_records`",
+            Self::TlsRoots => "`tls_root_certificates_file`",
+            Self::TlsClientCertificate => "`tls_client_certificate_files`",
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Words why the client refuses a node, for the log, for errors and for a node's status.
 
+use super::faults::after_removal;
 use crate::config::BuilderOption::WithoutAddressCheck;
 use crate::protocol::lock::message::{Explanation, NodeFault, ServerMessage};
 use crate::protocol::lock::verdict::UnsafeSetup;
@@ -50,10 +51,7 @@ pub(crate) fn describe(refusal: UnsafeSetup, separator: char) -> ServerMessage {
         UnsafeSetup::ReplicaLeft => Explanation::sentences(
             "its replica has left it, and may be the primary now, which would give a lock two \
              holders",
-            format_args!(
-                "If the replica was removed on purpose, locks resume 2 minutes after it left. \
-                 {accept}"
-            ),
+            format_args!("{}. {accept}", after_removal()),
         ),
     };
     ServerMessage::new(NodeFault::Unsafe, explanation)
@@ -110,9 +108,9 @@ pub(crate) fn describe_desertion(follower: &str, separator: char) -> ServerMessa
     let explanation = Explanation::sentences(
         format!("its replica {follower} no longer follows it, and may be the primary now"),
         format_args!(
-            "Bring that replica back, or point the address at the new primary; if it was removed \
-             on purpose, locks resume 2 minutes after it left. To accept two holders after a \
-             failover, add {separator}confirm=0 to the address"
+            "Bring that replica back, or point the address at the new primary. {}. To accept two \
+             holders after a failover, add {separator}confirm=0 to the address",
+            after_removal()
         ),
     );
     ServerMessage::new(NodeFault::ReplicaLost, explanation)

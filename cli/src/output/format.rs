@@ -113,6 +113,8 @@ pub fn flag_name(option: BuilderOption) -> &'static str {
         BuilderOption::WithoutRestartDelay => "--no-restart-delay",
         BuilderOption::WithoutAddressCheck => "--no-address-check",
         BuilderOption::AllowVolatileRecords => "--allow-volatile-records",
+        BuilderOption::TlsRoots => "--tls-roots",
+        BuilderOption::TlsClientCertificate => "--tls-cert and --tls-key",
     }
 }
 

@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use super::NodeTroubles;
 use crate::config::InvalidRequest;
+use crate::node::faults::describe_fault;
 use crate::protocol::lock::message::{Explanation, ServerMessage};
-use crate::runtime::lease::faults::describe_fault;
 
 /// Why a client could not be built.
 ///

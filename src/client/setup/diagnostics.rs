@@ -10,6 +10,7 @@ use super::builder::RedlockBuilder;
 use crate::client::Redlock;
 use crate::client::error::BuildError;
 use crate::client::nodes::address::NodeAddress;
+pub use crate::node::faults::cure_for;
 use crate::node::redis::{
     Asker, Sampler, ask_all, diagnose_address, diagnostic_connection, permission_probes,
     resolve_primaries,

@@ -2,6 +2,7 @@
 
 use redis::{ErrorKind, RedisError};
 
+use crate::node::faults::cure_for;
 use crate::node::redis::address::Address;
 use crate::node::redis::query::is_unknown_command;
 use crate::node::redis::server_error;
@@ -50,26 +51,18 @@ impl Failed {
             fault => fault,
         };
 
+        // The error of the socket or the TLS library does not show what to change.
         let hint = match fault {
-            NodeFault::LoginRefused => " (authentication failed)",
-            NodeFault::HangsUp => {
-                " (is a proxy not connected to its server yet? or does the port speak TLS? then \
-                 the address begins with rediss://)"
-            }
-            NodeFault::TlsHangsUp => {
-                " (is a proxy not connected to its server yet? does it demand a tls_name? or does \
-                 the server demand a client certificate?)"
-            }
-            NodeFault::UnknownTlsName => {
-                " (use the server's host name, or set tls_name=NAME in the address's query)"
-            }
-            NodeFault::NeedsTls => " (begin the address with rediss://)",
-            NodeFault::NotTls => " (the reply is not in TLS)",
-            NodeFault::CertificateName => {
-                " (if this is the right server, set tls_name=NAME in the address's query)"
-            }
-            _ => "",
+            NodeFault::LoginRefused => Some("authentication failed".to_owned()),
+            NodeFault::NotTls => Some("the reply is not in TLS".to_owned()),
+            NodeFault::HangsUp
+            | NodeFault::TlsHangsUp
+            | NodeFault::UnknownTlsName
+            | NodeFault::NeedsTls
+            | NodeFault::CertificateName => cure_for(fault),
+            _ => None,
         };
+        let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
 
         let backs_off = fault.is_lasting() || is_refusal(error);
         let failure = if backs_off { Failure::Refused } else { Failure::Away };

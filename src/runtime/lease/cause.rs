@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::faults::describe_fault;
+use crate::node::faults::describe_fault;
 use crate::node::refusal;
 use crate::protocol::lock::message::{Explanation, Owner, ServerMessage, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};

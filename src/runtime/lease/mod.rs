@@ -7,7 +7,6 @@
 
 pub(crate) mod cause;
 pub(crate) mod driver;
-pub(crate) mod faults;
 pub(crate) mod gate;
 pub(crate) mod handle;
 pub(crate) mod release;

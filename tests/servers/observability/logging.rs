@@ -141,7 +141,7 @@ async fn a_previously_working_server_gets_no_tls_hint() {
     .await;
 
     assert!(!health(0).contains("TLS"), "{}", health(0));
-    eventually(SOON, "the hint", || health(1).contains("does the port speak TLS?")).await;
+    eventually(SOON, "the hint", || health(1).contains("if the port has TLS")).await;
 }
 
 #[tokio::test]

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use redquorum::NodeFault;
+use redquorum::{NodeFault, cure_for};
 
 use super::each::{each_node, each_server};
-use super::fault_advice::{STALLED, advice_on_connection, advice_on_refusal};
 use crate::commands::doctor::change::Setting;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
@@ -16,6 +15,16 @@ use crate::output::format::time;
 /// The library's default probe interval, and therefore the longest time that a connection stays
 /// idle.
 const PROBE_INTERVAL_SECS: u64 = 5;
+
+/// For a server that replies to one command, and not to the next.
+const STALLED: &str = "the cause is not known. The server may hang or be overloaded, or the \
+                       network may drop large packets: check the MTU of any VPN or tunnel";
+
+/// The library's cure for an error of a running server, or else a general one.
+pub fn advice_on_refusal(fault: NodeFault) -> String {
+    let general = "fix the cause that the server names; its log may have details";
+    cure_for(fault).unwrap_or_else(|| general.to_owned())
+}
 
 pub fn unreachable(survey: &Survey) -> Vec<Finding> {
     let found = survey.servers.iter().enumerate().filter_map(|(index, server)| {
@@ -45,8 +54,10 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
             return Some(Finding::new(format!("rejects connections: {why}"), fix).on(index));
         }
 
-        let advice = advice_on_connection(fault)
-            .unwrap_or("start the server, or check the address, the firewall and the route");
+        let advice = cure_for(fault).unwrap_or_else(|| {
+            "start the server, or check the address, the firewall and the route".to_owned()
+        });
+        let why = why.strip_suffix(&format!(" ({advice})")).unwrap_or(why);
         Some(Finding::new(format!("cannot be reached: {why}"), Fix::advise(advice)).on(index))
     });
     found.collect()

@@ -1,10 +1,11 @@
 //! Checks for replicated groups, and for nodes that should be configured as one.
 
+use redquorum::cure_for;
 use redquorum::protocol::lock::message::Announcement;
 use redquorum::protocol::nodes::replicas::safe_confirm;
 
+use super::connection::advice_on_refusal;
 use super::each::{each_group, each_replica};
-use super::fault_advice::{advice_on_connection, advice_on_refusal};
 use super::replication::advised_confirm;
 use crate::commands::doctor::fix::Fix;
 use crate::commands::doctor::model::Finding;
@@ -37,7 +38,7 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
             Some(fault) if rejects_connections(fault) || fault.stops_all_writes() => {
                 advice_on_refusal(fault)
             }
-            fault => fault.and_then(advice_on_connection).unwrap_or(&default_advice),
+            fault => fault.and_then(cure_for).unwrap_or(default_advice),
         };
 
         let fix = Fix::advise(advice);
@@ -159,10 +160,9 @@ pub fn seed_failed(survey: &Survey) -> Vec<Finding> {
         working.flat_map(|(index, members)| members.seeds.iter().map(move |seed| (index, seed)));
     let found = seeds.filter_map(|(index, seed)| {
         let why = strip_errno(seed.primary.as_ref().err()?);
-        let advice = seed
-            .fault
-            .and_then(advice_on_connection)
-            .unwrap_or("start it, or correct its settings or its entry in the address");
+        let advice = seed.fault.and_then(cure_for).unwrap_or_else(|| {
+            "start it, or correct its settings or its entry in the address".into()
+        });
         let finding = Finding::new(format!("did not name the primary: {why}"), Fix::advise(advice));
         Some(finding.on(index).of_member(seed_role(survey, index), &seed.seed))
     });

@@ -9,7 +9,6 @@ pub mod clocks;
 mod connection;
 mod each;
 mod failover;
-mod fault_advice;
 mod fencing;
 mod group;
 mod jobs;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redquorum::NodeFault;
 
-use super::fault_advice::{advice_on_connection, advice_on_refusal};
+use super::connection::advice_on_refusal;
 use super::restart_delay;
 use crate::client::nodes::{ListRole, lists, node_names};
 use crate::client::quorum::majority;
@@ -97,9 +97,7 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
                 Fix::advise("set a longer --connect-timeout, or use a nearer node")
                     .note(Note::ChangeNodes)
             }
-            fault => {
-                Fix::advise(advice_on_connection(fault).unwrap_or_else(|| advice_on_refusal(fault)))
-            }
+            fault => Fix::advise(advice_on_refusal(fault)),
         };
         Some(Finding::new(format!("grants no locks: {why}"), fix).on(index))
     });
