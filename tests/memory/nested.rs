@@ -593,7 +593,8 @@ async fn a_runtime_that_drops_inner_work_leaves_every_lock_to_expire() {
 #[test]
 fn inner_work_keeps_the_lock_of_blocking_work() {
     type Blocking = redquorum::blocking::Redlock;
-    let calls: [fn(&Blocking, &dyn Fn()); 3] = [
+    type Call = fn(&Blocking, &dyn Fn());
+    let calls: [Call; 3] = [
         |client, work| client.with_lock("outer", |_| work()).unwrap(),
         |client, work| client.lock("outer").run(|_| anyhow::Ok(()).map(|()| work())).unwrap(),
         |client, work| {

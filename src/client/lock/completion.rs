@@ -96,9 +96,9 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # If the work hangs
     ///
-    /// It keeps its locks. **Stop the work where it runs:** for PostgreSQL, set `statement_timeout`,
-    /// as [time limits](Self#time-limits) shows. A Tokio timeout inside the work, or
-    /// [`max_hold`](Self::max_hold), would free the lock while the statement goes on.
+    /// It keeps its locks. **Stop the work where it runs:** for PostgreSQL, set
+    /// `statement_timeout`, as [time limits](Self#time-limits) shows. A Tokio timeout inside the
+    /// work, or [`max_hold`](Self::max_hold), would free the lock while the statement goes on.
     ///
     /// # Shutdown
     ///
@@ -107,8 +107,8 @@ impl<G: Guard> LockRequest<G> {
     /// deadline of `close` loses its lock. A closing client grants no more locks, so take all that
     /// the work needs before it starts.
     ///
-    /// A runtime that ends drops the work. A write may still be on its way, so its locks are left to
-    /// expire, as after a crash, and `close` returns `false`.
+    /// A runtime that ends drops the work. A write may still be on its way, so its locks are left
+    /// to expire, as after a crash, and `close` returns `false`.
     ///
     /// actix-web ends its workers' runtimes, and the work on them, before you can call `close`. So
     /// take `Handle::current()` in `main`, and let handlers spawn the call there:

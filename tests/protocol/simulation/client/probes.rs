@@ -1,5 +1,5 @@
-//! The transport of each judge's actions, and of a node's invalidations. Also how a client notices a
-//! pause of its own clock.
+//! The transport of each judge's actions, and of a node's invalidations. Also how a client notices
+//! a pause of its own clock.
 //!
 //! It has random numbers of its own, so that histories without probes stay the same.
 
