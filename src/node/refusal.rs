@@ -43,10 +43,10 @@ pub(crate) fn describe(refusal: UnsafeSetup, separator: char) -> ServerMessage {
         ),
         UnsafeSetup::TooManyReplicas { count } => too_many_replicas(count, separator),
         UnsafeSetup::Replicas { count, supports_confirm } => {
-            replicas(count, supports_confirm, separator).with_cure(". ", accept)
+            replicas(count, supports_confirm, separator).with_cure(accept)
         }
         UnsafeSetup::HiddenReplicas { is_info_forbidden } => {
-            hidden_replicas(is_info_forbidden).with_cure(". ", accept)
+            hidden_replicas(is_info_forbidden).with_cure(accept)
         }
         UnsafeSetup::ReplicaLeft => Explanation::sentences(
             "its replica has left it, and may be the primary now, which would give a lock two \

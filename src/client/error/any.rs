@@ -106,7 +106,7 @@ fn lost(
         None => write!(f, "lock was lost: {reason}")?,
     }
     let Some(why) = explanation else { return Ok(()) };
-    write!(f, " ({})", if f.alternate() { why.as_str() } else { why.observed() })
+    if f.alternate() { write!(f, " ({why})") } else { write!(f, " ({})", why.observed()) }
 }
 
 impl Error {

@@ -265,7 +265,7 @@ fn explain(why: Unconfirmed, settings: &Settings) -> Explanation {
     let context =
         format!("{} is ignored, because it announces no port. Without it, ", ignored.address);
     let cure = "If the ignored one is a replica, set replica-announce-port on it";
-    explanation.after(context).with_cure(". ", cure)
+    explanation.after(context).with_cure(cure)
 }
 
 fn format_term(history: &str, Term { links, since, verified, .. }: Term) -> String {

@@ -303,7 +303,7 @@ impl<'a> Visit<'a> {
         let primary = login.redact(&server.to_string());
         reason = reason.masked(|text| login.redact(text));
         if self.is_first && !self.is_accepted() {
-            reason = reason.with_cure(". ", announcement_advice(login));
+            reason = reason.with_cure(announcement_advice(login));
         }
         let fault = failed.reason.fault();
         Failed {

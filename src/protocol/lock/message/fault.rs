@@ -171,7 +171,7 @@ impl ServerMessage {
     /// The error `why` of the `primary` that `seed` has named.
     pub fn announced(fault: NodeFault, why: &Explanation, primary: Arc<str>, seed: String) -> Self {
         let explanation = why.after(format_args!("primary {primary}, announced by {seed}: "));
-        let announcement = Some(Announcement { primary, seed, error: why.observed().to_owned() });
+        let announcement = Some(Announcement { primary, seed, error: why.observed() });
         Self { fault, details: Arc::new(MessageDetails { explanation, announcement }) }
     }
 

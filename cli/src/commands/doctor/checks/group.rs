@@ -25,7 +25,7 @@ fn seed_role(survey: &Survey, index: usize) -> &'static str {
 
 pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
     if let Some(error) = &survey.topology_error {
-        let advice = error.cure().unwrap_or("correct the addresses in every client");
+        let advice = error.cure().unwrap_or_else(|| "correct the addresses in every client".into());
         let why = "a primary with its replicas and Sentinels is one node, with one address";
         return vec![Finding::new(error.observed(), Fix::advise(advice)).because(why)];
     }
@@ -33,7 +33,8 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
     let found = survey.servers.iter().enumerate().filter_map(|(index, server)| {
         let Some(ProbeError::NoPrimary(why)) = &server.error else { return None };
         // The library's advice on a primary that was named but not reached goes into the fix.
-        let default_advice = why.explanation().cure().map_or(NO_PRIMARY.to_owned(), uncapitalise);
+        let default_advice =
+            why.explanation().cure().as_deref().map_or(NO_PRIMARY.to_owned(), uncapitalise);
         let advice = match survey.probes.get(index).and_then(|node| node.fault) {
             Some(fault) if rejects_connections(fault) || fault.stops_all_writes() => {
                 advice_on_refusal(fault)
@@ -62,9 +63,9 @@ fn uncapitalise(sentence: &str) -> String {
 pub fn unconfirmed(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |_, group| {
         let why = group.unconfirmed.as_ref()?;
-        let advice = why
-            .cure()
-            .unwrap_or("check the replicas and their links to this primary, and run doctor again");
+        let advice = why.cure().unwrap_or_else(|| {
+            "check the replicas and their links to this primary, and run doctor again".into()
+        });
 
         let fix = if !group.replicas.is_empty() {
             Fix::advise(advice)

@@ -88,7 +88,7 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
         // The client's refusal has its own cure.
         if node.is_refused() {
             let what = format!("is refused by clients: {}", why.observed());
-            let fix = Fix::advise(why.cure().unwrap_or("correct that"));
+            let fix = Fix::advise(why.cure().as_deref().unwrap_or("correct that"));
             return Some(Finding::new(what, fix).on(index));
         }
 

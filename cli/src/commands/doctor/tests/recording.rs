@@ -204,9 +204,9 @@ impl Recorded for Explanation {
     type Form = RecordedExplanation;
 
     fn record(&self) -> RecordedExplanation {
-        let observed = self.observed().to_owned();
+        let observed = self.observed();
         match self.cure() {
-            Some(cure) => RecordedExplanation::WithCure(observed, cure.to_owned()),
+            Some(cure) => RecordedExplanation::WithCure(observed, cure),
             None => RecordedExplanation::Observed(observed),
         }
     }
