@@ -9,7 +9,7 @@ use redquorum::protocol::nodes::restart::{Id, Run};
 
 use super::bugs::Bug;
 use super::world::World;
-use crate::simulation::node_client::EvictingServer;
+use crate::simulation::node_client::{EvictingServer, eviction_settings};
 
 const CROSS_SLOT: ScriptError<'static> =
     ScriptError { code: Some("CROSSSLOT"), is_withheld: false, fault: NodeFault::Misconfigured };
@@ -29,6 +29,9 @@ impl World {
         let is_off = self.has(Bug::EndsLedgerWithEviction) && !self.settings.can_evict;
         let is_blind = self.has(Bug::IgnoresCountWithoutScript)
             && self.clients[index].task.judge.memory().evictions().is_script_refused();
+        if self.has(Bug::IgnoresPolicyWithoutLimit) {
+            reading.eviction_settings = Some(eviction_settings(self.settings.can_evict));
+        }
         if is_off {
             reading.evicted_keys = Some(0);
             reading.ledger = None;

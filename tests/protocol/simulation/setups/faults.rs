@@ -164,14 +164,15 @@ impl World {
                 self.clients[0].holds(self.now) && self.clients[1..].iter().all(knows)
             }
             Fault::EvictLedger if !self.settings.evicts_all_keys => false,
-            // Each client must have had the chance to notice that eviction was turned on.
+            // Each client must have had the chance to notice the policy.
             Fault::Evict | Fault::EvictCounter | Fault::EvictLedger | Fault::EvictOther => {
                 let knows = |client: &Client| {
                     client.probed > self.evicts_since
                         || (client.write.is_none()
                             && self.now.since(client.probed) > PROBE_VALIDITY)
                 };
-                self.settings.can_evict && self.clients.iter().all(knows)
+                let is_watched = self.settings.keeps_policy || self.clients.iter().all(knows);
+                self.settings.can_evict && is_watched
             }
             // A client misses eviction that is turned on and off between two of its probes.
             Fault::EvictionSetting if self.settings.can_evict => {

@@ -7,6 +7,7 @@ use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::{Operation, Reply};
 use redquorum::protocol::nodes::address_check::Sample;
 use redquorum::protocol::nodes::judge::{Forbidden, Observation};
+use redquorum::protocol::nodes::ledger::EvictionSettings;
 use redquorum::protocol::nodes::replicas::Replicas;
 use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Role, Run};
 
@@ -21,12 +22,23 @@ pub struct Settings {
     pub forbids_marker: bool,
     pub forbids_time: bool,
     pub can_evict: bool,
+    /// Whether it has its eviction policy even while it has no memory limit.
+    pub keeps_policy: bool,
     /// Whether the ledger itself can be evicted, as under `allkeys-lru`.
     pub evicts_all_keys: bool,
     pub refuses_script: bool,
     /// Whether it syncs every write, and so keeps its data in a restart.
     pub is_durable: bool,
     pub has_append_only_file: bool,
+}
+
+impl Settings {
+    fn eviction(self) -> EvictionSettings {
+        if self.keeps_policy && !self.can_evict {
+            return EvictionSettings::new(Some("volatile-lru"), Some(0));
+        }
+        eviction_settings(self.can_evict)
+    }
 }
 
 #[derive(Debug)]
@@ -136,7 +148,7 @@ impl Server {
             // No history rolls data back.
             probe_count: Some(u64::MAX),
             has_served: Some(self.has_canary),
-            eviction_settings: Some(eviction_settings(settings.can_evict)),
+            eviction_settings: Some(settings.eviction()),
             evicted_keys: Some(self.evicted_keys),
             ledger: self.store.birth(self.ledger_run(settings), now),
             ..Reading::nothing(now, now)

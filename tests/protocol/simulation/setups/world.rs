@@ -100,6 +100,7 @@ impl World {
             hides_run_id: kind != Sentinel && draw.chance(200),
             tracks_marker: draw.chance(700),
             can_evict: (kind == Cache && draw.chance(700)) || (kind == Jobs && draw.chance(300)),
+            keeps_policy: kind == Cache && draw.chance(400),
             evicts_all_keys: draw.chance(500),
             refuses_script: draw.chance(150),
             is_durable: kind == Cache && draw.chance(500),
