@@ -66,8 +66,10 @@ fn a_resume_that_is_read_after_its_expiry_was_still_continuous() {
 
 #[test]
 fn a_lock_that_was_granted_during_an_unnoticed_clock_pause_can_be_resumed() {
-    assert_passes(
-        356_452_466_549_972,
+    let mut world = redrawn(world(356_452_466_549_972), 163);
+    world.probes.draw = Draw::new(163);
+    assert_world_passes(
+        world,
         &["o0: Held(Validity", "o1: Held(Validity", "clock stood still", "resumes o1 "],
     );
 }
@@ -75,19 +77,20 @@ fn a_lock_that_was_granted_during_an_unnoticed_clock_pause_can_be_resumed() {
 /// The client reads the reply to a probe after the node has been restored.
 #[test]
 fn a_late_probe_reply_hides_no_rollback() {
-    assert_passes(369_842_539_448_181, &["Restore, c1, n4", "c1: n4 is too young: it went back"]);
-    assert_passes(
-        216_351_984_531_605,
-        &["Restore, c0, n5", "(s4) by #22", "3717.081006 ms  c0: n5 is too young: it went back"],
-    );
+    for (seed, fault, prober) in
+        [(1_664, "Restore, c1, n1", "c2: n1"), (2_555, "Restore, c2, n4", "c3: n4")]
+    {
+        let late = format!("{prober} has counted a probe in its last run");
+        assert_passes(seed, &[fault, &late, &format!("{prober} is too young: it went back")]);
+    }
 }
 
 /// The nodes' young ledgers have recorded the extension before its key is evicted.
 #[test]
 fn an_eviction_during_an_extension_leaves_its_votes_valid() {
-    assert_passes(
-        39_504_272_733_936,
-        &["c2 o2: NotExtended", "s0 executes extend o2: Granted", "Evict", "c2 o2: Extended"],
+    assert_world_passes(
+        redrawn(world(39_504_272_733_936), 55),
+        &["s1 executes extend o6: Granted", "495.256259 ms  fault: Evict", "c4 o6: Extended"],
     );
 }
 
@@ -153,6 +156,6 @@ fn a_cleanup_outlasts_a_poll_that_was_sent_together_with_its_release() {
 
 #[test]
 fn a_correction_of_the_clock_is_no_wait_for_the_pacer() {
-    let steps = ["w301 (task 1) is o1486", "c0: the clock stood still"];
-    assert_world_passes(without_standing_aside(world(274_025_191_022_332)), &steps);
+    let steps = ["w197 (task 0) is o1487", "c0: the clock stood still"];
+    assert_world_passes(without_standing_aside(redrawn(world(274_025_191_022_332), 434)), &steps);
 }

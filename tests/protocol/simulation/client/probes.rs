@@ -19,7 +19,7 @@ use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::node_client::{NodeClient, Response, UsedBefore};
 use crate::simulation::nodes::network::Connection;
-use crate::simulation::nodes::server::ProbeCount;
+use crate::simulation::nodes::server::{Presence, ProbeCount};
 use crate::simulation::workload::task::Task;
 
 /// How clients watch their nodes in one history.
@@ -254,7 +254,7 @@ impl World {
 
     fn apply(&mut self, job: usize) {
         let Job { connection, action, sent, run, response, .. } = self.probes.jobs[job];
-        let Connection { client, node, .. } = self.connections[connection];
+        let Connection { client, node, server, .. } = self.connections[connection];
         let (link, now) = (self.link_of(client, node), self.client_now(client));
         if let Some(cause) = self.links[link].task.handle_response(response, now) {
             self.counters.add(Seen::TooYoung);
@@ -270,6 +270,15 @@ impl World {
             }
             Response::FollowedUp { count: Some(count), .. } => {
                 probed.probe_counter = Some(ProbeCount { run, count });
+                if self.servers[server].presence == Presence::Down
+                    || self.servers[server].run != run
+                {
+                    note!(
+                        self,
+                        "c{client}: {} has counted a probe in its last run",
+                        NodeId::new(node)
+                    );
+                }
             }
             _ => {}
         }
