@@ -247,7 +247,7 @@ fn each_fault_is_named_with_only_the_advice_that_can_help() {
         row(
             tls.url().replace("rediss:", "redis:"),
             "TLS",
-            "speak TLS",
+            "if the port has TLS",
             &["build_lazy", "rediss://"],
         ),
         row(

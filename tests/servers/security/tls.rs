@@ -99,7 +99,7 @@ async fn tls_mismatches_are_reported_with_their_cause() {
     };
     let troubles: Vec<_> = trouble.as_str().split("; n").collect();
     assert_eq!(troubles.len(), 3, "{trouble}");
-    assert!(troubles[0].contains("speak TLS"), "{trouble}");
+    assert!(troubles[0].contains("if the port has TLS"), "{trouble}");
     assert!(troubles[1].to_lowercase().contains("certificate"), "{trouble}");
     // A plain server never replies to a TLS handshake, so the client can only wait for its timeout.
     assert!(troubles[2].contains("tls-port"), "{trouble}");
@@ -110,7 +110,7 @@ async fn tls_mismatches_are_reported_with_their_cause() {
         let refused = redlock.try_acquire("k").await;
         let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
         let text = report.to_string();
-        if text.contains("speak TLS") && text.to_lowercase().contains("certificate") {
+        if text.contains("if the port has TLS") && text.to_lowercase().contains("certificate") {
             break;
         }
         assert!(std::time::Instant::now() < deadline, "{text}");

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::*;
-use crate::node::redis::address::Address;
 use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::probe::info::Info;
