@@ -1,7 +1,7 @@
 //! Recognises the IDs of `--once` that visibly name the same period again, such as `Monday`.
 //!
 //! The whole ID must have such a form: `build-10-12` or `may-migration` may well be unique. Only a
-//! weekday's full name is clear enough within other words, as in `backup-Monday`.
+//! weekday's full name, a week and a quarter are clear enough among other words.
 
 const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
 const MONTHS: &str =
@@ -17,13 +17,23 @@ pub fn recurs(id: &str, year: i16) -> bool {
             || is_week_or_quarter(part)
             || is_time(part)
     };
-    is_day_of_year(&id, year) || has_undated_weekday(&id) || id.split([' ', '_']).all(is_recurring)
+    is_day_of_year(&id, year)
+        || has_undated_weekday(&id)
+        || has_undated_week_or_quarter(&id)
+        || id.split([' ', '_']).all(is_recurring)
 }
 
 /// As `backup-monday`. A digit could make it unique, as in `black-friday-2027`.
 fn has_undated_weekday(id: &str) -> bool {
     WEEKDAYS.split(' ').any(|weekday| id.contains(weekday))
         && !id.contains(|character: char| character.is_ascii_digit())
+}
+
+/// As `report-q1`. Any other digit could make it unique.
+fn has_undated_week_or_quarter(id: &str) -> bool {
+    let words = id.split(|character: char| !character.is_alphanumeric());
+    let numbered: Vec<_> = words.filter(|word| word.contains(char::is_numeric)).collect();
+    matches!(numbered[..], [word] if is_week_or_quarter(word))
 }
 
 /// As `w04` or `q1`.
@@ -81,6 +91,16 @@ mod tests {
         let ids =
             "black-friday-2027,sun-migration,2027-W04,2027-Q1,Q1 27,W54,Q5,w4,03,0300,20-30,31.01";
         for id in ids.split(',') {
+            assert!(!recurs(id, 2027), "{id}");
+        }
+    }
+
+    #[test]
+    fn a_week_or_quarter_among_words_recurs_unless_there_is_another_number() {
+        for id in ["backup-W04", "report_Q1", "Q4 sales"] {
+            assert!(recurs(id, 2027), "{id}");
+        }
+        for id in ["backup-2027-W04", "report-Q1-27", "faq1", "new04", "db1-Q1"] {
             assert!(!recurs(id, 2027), "{id}");
         }
     }
