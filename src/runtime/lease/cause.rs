@@ -170,6 +170,22 @@ fn is_flush(evidence: Evidence) -> bool {
     matches!(evidence, Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately)
 }
 
+fn is_delayed(node: NodeId, epoch: &Epoch) -> bool {
+    epoch.node_table.last_verdict(node).eligibility.objection(epoch.clock.now()).is_some()
+}
+
+/// Whether the node has started less than a restart delay ago.
+fn has_restarted(node: NodeId, epoch: &Epoch) -> bool {
+    let Some((uptime, read)) = epoch.node_table.server_info(node).uptime else { return false };
+    let uptime = uptime.saturating_add(epoch.clock.now().since(read));
+    epoch.delay.is_some_and(|delay| uptime < delay.min_age())
+}
+
+/// Whether a node lacks the key for no reason that the client knows yet.
+pub(crate) fn is_unexplained(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> bool {
+    kind == Kind::KeyMissing && !has_restarted(node, epoch) && !is_delayed(node, epoch)
+}
+
 /// A clause that begins with the node's name.
 pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> Explanation {
     let group = epoch.node_table.group(node);
@@ -178,19 +194,15 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
     let quoted = unconfirmed.as_ref().and_then(Kind::of_message);
 
-    let is_delayed =
-        epoch.node_table.last_verdict(node).eligibility.objection(epoch.clock.now()).is_some();
     let server = epoch.node_table.server_info(node);
-    let uptime =
-        server.uptime.map(|(uptime, read)| uptime.saturating_add(epoch.clock.now().since(read)));
-    let has_restarted =
-        uptime.zip(epoch.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
     let has_failed_over = server
         .took_over
         .zip(epoch.delay)
         .is_some_and(|(at, delay)| epoch.clock.now().since(at) < delay.min_age());
     // Clients replace the marker after a failover, so it is then no evidence of a flush.
-    let evidence = server.delayed_by.filter(|_| is_delayed && !(group.is_group && has_failed_over));
+    let evidence = server
+        .delayed_by
+        .filter(|_| is_delayed(node, epoch) && !(group.is_group && has_failed_over));
 
     let cause: Explanation = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
         (Kind::CannotWrite(fault) | Kind::Unusable(fault) | Kind::Unconnected(fault), ..) => {
@@ -219,7 +231,9 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         (Kind::Backlog, ..) => {
             "was not asked, since too many of this client's requests wait for it".into()
         }
-        (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart".into(),
+        (Kind::KeyMissing, ..) if has_restarted(node, epoch) => {
+            "has lost the key in a restart".into()
+        }
         (Kind::KeyMissing, _, Some(evidence)) if is_flush(evidence) => {
             "has lost the key: it was flushed, or its address now leads to another server".into()
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Driver;
 use crate::protocol::lock::lease::Lease;
 use crate::runtime::epoch::watched::Lost;
-use crate::runtime::lease::cause::Cause;
+use crate::runtime::lease::cause::{Cause, CauseKind, is_unexplained};
 
 /// The shortest interval between a client's warnings of expired guards. Code that outlives its lock
 /// tends to do so on every call.
@@ -38,7 +38,12 @@ impl Driver {
             self.watched.lost_by(self.epoch.clock.now()).filter(|why| *why != Lost::Released)?;
         self.is_loss_logged = true;
         let cause = self.extension_failure();
-        self.loss_cause = cause.clone().map(Box::new);
+        // A later probe may still find the reason, such as a server's first eviction.
+        let is_open = cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Other)
+            && self.obstacle.is_some_and(|obstacle| is_unexplained(obstacle, &self.epoch));
+        if !is_open {
+            self.loss_cause = cause.clone().map(Box::new);
+        }
         Some(Loss { why, cause })
     }
 
