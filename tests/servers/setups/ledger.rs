@@ -6,7 +6,7 @@ use clients::SOON;
 use futures::future::{join_all, try_join_all};
 use harness::Quirk::Omits;
 use harness::{Mode, Proxy, StandIn, eventually};
-use redquorum::{LockState, Lost, NodeVote};
+use redquorum::{Guard, LockRequest, LockState, Lost, NodeVote};
 
 use super::*;
 
@@ -280,6 +280,70 @@ async fn crashed_holders_leave_a_bounded_ledger() {
         assert!(members(&server) <= 2 * 10_000 + 20, "{} members", members(&server));
         eventually(SOON, "the wave expires", || !server.exists(&format!("{wave}:199:49"))).await;
     }
+}
+
+/// Takes these locks as a process that then crashes, and waits until their entries have expired.
+async fn crash_with<G: Guard>(
+    server: &Server,
+    count: usize,
+    request: impl Fn(&Redlock, usize) -> LockRequest<G>,
+) {
+    let builder = Redlock::builder().node(server.url()).without_restart_delay();
+    let redlock = builder.ttl(LONG).build().await.expect("connected");
+    for chunk in 0..count / 50 {
+        let lock = |it| request(&redlock, 50 * chunk + it).without_keep_alive().into_future();
+        try_join_all((0..50).map(lock)).await.expect("free").into_iter().for_each(std::mem::forget);
+    }
+    redlock.close(Duration::ZERO).await;
+
+    evict(server);
+    let expire = "for _, member in ipairs(redis.call('ZRANGE', KEYS[1], 1, 2^45 - 1, 'BYSCORE')) do \
+                  redis.call('ZADD', KEYS[1], 1, member) end";
+    server.command(&["EVAL", expire, "1", "redquorum:ledger"]);
+}
+
+/// A client that will not probe again, so that only its requests prune the ledger.
+async fn unprobing_client(server: &Server) -> Redlock {
+    let builder = Redlock::builder().node(server.url()).without_restart_delay();
+    let redlock = builder.probe_interval(LONG).build().await.expect("connected");
+    assert!(redlock.nodes()[0].has_ledger);
+    redlock
+}
+
+#[tokio::test]
+async fn one_script_reads_only_some_of_ten_thousand_crashed_readers() {
+    let server = cache();
+    evict(&server);
+    crash_with(&server, 10_000, |redlock, _| redlock.rw_lock("k").read()).await;
+    let rival = unprobing_client(&server).await;
+
+    let before = members(&server);
+    drop(rival.inspect("k").await.expect("a reply"));
+    let deleted = before - members(&server);
+    // A script deletes 1,000 entries at most, and each has two members.
+    assert!((1..=2_000).contains(&deleted), "one script has deleted {deleted} members");
+
+    drop(rival.acquire("k").await.expect("the entries are gone in the end"));
+}
+
+#[tokio::test]
+async fn one_script_prunes_only_some_entries_with_long_names() {
+    let server = cache();
+    evict(&server);
+    let name = "n".repeat(60_000);
+    crash_with(&server, 150, |redlock, number| redlock.lock(format!("{name}{number}"))).await;
+
+    // The script of a client's start would prune 100 short entries.
+    let before = members(&server);
+    let rival = unprobing_client(&server).await;
+    drop(rival.inspect("other").await.expect("a reply"));
+    let deleted = before - members(&server);
+    assert!((1..=32).contains(&deleted), "{deleted} members were deleted at once");
+
+    for _ in 0..200 {
+        assert_serves(&rival).await;
+    }
+    assert!(members(&server) < 10, "{} members", members(&server));
 }
 
 #[tokio::test]

@@ -18,6 +18,10 @@ local ledger, call, sub = KEYS[1], redis.call, string.sub
 local MAX_BIRTHS, MAX_ARGUMENTS = 8, 1000
 -- 'X' or 'R', and the owner's 32 digits.
 local PARTY_LENGTH = 33
+-- The server does nothing else during a script. So a script reads the entries of crashed holders in
+-- pages, and stops once it has deleted so many entries or bytes. Its own keys add to the bytes, so
+-- that it can delete more than it writes.
+local PAGE, entries_left, bytes_left = 8, 1000, 128 * 1024
 
 local time = call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -55,25 +59,52 @@ local function birth()
     return now
 end
 
--- Crashed holders leave their entries.
-local function prune(most)
-    local expired = call('ZRANGE', ledger, '0', now - 1, 'BYSCORE', 'LIMIT', '0', most)
-    local count = #expired
-    if count == 0 then return end
-    for i = 1, count do expired[count + i] = sub(expired[i], 2) end
-    call('ZREM', ledger, unpack(expired))
+-- Deletes these members with their deadlines. Returns whether the script may delete more.
+local function delete(members)
+    local count = #members
+    for i = 1, count do
+        members[count + i] = 'D' .. members[i]
+        bytes_left = bytes_left - #members[i]
+    end
+    if count > 0 then call('ZREM', ledger, unpack(members)) end
+    entries_left = entries_left - count
+    return entries_left > 0 and bytes_left > 0
 end
 
--- Readers are no rivals of a reader.
+-- Crashed holders leave their entries.
+local function prune(most)
+    for _ = 1, most, PAGE do
+        local expired = call('ZRANGE', ledger, '0', now - 1, 'BYSCORE', 'LIMIT', '0', PAGE)
+        local is_last = #expired < PAGE
+        for i = 1, #expired do expired[i] = sub(expired[i], 2) end
+        if not delete(expired) or is_last then return end
+    end
+end
+
+-- Readers are no rivals of a reader. If there are more entries than the script may read, one of
+-- them counts as a rival that is about to expire.
 local function rival(key, party, index)
-    local last = sub(party, 1, 1) == 'R' and index or index + 1
-    for _, member in ipairs(call('ZRANGE', ledger, index, last, 'BYSCORE')) do
-        local other = sub(member, 1, PARTY_LENGTH)
-        if other ~= party and sub(member, PARTY_LENGTH + 1) == key then
-            local left = (score('D' .. member) or 0) - now
-            if left >= 0 then return { other, left } end
-            call('ZREM', ledger, member, 'D' .. member)
+    local last, kept = sub(party, 1, 1) == 'R' and index or index + 1, 0
+    while true do
+        local page, expired = call('ZRANGE', ledger, index, last, 'BYSCORE', 'LIMIT', kept, PAGE), {}
+        for _, member in ipairs(page) do
+            local other = sub(member, 1, PARTY_LENGTH)
+            if other ~= party and sub(member, PARTY_LENGTH + 1) == key then
+                local left = (score('D' .. member) or 0) - now
+                if left >= 0 then
+                    delete(expired)
+                    return { other, left }
+                end
+                expired[#expired + 1] = member
+            else
+                kept = kept + 1
+            end
         end
+
+        local latest = expired[#expired]
+        local may_go_on = delete(expired)
+        if #page < PAGE then return end
+        if latest and not may_go_on then return { sub(latest, 1, PARTY_LENGTH), 0 } end
     end
 end
 
@@ -118,7 +149,10 @@ local function test(key, index, born)
 end
 
 local reply, next_key = { birth(), now }, 2
-if ARGV[2] ~= '0' then prune(ARGV[2]) end
+if ARGV[2] ~= '0' then
+    for i = 2, #KEYS do bytes_left = bytes_left + 2 * #KEYS[i] end
+    prune(tonumber(ARGV[2]))
+end
 for i = 3, #ARGV, 4 do
     local action, party, number, ttl = ARGV[i], ARGV[i + 1], ARGV[i + 2], ARGV[i + 3]
     local key = KEYS[next_key]
