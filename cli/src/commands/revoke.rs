@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::message::{HolderValue, Owner, READERS, TOMBSTONE};
-use redquorum::{Redlock, RevokeError};
+use redquorum::{LedgerRemoval, Redlock, RevokeError};
 
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
@@ -23,7 +23,7 @@ use crate::output::{Output, json};
 /// beside the next holder, so stop that program yourself.
 ///
 /// It also prints redis-cli commands that delete the lock at once. Run those only if the holder is
-/// dead, or the lock gets a second holder. There are none for a cache that has evicted keys.
+/// dead, or the lock gets a second holder.
 ///
 /// A value that redquorum did not write is refused with exit code 64, because another library's
 /// lock looks just like your application's data, such as a session token. To revoke such a lock,
@@ -64,11 +64,9 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let owner = owner_named(&holder, &found);
     // Another library's lock has no entry in the ledger.
     let is_recorded = has_ledger && (owner.is_some() || found.details().readers.is_some());
-    let deletion = if is_recorded {
-        Deletion::IMPOSSIBLE
-    } else {
-        Deletion::of(&endpoints, &stored_key, &found, owner)
-    };
+    let entries = is_recorded
+        .then(|| LedgerRemoval::new(config.prefix.as_bytes(), stored_key.as_bytes(), owner));
+    let deletion = Deletion::of(&endpoints, &stored_key, &found, owner, entries.as_ref());
     let free_in = match revoked {
         Ok(revoked) => revoked.free_in,
         Err(error @ RevokeError::NotRevocable { .. }) if found.details().readers.is_some() => {
@@ -216,13 +214,13 @@ struct Deletion {
 }
 
 impl Deletion {
-    const IMPOSSIBLE: Self = Self {
-        risk: "Deleting its key would not free the lock sooner: a node has evicted keys, so its \
-               ledger keeps the lock until its holder releases it, or its TTL ends.",
-        commands: Vec::new(),
-    };
-
-    fn of(endpoints: &[Endpoint], key: &str, found: &LockView, owner: Option<Owner>) -> Self {
+    fn of(
+        endpoints: &[Endpoint],
+        key: &str,
+        found: &LockView,
+        owner: Option<Owner>,
+        entries: Option<&LedgerRemoval>,
+    ) -> Self {
         let (risk, value) = match found.details().readers {
             Some(_) => (
                 "These commands free the lock at once. A writer can then start beside any reader \
@@ -238,7 +236,10 @@ impl Deletion {
         };
         Self {
             risk,
-            commands: endpoints.iter().map(|node| node.delete_if(key.as_bytes(), &value)).collect(),
+            commands: endpoints
+                .iter()
+                .map(|node| node.delete_if(key.as_bytes(), &value, entries))
+                .collect(),
         }
     }
 

@@ -2,7 +2,7 @@
 //! password.
 
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
-use redquorum::{IntoNode, NodeAddress, NodeFault, ServerMessage};
+use redquorum::{IntoNode, LedgerRemoval, NodeAddress, NodeFault, ServerMessage};
 
 use super::tls::Tls;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
@@ -133,14 +133,20 @@ impl Endpoint {
     pub fn delete_if_no_ttl(&self, key: &[u8]) -> String {
         const SCRIPT: &str =
             "return redis.call([[PTTL]],KEYS[1])==-1 and redis.call([[DEL]],KEYS[1])";
-        self.eval(SCRIPT, key)
+        self.eval(SCRIPT, &[key])
     }
 
     /// A command that deletes `key` only if its value still begins with `value`, which must contain
-    /// only letters, digits and colons.
-    pub fn delete_if(&self, key: &[u8], value: &str) -> String {
+    /// only letters, digits and colons. It first deletes the holder's `entries` in a ledger.
+    pub fn delete_if(&self, key: &[u8], value: &str, entries: Option<&LedgerRemoval>) -> String {
         let found = format!("redis.call([[GETRANGE]],KEYS[1],0,{})", value.len().saturating_sub(1));
-        self.eval(&format!("return {found}==[[{value}]] and redis.call([[DEL]],KEYS[1])"), key)
+        let script = format!("return {found}==[[{value}]] and redis.call([[DEL]],KEYS[1])");
+        match entries {
+            Some(LedgerRemoval { ledger_key, statements }) => {
+                self.eval(&format!("{statements} {script}"), &[key, ledger_key])
+            }
+            None => self.eval(&script, &[key]),
+        }
     }
 
     /// A command that undoes the revocation of `key`, and keeps its TTL. It leaves any other value
@@ -149,15 +155,18 @@ impl Endpoint {
         const SCRIPT: &str = "local v=redis.call([[GET]],KEYS[1]) return v and \
                               v:sub(1,8)==[[revoked:]] and \
                               redis.call([[SET]],KEYS[1],v:sub(9),[[XX]],[[KEEPTTL]])";
-        self.eval(SCRIPT, key)
+        self.eval(SCRIPT, &[key])
     }
 
-    fn eval(&self, script: &str, key: &[u8]) -> String {
-        let cli = self.cli() + &self.database();
-        match readable(key) {
-            Some(key) => format!("{cli} EVAL '{script}' 1 {}", shell_quote(key)),
-            None => format!("{cli} --quoted-input EVAL '\"{script}\"' 1 {}", escaped(key)),
+    fn eval(&self, script: &str, keys: &[&[u8]]) -> String {
+        let (cli, count) = (self.cli() + &self.database(), keys.len());
+        let quoted: Option<Vec<_>> =
+            keys.iter().map(|key| readable(key).map(shell_quote)).collect();
+        if let Some(quoted) = quoted {
+            return format!("{cli} EVAL '{script}' {count} {}", quoted.join(" "));
         }
+        let escaped: Vec<_> = keys.iter().map(|key| escaped(key)).collect();
+        format!("{cli} --quoted-input EVAL '\"{script}\"' {count} {}", escaped.join(" "))
     }
 
     fn database(&self) -> String {

@@ -6,6 +6,7 @@ use harness::Quirk::KeysInOneSlot;
 use harness::{Server, ServerBuilder, ServerSet, StandIn};
 use nix::sys::signal::Signal;
 
+use crate::holders::paste;
 use crate::support::*;
 
 fn cache() -> ServerBuilder {
@@ -45,15 +46,35 @@ fn an_evicted_lock_is_held_for_each_command() {
     call(&cluster, &format!("acquire --nonblock --ttl 3s first --parts {first}"), 0);
     call(&cluster, &format!("--no-restart-delay acquire --ttl 5m k --parts {parts}"), 0);
 
-    let revoked = call(&cluster, "--no-restart-delay revoke k", 0);
-    let text = out(&revoked) + &err(&revoked);
-    assert!(text.contains("ledger keeps the lock") && !text.contains("redis-cli"), "{text}");
+    call(&cluster, "--no-restart-delay revoke k", 0);
 
     evict(&cluster[0]);
     call(&cluster, "run --nonblock --ttl 3s k -- true", exit::HELD);
     assert_eq!(json(&cluster, "status --no-restart-delay k")["state"], "held");
     let lost = call(&cluster, &format!("--no-restart-delay extend --parts {parts}"), exit::LOST);
     assert!(err(&lost).contains("has probably evicted"), "{lost:?}");
+}
+
+#[test]
+fn the_commands_of_revoke_free_a_dead_holders_lock_and_spare_the_next() {
+    let cluster = ServerSet::start_with(3, |_| cache());
+    cluster.iter().for_each(evict);
+    call(&cluster, "run --ttl 3s first -- true", 0);
+
+    for (flag, code) in [("", 0), ("--shared ", exit::USAGE)] {
+        let holder = holding(&cluster, &format!("--no-restart-delay --ttl 5m {flag}it's"));
+        holder.signal(Signal::SIGKILL);
+        let printed = out(&call(&cluster, "--no-restart-delay revoke it's", code));
+        call(&cluster, "run --nonblock --ttl 3s it's -- true", exit::HELD);
+
+        paste(&printed);
+        let next = holding(&cluster, "--nonblock --ttl 3s it's");
+        next.signal(Signal::SIGSTOP);
+        paste(&printed);
+        call(&cluster, "--no-restart-delay status --free it's", exit::HELD);
+        next.signal(Signal::SIGCONT);
+        stop(next);
+    }
 }
 
 #[test]

@@ -53,6 +53,7 @@ pub(crate) use self::address_check::{Sampler, diagnose_address};
 pub(crate) use self::command::batch::MAX_BATCH;
 #[cfg(feature = "testing")]
 pub(crate) use self::command::compact;
+pub use self::command::ledger::LedgerRemoval;
 #[cfg(feature = "testing")]
 use self::command::{Form, batch::Batch};
 pub(crate) use self::connect::diagnostic_connection;

@@ -9,7 +9,7 @@ use super::scripts::LEDGER;
 use crate::node::redis::names;
 use crate::node::redis::query::{command, is_withheld};
 use crate::protocol::lock::message::{
-    Holder, HolderValue, Key, NodeFault, Operation, READERS, READERS_SUFFIX, auxiliary_key,
+    Holder, HolderValue, Key, NodeFault, Operation, Owner, READERS, READERS_SUFFIX, auxiliary_key,
 };
 use crate::protocol::nodes::ledger::{
     Birth, Finding, Party, ScriptError, ScriptReply, Step, removal, steps,
@@ -140,6 +140,30 @@ fn has_second_key(step: Step) -> bool {
 /// ledger's script would.
 pub(crate) fn slot_test(prefix: &[u8]) -> Cmd {
     command!("EVAL", "return 1", 2, names::ledger(prefix), names::none(prefix))
+}
+
+/// What an operator needs to delete a lock's entries. Not a public interface.
+#[doc(hidden)]
+pub struct LedgerRemoval {
+    pub ledger_key: Vec<u8>,
+    /// Lua statements without quotes. `KEYS[1]` is the lock's key, and `KEYS[2]` the ledger's.
+    pub statements: String,
+}
+
+impl LedgerRemoval {
+    /// For the entry of the exclusive holder `owner`, or else for those of all readers.
+    pub fn new(prefix: &[u8], key: &[u8], owner: Option<Owner>) -> Self {
+        let members = match owner {
+            Some(owner) => format!("{{[[X{}]]..KEYS[1]}}", owner.whole()),
+            None => {
+                let score = index(key) + 1;
+                format!("redis.call([[ZRANGE]],KEYS[2],[[{score}]],[[{score}]],[[BYSCORE]])")
+            }
+        };
+        let statements =
+            format!("for _,m in ipairs({members}) do redis.call([[ZREM]],KEYS[2],m,[[D]]..m) end");
+        Self { ledger_key: names::ledger(prefix), statements }
+    }
 }
 
 /// Reads the births of all runs, since a connection's first probe does not know its run yet.
