@@ -15,8 +15,8 @@ use redquorum::protocol::nodes::judge::{
     Action, AddressCheck, Judge, Observation, Peers, Persistence, ProbePlan, Readings, Rules,
 };
 use redquorum::protocol::nodes::ledger::{
-    self, Birth, Births, Call, Cover, EvictionCheck, EvictionReadings, EvictionSettings, HeldBack,
-    Readback, ScriptError, ScriptReply,
+    self, Birth, Births, Call, Cover, DatedCount, EvictionCheck, EvictionReadings,
+    EvictionSettings, HeldBack, Readback, ScriptError, ScriptReply,
 };
 use redquorum::protocol::nodes::restart::{Adoption, Evidence};
 
@@ -54,11 +54,15 @@ pub enum Response {
     Observed(Observation),
     FollowedUp {
         count: Option<u64>,
-        ledger: Option<Result<Birth, ScriptError<'static>>>,
+        ledger: Option<LedgerTest>,
     },
     AddressChecked(CheckResult),
     Failed,
 }
+
+/// The result of the ledger's script without a lock, and the server's record of its evictions.
+#[derive(Clone, Copy, Debug)]
+pub struct LedgerTest(pub Result<Birth, ScriptError<'static>>, pub Option<DatedCount>);
 
 /// The peers of a node whose client knows that it has been used.
 pub struct UsedBefore;
@@ -156,7 +160,9 @@ impl NodeClient {
         match response {
             Response::Observed(seen) => self.judge.handle_probe(&running.observation(seen, now)),
             Response::FollowedUp { count, ledger } => {
-                let evicted = ledger.and_then(|result| self.judge.handle_ledger_test(result, now));
+                let evicted = ledger.and_then(|LedgerTest(result, dated)| {
+                    self.judge.handle_ledger_test(result, dated, now)
+                });
                 count.and_then(|count| self.judge.handle_count(Some(count), now)).or(evicted)
             }
             Response::AddressChecked(result) => {

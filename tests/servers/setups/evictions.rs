@@ -1,8 +1,9 @@
 //! A server evicts a held lock.
 
 use clients::{SOON, ms, until_status};
-use harness::Quirk::Reports;
+use harness::Quirk::{KeysInOneSlot, Reports};
 use harness::{Server, ServerBuilder, ServerSet, StandIn, eventually};
+use redis::Value;
 use redquorum::NodeVote;
 
 use super::io_threads::vote_after_crash;
@@ -20,7 +21,20 @@ async fn an_evicted_lock_gets_no_second_holder() {
 }
 
 #[tokio::test]
-async fn nor_does_it_get_one_that_has_just_started() {
+async fn a_loss_is_blamed_on_an_eviction_that_the_client_sees_only_afterwards() {
+    let server = cache();
+    let guard = client([server.url()]).await.acquire("k").await.expect("free");
+    // This stands for an eviction that a renewal finds before any probe does.
+    server.command(&["DEL", "k"]);
+    guard.lost().await;
+
+    evict(&server);
+    let is_named = || guard.extension_failure().is_some_and(|cause| cause.contains("evicted"));
+    eventually(SOON, "the cause is named", is_named).await;
+}
+
+#[tokio::test]
+async fn an_evicted_lock_gets_no_second_holder_that_has_just_started() {
     let servers = [(); 3].map(|()| cache());
     let urls = servers.each_ref().map(Server::url);
     let guard = client(&urls).await.acquire("k").await.expect("free");
@@ -183,6 +197,38 @@ async fn only_the_first_client_after_an_eviction_waits() {
     first.close(SOON).await;
 
     assert_serves_at_once(&client([server.url()]).await).await;
+}
+
+#[tokio::test]
+async fn without_the_ledger_a_new_client_waits_only_after_a_new_eviction() {
+    let node = StandIn::before(cache(), &[KeysInOneSlot]);
+    let try_as_new_client = async || client([node.url()]).await.try_acquire("k").await.map(drop);
+
+    for _ in 0..2 {
+        evict(&node.server);
+        // The first client dates the eviction. The second finds it too recent.
+        for _ in 0..2 {
+            let error = try_as_new_client().await.expect_err("a lock may have been evicted");
+            assert!(matches!(error, AcquireError::NodesTooYoung { .. }), "{error:#}");
+        }
+
+        tokio::time::sleep(TTL + ms(200)).await;
+        try_as_new_client().await.expect("no new eviction");
+    }
+}
+
+#[tokio::test]
+async fn a_running_client_without_the_ledger_dates_an_eviction_for_new_ones() {
+    let node = StandIn::before(cache(), &[KeysInOneSlot]);
+    let _running = builder([node.url()]).probe_interval(ms(200)).build().await.expect("connected");
+
+    evict(&node.server);
+    let is_dated =
+        || node.server.command(&["HEXISTS", "redquorum:beat", "evicted"]) == Value::Int(1);
+    eventually(SOON, "the eviction is dated", is_dated).await;
+    tokio::time::sleep(TTL + ms(200)).await;
+
+    drop(client([node.url()]).await.try_acquire("k").await.expect("no new eviction"));
 }
 
 #[tokio::test]

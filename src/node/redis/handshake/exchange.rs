@@ -126,9 +126,9 @@ pub(super) async fn run(
     if let Some(why) = findings.lost_replica() {
         return Err(Aborted::Unusable(Failed::refused(why)));
     }
-    if findings.judge().needs_ledger_before_use() {
-        let test = findings.ledger(&settings.prefix).test();
-        findings.handle_ledger_test(&query(connection, test).await?);
+    if findings.judge().lacks_ledger() {
+        let test = findings.ledger_test(&settings.prefix);
+        findings.handle_ledger_test(&test.run(connection).boxed().await?);
     }
 
     let needs_marker = findings.needs_marker();

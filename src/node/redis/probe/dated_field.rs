@@ -14,6 +14,9 @@ use crate::node::redis::query::{Response, command};
 
 const ALONE: &str = "alone:";
 
+/// The field whose fact is a run ID and its count of evictions.
+pub(super) const EVICTED: &str = "evicted";
+
 /// The field whose fact is the run ID that has passed the check of this address.
 pub(crate) fn alone(address: &Address) -> String {
     format!("{ALONE}{}", address.name())

@@ -9,6 +9,7 @@ pub(super) mod dated_field;
 pub(super) mod findings;
 mod hazards;
 pub(super) mod info;
+pub(super) mod ledger_test;
 pub(super) mod lists;
 mod log;
 pub(super) mod marker;

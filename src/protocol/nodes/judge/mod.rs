@@ -34,7 +34,7 @@ pub use self::schedule::{
 };
 use self::setup::{ServerId, Setup};
 use super::address_check::CheckResult;
-use super::ledger::{Birth, EvictionCheck, EvictionNews, Readback, ScriptError};
+use super::ledger::{Birth, DatedCount, EvictionCheck, EvictionNews, Readback, ScriptError};
 use super::reconnect::Demotion;
 use super::replicas::Confirm;
 use super::restart::{
@@ -299,16 +299,17 @@ impl Judge {
         demand
     }
 
-    /// Applies the result of the ledger's script without a lock. If this postpones the node's vote,
-    /// returns the reason.
+    /// Applies the result of the ledger's script without a lock, and the server's record of its
+    /// evictions. If this postpones the node's vote, returns the reason.
     pub fn handle_ledger_test(
         &mut self,
         result: Result<Birth, ScriptError<'_>>,
+        dated: Option<DatedCount>,
         now: Instant,
     ) -> Option<Evidence> {
         let news = match result {
             Ok(birth) => EvictionNews::ScriptRan(birth),
-            Err(error) if error.is_lasting() => EvictionNews::ScriptRefused,
+            Err(error) if error.is_lasting() => EvictionNews::ScriptRefused(dated),
             Err(_) => return None,
         };
         self.memory.handle_evictions(news, now)
@@ -364,8 +365,9 @@ impl Judge {
         self.demotion.awaits_primary()
     }
 
-    /// Whether the handshake must test the ledger, so that the first lock need not wait for that.
-    pub fn needs_ledger_before_use(&self) -> bool {
+    /// Whether the server needs a ledger, and this client keeps none. A handshake must then test
+    /// the script, so that the first lock need not wait for that.
+    pub fn lacks_ledger(&self) -> bool {
         self.memory.evictions().is_ledger_missing() && !self.is_replica()
     }
 

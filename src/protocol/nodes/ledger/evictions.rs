@@ -10,7 +10,8 @@
 //!    Turning eviction off does not bring an evicted lock back.
 //! 3. No grant counts until the ledger is one restart delay old.
 //! 4. No restart is durable if the last run could evict, had evicted, or had a ledger.
-//! 5. Where the ledger's script cannot run, each eviction starts the restart delay.
+//! 5. Where the ledger's script cannot run, each eviction starts the restart delay. Clients
+//!    date the count on the server, so that a new one need not wait for an eviction of long ago.
 
 use std::time::Duration;
 
@@ -64,7 +65,14 @@ pub enum EvictionNews {
     /// The ledger's script has run, and returned this birth.
     ScriptRan(Birth),
     /// The server refuses the script for good: not for lack of memory, or while it is busy.
-    ScriptRefused,
+    ScriptRefused(Option<DatedCount>),
+}
+
+/// A value that `evicted_keys` had so long ago in this run, by the record of some client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DatedCount {
+    pub count: u64,
+    pub age: Duration,
 }
 
 /// A server's `maxmemory-policy` and `maxmemory`, as far as it shows them.
@@ -196,11 +204,12 @@ impl Evictions {
                 Duration::ZERO
             }
             EvictionNews::ScriptRan(birth) => self.handle_birth(birth)?,
-            EvictionNews::ScriptRefused if self.run.refuses_script => return None,
-            // Nothing dates the evictions so far.
-            EvictionNews::ScriptRefused => {
+            EvictionNews::ScriptRefused(_) if self.run.refuses_script => return None,
+            // Nothing else dates the evictions so far.
+            EvictionNews::ScriptRefused(dated) => {
                 self.run.refuses_script = true;
-                Duration::ZERO
+                let unchanged = dated.filter(|dated| dated.count == self.run.count);
+                unchanged.map_or(Duration::ZERO, |dated| dated.age)
             }
         };
         Some(self.delay.handle_loss(age, delay, now))

@@ -21,7 +21,7 @@ mod readback;
 mod script;
 
 pub use self::cover::{Call, Cover, HeldBack};
-pub use self::evictions::{EvictionCheck, EvictionNews, EvictionSettings, Evictions};
+pub use self::evictions::{DatedCount, EvictionCheck, EvictionNews, EvictionSettings, Evictions};
 pub use self::readback::{Births, EvictionReadings, Readback};
 pub use self::script::{
     Birth, Finding, Party, Pruning, ScriptError, ScriptReply, Step, removal, steps,

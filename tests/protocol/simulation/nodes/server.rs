@@ -25,7 +25,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::injection::inject;
-use crate::simulation::node_client::{Response, eviction_settings, persistence};
+use crate::simulation::node_client::{LedgerTest, Response, eviction_settings, persistence};
 use crate::simulation::workload::primitives::{carries, exclusive_form, holder_for, meets_writer};
 
 /// The state of a server.
@@ -208,7 +208,7 @@ impl Server {
                 count: follow_up.counts.then(|| self.raise_probe_counter()),
                 ledger: follow_up
                     .tests_ledger
-                    .then(|| Ok(self.store.touch_ledger(self.run, local))),
+                    .then(|| LedgerTest(Ok(self.store.touch_ledger(self.run, local)), None)),
             },
             Action::CheckAddress | Action::Reconnect(_) => panic!("{action:?} has no cause here"),
         }

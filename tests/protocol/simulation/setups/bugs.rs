@@ -30,6 +30,7 @@ pub enum Bug {
     TrustsDurableCache,
     IgnoresPolicyWithoutLimit,
     IgnoresCountWithoutScript,
+    TrustsOutdatedCount,
     KeepsNoTokens,
     ReleaseLeavesEntry,
 }
@@ -60,6 +61,7 @@ pub const ALL: &[(Bug, Violation)] = &[
     (Bug::TrustsDurableCache, TwoHolders),
     (Bug::IgnoresPolicyWithoutLimit, TwoHolders),
     (Bug::IgnoresCountWithoutScript, TwoHolders),
+    (Bug::TrustsOutdatedCount, TwoHolders),
     (Bug::KeepsNoTokens, TokenFalls),
     (Bug::ReleaseLeavesEntry, EntryLeft),
 ];

@@ -3,13 +3,13 @@
 use redquorum::protocol::lock::message::{NodeFault, Operation};
 use redquorum::protocol::nodes::judge::Observation;
 use redquorum::protocol::nodes::ledger::{
-    Birth, Births, EvictionCheck, EvictionReadings, Finding, ScriptError,
+    Birth, Births, DatedCount, EvictionCheck, EvictionReadings, Finding, ScriptError,
 };
 use redquorum::protocol::nodes::restart::{Id, Run};
 
 use super::bugs::Bug;
 use super::world::World;
-use crate::simulation::node_client::{EvictingServer, eviction_settings};
+use crate::simulation::node_client::{EvictingServer, LedgerTest, eviction_settings};
 
 const CROSS_SLOT: ScriptError<'static> =
     ScriptError { code: Some("CROSSSLOT"), is_withheld: false, fault: NodeFault::Misconfigured };
@@ -55,13 +55,26 @@ impl World {
     }
 
     /// Runs the script that follows a probe.
-    pub fn test_ledger(&mut self, server: usize) -> Result<Birth, ScriptError<'static>> {
+    pub fn test_ledger(&mut self, server: usize) -> LedgerTest {
         if self.settings.refuses_script {
-            return Err(CROSS_SLOT);
+            return LedgerTest(Err(CROSS_SLOT), self.date_evictions(server));
         }
         let server = &mut self.servers[server];
         let birth = server.store.touch_ledger(server.ledger_run(self.settings), self.now);
-        Ok(self.falsify_birth(birth))
+        LedgerTest(Ok(self.falsify_birth(birth)), None)
+    }
+
+    /// Reads the server's record of its evictions, and replaces one of another count.
+    fn date_evictions(&mut self, server: usize) -> Option<DatedCount> {
+        let trusts_any = self.has(Bug::TrustsOutdatedCount);
+        let server = &mut self.servers[server];
+        let record = server.dated_count;
+        if record.is_none_or(|(count, _)| count != server.evicted_keys) {
+            server.dated_count = Some((server.evicted_keys, self.now));
+        }
+        let (count, since) = record?;
+        let count = if trusts_any { server.evicted_keys } else { count };
+        Some(DatedCount { count, age: self.now.since(since) })
     }
 
     /// Makes the check behind an operation.

@@ -57,6 +57,8 @@ pub struct Server {
     pub passed: Option<Instant>,
     pub has_job_record: bool,
     pub evicted_keys: u64,
+    /// A count of evictions that a client has recorded, and when.
+    pub dated_count: Option<(u64, Instant)>,
     pub restarts: u64,
 }
 
@@ -79,6 +81,7 @@ impl Server {
             passed: None,
             has_job_record: false,
             evicted_keys: 0,
+            dated_count: None,
             restarts: 0,
         }
     }

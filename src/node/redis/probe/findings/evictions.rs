@@ -2,6 +2,7 @@
 
 use super::Findings;
 use crate::node::redis::command::ledger::{Ledger, read_error, read_script};
+use crate::node::redis::probe::ledger_test::{LedgerTest, LedgerTested};
 use crate::node::redis::query::Response;
 use crate::protocol::lock::Instant;
 use crate::protocol::nodes::ledger::{EvictionCheck, EvictionSettings};
@@ -41,8 +42,16 @@ impl Findings {
         self.hazards.no_hash_tag(spans_slots.then_some(prefix));
     }
 
-    /// Applies the reply to [`Ledger::test`].
-    pub(crate) fn handle_ledger_test(&mut self, response: &Response) {
+    pub(crate) fn ledger_test<'a>(&self, prefix: &'a [u8]) -> LedgerTest<'a> {
+        LedgerTest {
+            prefix,
+            run_id: self.run_id().to_owned(),
+            script: self.ledger(prefix).test(),
+            counted: self.counted.filter(|_| self.judge.lacks_ledger()),
+        }
+    }
+
+    pub(crate) fn handle_ledger_test(&mut self, LedgerTested { response, dated }: &LedgerTested) {
         // Redis 6.2 wraps the error of a script's command in one of its own.
         let is_foreign = response.as_ref().is_err_and(|it| it.to_string().contains("WRONGTYPE"));
         if std::mem::replace(&mut self.server_info.has_foreign_ledger, is_foreign) != is_foreign {
@@ -55,7 +64,7 @@ impl Findings {
         };
         if let Some(result) = result {
             let now = self.clock.now();
-            let cause = self.judge.handle_ledger_test(result, now);
+            let cause = self.judge.handle_ledger_test(result, *dated, now);
             self.publish_evictions(cause, now);
         }
     }

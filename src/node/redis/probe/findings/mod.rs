@@ -14,6 +14,7 @@ use super::counter::Count;
 use super::dated_field;
 use super::hazards::ServerHazards;
 use super::info::Info;
+use super::ledger_test::Counted;
 use super::log::Log;
 use super::reading::{Plan, Probe};
 use crate::clock::Clock;
@@ -39,6 +40,8 @@ pub(crate) struct Findings {
     server_info: ServerInfo,
     /// The address of the replica that was last seen to follow the server.
     follower: Option<Arc<str>>,
+    /// The count of evictions, if the last probe has read it.
+    counted: Option<Counted>,
     /// The character that appends an option to the node's address.
     option_separator: char,
     /// The number of pauses of the client's clock that have already been applied to `judge`.
@@ -70,6 +73,7 @@ impl Findings {
             judge: judge.with_rules(rules),
             server_info: ServerInfo { run_id, ..ServerInfo::default() },
             follower,
+            counted: None,
             option_separator: '?',
             pauses: 0,
             unlogged_jump: false,
@@ -168,6 +172,8 @@ impl Findings {
         self.note_takeover(probe, cause);
         self.update_server_info(probe);
         self.update_replicas(probe);
+        let count = probe.info.evicted_keys.filter(|count| *count > 0);
+        self.counted = count.zip(probe.time).map(|(count, time)| Counted { count, time });
         self.publish(cause);
         self.log_probe(probe, cause);
     }

@@ -15,6 +15,7 @@ use self::Reconnection::{Anywhere, Elsewhere};
 use super::canary::Canary;
 use super::counter::{self, Count};
 use super::findings::Findings;
+use super::ledger_test::LedgerTested;
 use super::old_connections::{self, OldConnections};
 use super::readback::Trailer;
 use super::reading::{self, Probe};
@@ -24,7 +25,7 @@ use crate::node::redis::address::Address;
 use crate::node::redis::address_check;
 use crate::node::redis::command::{Capabilities, ledger};
 use crate::node::redis::permissions::Permissions;
-use crate::node::redis::query::{Response, query, query_all, query_some};
+use crate::node::redis::query::{Response, query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
@@ -77,7 +78,7 @@ impl From<Departure> for Reconnection {
 enum Done {
     Probed(Box<Probe>),
     /// The results of the probe counter's increment, and of the test of the ledger.
-    FollowedUp(Option<Count>, Option<Response>),
+    FollowedUp(Option<Count>, Option<LedgerTested>),
     CopiedMarkerDeleted(bool),
     ScriptsAllowed(bool),
     SlotsTested(Response),
@@ -341,8 +342,8 @@ impl<'a> Prober<'a> {
                 return self.act().or_else(|| self.findings.name().map(ProbeEvent::Named));
             }
             Done::FollowedUp(count, ledger) => {
-                if let Some(response) = &ledger {
-                    self.findings.handle_ledger_test(response);
+                if let Some(tested) = &ledger {
+                    self.findings.handle_ledger_test(tested);
                 }
                 let count = count?;
                 self.findings.handle_count(&count);
@@ -413,16 +414,14 @@ impl<'a> Prober<'a> {
         if self.lacks_canary && follow_up.leaves_canary {
             writes.push(Canary::of(settings).load());
         }
-        let ledger = follow_up.tests_ledger.then(|| self.findings.ledger(&settings.prefix).test());
+        let ledger = follow_up.tests_ledger.then(|| self.findings.ledger_test(&settings.prefix));
         self.begin(|connection| async move {
             let count = OptionFuture::from(
                 run.map(|run| counter::increment(&connection, settings, run).boxed()),
             );
-            let (count, _, ledger) =
-                join3(count, query_all(&connection, writes), query_some(&connection, [ledger]))
-                    .await;
-            let [ledger] = ledger?;
-            Ok(Done::FollowedUp(count.transpose()?, ledger))
+            let ledger = OptionFuture::from(ledger.map(|test| test.run(&connection).boxed()));
+            let (count, _, ledger) = join3(count, query_all(&connection, writes), ledger).await;
+            Ok(Done::FollowedUp(count.transpose()?, ledger.transpose()?))
         });
     }
 

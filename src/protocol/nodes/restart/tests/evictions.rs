@@ -1,7 +1,9 @@
 //! When a client keeps a server's ledger, and when evictions delay its vote.
 
 use super::*;
-use crate::protocol::nodes::ledger::{Birth, EvictionCheck, EvictionNews, EvictionSettings};
+use crate::protocol::nodes::ledger::{
+    Birth, DatedCount, EvictionCheck, EvictionNews, EvictionSettings,
+};
 use EvictionNews::{Born, Count, Ledger, ScriptRan, ScriptRefused};
 
 fn first_reading(can_evict: bool, count: u64) -> Memory {
@@ -20,7 +22,7 @@ fn born(at: u64, seconds_ago: u64) -> Birth {
 
 fn without_script() -> Memory {
     let mut memory = first_reading(true, 7);
-    assert_eq!(memory.handle_evictions(ScriptRefused, at(0)), Some(Evidence::Evicted));
+    assert_eq!(memory.handle_evictions(ScriptRefused(None), at(0)), Some(Evidence::Evicted));
     memory
 }
 
@@ -75,6 +77,19 @@ fn without_the_script_a_count_that_has_risen_was_reset_or_is_hidden_starts_the_d
         let cause = memory.handle_evictions(Count(changed), at(20_000));
         assert_eq!(cause, Some(Evidence::Evicted));
         assert_eq!(memory.eligibility().remaining(at(20_000)), Some(MIN_AGE));
+    }
+}
+
+#[test]
+fn without_the_script_only_a_record_of_the_present_count_shortens_the_delay() {
+    let seconds = Duration::from_secs;
+    for (count, age, left) in
+        [(7, 60, None), (7, 4, Some(MIN_AGE - seconds(4))), (6, 60, Some(MIN_AGE))]
+    {
+        let mut memory = first_reading(true, 7);
+        memory
+            .handle_evictions(ScriptRefused(Some(DatedCount { count, age: seconds(age) })), at(0));
+        assert_eq!(memory.eligibility().remaining(at(0)), left, "{count}, {age} s ago");
     }
 }
 
