@@ -59,8 +59,8 @@ impl<G: Guard> LockRequest<G> {
     /// # The guard
     ///
     /// The lock is held whether or not the work keeps its guard. A clone of the guard, such as one
-    /// that moves into `spawn_blocking`, keeps the lock until it is dropped. The call does not wait
-    /// for a clone that outlives the work.
+    /// that moves into `spawn_blocking`, keeps the lock until it is dropped, and in a nested call
+    /// the locks around it too. The call does not wait for a clone that outlives the work.
     ///
     /// # If the lock is lost
     ///
