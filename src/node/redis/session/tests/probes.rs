@@ -186,6 +186,7 @@ async fn commands_after(mut fixture: Fixture, idle: Duration) -> Vec<String> {
 async fn an_idle_client_sends_nothing_between_probes() {
     let mut fixture = Fixture::new();
     fixture.settings.connection.probe_interval = Duration::from_secs(300);
+    fixture.history = History::new(&fixture.settings);
 
     let commands = commands_after(fixture, Duration::from_secs(290)).await;
 
