@@ -329,8 +329,9 @@ fn doctor_and_the_nodes_subcommand_give_the_same_cause_for_an_outage() {
         let name = format!("n{}", node + 1);
         let mut findings = value["findings"].as_array().expect("findings").iter();
         let finding = findings.find(|finding| finding["node"] == name.as_str()).expect("a finding");
-        let what = finding["what"].as_str().expect("text");
-        assert!(trouble.contains("TLS") && what.contains(trouble), "{trouble:?} {finding:#}");
+        let [what, mend] = ["what", "mend"].map(|field| finding[field].as_str().expect("text"));
+        let said = format!("{what} ({mend})");
+        assert!(trouble.contains("TLS") && said.contains(trouble), "{trouble:?} {finding:#}");
     }
 }
 
