@@ -93,8 +93,8 @@ impl<G: Guard> LockRequest<G> {
     /// # Cancellation safety
     ///
     /// Dropping the future drops the work and releases the lock in the background. If the work has
-    /// called [`run_to_completion`](Self::run_to_completion#inside-other-work), the lock stays
-    /// until that inner work has ended.
+    /// called [`run_to_completion`](Self::run_to_completion), the lock stays until that inner work
+    /// has ended.
     pub async fn run<T, E: From<Error>>(
         self,
         work: impl AsyncFnOnce(&G) -> Result<T, E>,

@@ -194,8 +194,8 @@ impl LockGuard {
     /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
     ///
     /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms). In a
-    /// [nested `run_to_completion`](crate::LockRequest::run_to_completion#inside-other-work), it is
-    /// the shortest of this lock's and the enclosing locks'.
+    /// [nested `run_to_completion`](crate::LockRequest::run_to_completion), it is the shortest of
+    /// this lock's and the enclosing locks'.
     ///
     /// It can serve as the timeout of a read. A write that times out may still take effect, so it
     /// needs a [fencing token](Self::fencing_token).
