@@ -152,3 +152,37 @@ fn doctor_names_a_ledger_that_is_no_sorted_set() {
     server.command(&["RENAME", "app:redquorum:ledger", "elsewhere"]);
     assert_eq!(diagnose(&[server.url()], &args).0, 0);
 }
+
+#[test]
+fn doctor_names_an_applications_keys_under_the_prefix() {
+    let cluster = ServerSet::start(1);
+    let server = &cluster[0];
+    let notes = |prefix| {
+        let args = ["--prefix", prefix, "--only", "foreign-keys"];
+        let (code, _, report) = diagnose(&[server.url()], &args);
+        assert_eq!(code, 0, "{report}");
+        report["findings"].to_string()
+    };
+
+    let holders = ["--fenced job", "--shared report", "--permits 2 pool"]
+        .map(|lock| holding(&cluster, &format!("--prefix app*: {lock}")));
+    call(
+        &cluster,
+        "run --prefix app*: --allow-volatile-records --once release-42 migrate -- true",
+        0,
+    );
+    server.command(&["SET", "apple:page", "text"]);
+    assert_eq!(notes("app*:"), "[]");
+
+    server.command(&["SET", "app*:session:s3cret", "text"]);
+    server.command(&["HSET", "app*:users:7", "name", "text"]);
+    server.command(&["SET", "app*:s3cret", "text"]);
+    let found = notes("app*:");
+    assert!(found.contains("app*:session:") && found.contains("app*:users:"), "{found}");
+    assert!(!found.contains("s3cret"), "{found}");
+    assert!(notes("").contains("no prefix"));
+
+    for holder in holders {
+        stop(holder);
+    }
+}

@@ -159,8 +159,8 @@ fn explain<'a>(
         ),
         Needs::Scan => (
             "SCAN is refused, or there are too many keys to scan",
-            "this matters only if you use fencing tokens. To check their counters, run doctor as \
-             a user with +scan",
+            "to check the fencing counters, and to find other programs' keys under the prefix, run \
+             doctor as a user with +scan",
         ),
     }
 }

@@ -5,6 +5,7 @@ mod change;
 mod checks;
 mod diagnosis;
 mod fix;
+mod keys;
 mod members;
 mod merge;
 mod model;

@@ -12,6 +12,7 @@ use redis::{AsyncConnectionConfig, ConnectionInfo, RedisError, Value};
 use redquorum::{NodeFault, RedlockBuilder, ServerMessage};
 use tokio::time::timeout;
 
+use super::keys::{foreign_patterns, scan};
 use super::server::{
     Administrator, Clock, ProbeError, ServerInfo, is_denial, is_unknown, rejects_connections,
     stops_writes,
@@ -182,6 +183,7 @@ async fn probe(
         .map(|list| clients(&list));
 
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
+    server.foreign_keys = foreign_patterns(&mut connection, &config.prefix).await;
     let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
     server.is_one_of_several = config
         .settings()
@@ -299,15 +301,11 @@ async fn counters(
     connection: &mut MultiplexedConnection,
     prefix: &str,
 ) -> (HashMap<Vec<u8>, Option<u64>>, bool) {
-    let pattern: String = prefix.chars().flat_map(|char| ['\\', char]).collect();
-    let pattern = [pattern.as_bytes(), b"*", COUNTER_SUFFIX].concat();
     let mut cursor = 0_u64;
     let mut found = HashMap::new();
 
     for _ in 0..MAX_SCAN_CALLS {
-        let mut scan = redis::cmd("SCAN");
-        scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000);
-        let Ok((next, names)) = scan.query_async::<(u64, Vec<Vec<u8>>)>(connection).await else {
+        let Some((next, names)) = scan(connection, cursor, prefix, COUNTER_SUFFIX).await else {
             break;
         };
 

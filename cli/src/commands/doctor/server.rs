@@ -1,6 +1,6 @@
 //! What `doctor` knows of one server, and what its errors mean.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use redquorum::{Denial, Info, NodeFault, ServerMessage};
@@ -42,6 +42,9 @@ pub struct ServerInfo {
     pub counters: HashMap<Vec<u8>, Option<u64>>,
     /// Whether the scan for counters reached its end.
     pub has_all_counters: bool,
+    /// The patterns of other programs' keys under the prefix, from a sample.
+    #[cfg_attr(test, serde(default))]
+    pub foreign_keys: BTreeSet<String>,
     /// Whether the server belongs to a cluster with several shards.
     pub is_shard: bool,
     /// Whether the server's cluster reports more than one shard. Unlike `is_shard`, this ignores

@@ -12,6 +12,7 @@ mod failover;
 mod fencing;
 mod group;
 mod jobs;
+mod keys;
 mod memory;
 mod permissions;
 mod persistence;
@@ -583,6 +584,15 @@ pub const CHECKS: &[Check] = &[
         failover::failover_ttl,
         "nobody can renew a lock during a failover, so its holder loses it unless the TTL is long \
          enough"
+    ),
+    check!(
+        "foreign-keys",
+        Note,
+        Unaffected,
+        Needs::Scan,
+        keys::foreign_keys,
+        "if an application clears its keys with SCAN and UNLINK, it can delete held locks too. No \
+         client can notice that in time, so they can get a second holder"
     ),
     check!(
         "full-coverage",
