@@ -219,11 +219,15 @@ impl ResumeRequest {
                     report,
                 });
             }
-            // Dropping the driver releases the remaining keys.
             Event::Failed(Failure::Contended) => {
                 let owner = driver.lease().owner();
                 let cause = lost_in_eviction(&driver.round(), owner, epoch);
                 let report = Report::new(&driver.round(), &epoch.nodes).with_cause(cause);
+                // Dropping the driver releases the remaining keys. But it would also end the
+                // entries in a ledger, which protect any work that still relies on an evicted lock.
+                if epoch.node_table.has_any_evicted() {
+                    driver.transfer();
+                }
                 return Err(ResumeError::Lost { key, report });
             }
             Event::Failed(Failure::Exhausted { .. }) => return Err(ResumeError::Expired { key }),

@@ -53,6 +53,11 @@ fn an_evicted_lock_is_held_for_each_command() {
     assert_eq!(json(&cluster, "status --no-restart-delay k")["state"], "held");
     let lost = call(&cluster, &format!("--no-restart-delay extend --parts {parts}"), exit::LOST);
     assert!(err(&lost).contains("has probably evicted"), "{lost:?}");
+
+    // The pipeline's work may go on until its last step.
+    call(&cluster, "run --nonblock --ttl 3s k -- true", exit::HELD);
+    call(&cluster, &format!("--no-restart-delay release --parts {parts}"), exit::LOST);
+    call(&cluster, "run --nonblock --ttl 3s k -- true", 0);
 }
 
 #[test]

@@ -68,14 +68,13 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
     let probe = Broadcast::send(epoch, epoch.quorum.all(), key, Auxiliary::Probe(slots.clone()));
     let probed = probe.until(is_probed).await;
 
-    // A probe misses a slot that only a ledger still has.
-    let has_ledger = |node| epoch.node_table.server_info(node).evictions.have_begun();
     let is_refused = probed.iter().any(|reply| {
         !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
     });
 
     let mut taken = Vec::new();
-    if is_probed(&probed) && !epoch.quorum.all().any(has_ledger) {
+    // A probe misses a slot that only a ledger still has.
+    if is_probed(&probed) && !epoch.node_table.has_any_evicted() {
         let shows = |reply: &Reply, slot: usize| {
             matches!(
                 reply,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::client::error::{NodeTroubles, RevokeError};
 use crate::client::{LockParts, Redlock};
-use crate::protocol::lock::message::{Auxiliary, Data, Reply};
+use crate::protocol::lock::message::{Auxiliary, Data, Operation, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::revocation::{self, Obstacle};
 use crate::runtime::epoch::Epoch;
@@ -76,10 +76,17 @@ impl Redlock {
     /// Call it once that holder's work has stopped, if [`resume`](Self::resume) reports a loss.
     /// Releasing a guard does the same.
     ///
+    /// If a node has evicted keys, this frees the holder's lock even if it was not revoked, since a
+    /// failed `resume` frees nothing there.
+    ///
     /// If the future is dropped, the lock may or may not be freed.
     pub async fn release_revoked(&self, parts: &LockParts) -> bool {
         let epoch = self.connected().await;
         let Ok((key, owner)) = parts.read(&epoch.config) else { return false };
+        if epoch.node_table.has_any_evicted() {
+            let release = Operation::Release { key: key.clone(), owner, asks: false };
+            Broadcast::operation(&epoch, epoch.quorum.all(), &release).all().await;
+        }
         clear_tombstones(&epoch, &key, owner).await.iter().any(Reply::is_granted)
     }
 

@@ -148,6 +148,11 @@ impl NodeTable {
         self.entry(node).map(|entry| entry.record.lock().server_info.clone()).unwrap_or_default()
     }
 
+    /// Whether some node has evicted keys, so that its ledger may keep a lock whose key is gone.
+    pub(crate) fn has_any_evicted(&self) -> bool {
+        self.quorum().all().any(|node| self.server_info(node).evictions.have_begun())
+    }
+
     /// Stores a node's latest report and checks all nodes for duplicates. Each new duplicate is
     /// logged once.
     pub(crate) fn note(&self, node: NodeId, server_info: ServerInfo) {

@@ -4,7 +4,7 @@ use clients::{SOON, ms, until_status};
 use harness::Quirk::{KeysInOneSlot, Reports};
 use harness::{Server, ServerBuilder, ServerSet, StandIn, eventually};
 use redis::Value;
-use redquorum::NodeVote;
+use redquorum::{NodeVote, ResumeError};
 
 use super::io_threads::vote_after_crash;
 use super::*;
@@ -18,6 +18,23 @@ async fn an_evicted_lock_gets_no_second_holder() {
     evict(&server);
     assert!(!server.exists("k"));
     assert_no_second_holder(&guard, &rival).await;
+}
+
+#[tokio::test]
+async fn a_resume_that_fails_after_an_eviction_frees_nothing() {
+    let server = cache();
+    evict(&server);
+    let builder = builder([server.url()]).ttl(30 * TTL).without_restart_delay();
+    let redlock = builder.build().await.expect("connected");
+    let parts = redlock.acquire("k").await.expect("free").into_parts().await.expect("held");
+
+    evict(&server);
+    let error = redlock.resume(parts.clone()).await.expect_err("evicted");
+    assert!(matches!(error, ResumeError::Lost { .. }), "{error:#}");
+    assert!(redlock.lock("k").wait(ms(500)).await.expect_err("held").is_contention());
+
+    assert!(!redlock.release_revoked(&parts).await);
+    drop(redlock.try_acquire("k").await.expect("released"));
 }
 
 #[tokio::test]
