@@ -227,6 +227,26 @@ fn places<'a>(holds: &[&'a Request]) -> Vec<Option<&'a (Nanos, String)>> {
     places
 }
 
+/// Whether `waiter` can owe its early turn to a newcomer of its own client.
+///
+/// A newcomer may find the key free during a hand-over, and so win without queueing. It then swaps
+/// with a task that began earlier. That task gets the lock, and the newcomer gets its place, which
+/// can be ahead of the one that was confirmed at `since`.
+fn has_swapped_with_newcomer(holds: &[&Request], waiter: &Request, since: Nanos) -> bool {
+    let is_newcomer_at = |request: &Request, at: Nanos| {
+        request.asked < at && request.queued.first().is_none_or(|(queued, _)| *queued > at)
+    };
+    let mut siblings =
+        holds.iter().filter(|other| other.process == waiter.process && other.task != waiter.task);
+    siblings.any(|sibling| {
+        if granted(sibling) > granted(waiter) {
+            is_newcomer_at(sibling, granted(waiter))
+        } else {
+            is_newcomer_at(waiter, granted(sibling)) && sibling.asked < since
+        }
+    })
+}
+
 /// The places of waiters that gave up. Each can pass to one other waiter, of any client.
 struct VacantPlaces(Vec<VacantPlace>);
 
@@ -294,7 +314,10 @@ fn order(holds: &[&Request], unserved: &[&Request], faults: &[Fault], findings: 
                 continue;
             }
             findings.in_order += 1;
-            if since < first.asked && !vacant.puts_ahead(first, since) {
+            if since < first.asked
+                && !has_swapped_with_newcomer(holds, first, since)
+                && !vacant.puts_ahead(first, since)
+            {
                 findings.overtakings.push(format!(
                 "process {} task {} asked at {} and was granted at {}, before process {} task {}, queued since {}",
                 first.process,
@@ -594,6 +617,25 @@ mod tests {
 
         assert_eq!(overtakings(11), 0, "the sibling may have begun first");
         assert_eq!(overtakings(16), 2, "it began later, so both have overtaken");
+    }
+
+    #[test]
+    fn a_newcomer_that_finds_the_key_free_can_swap_with_a_task_of_its_client() {
+        let task = |task, asked, queued: &[Nanos], granted| Request {
+            process: 2,
+            task,
+            queued: queued.iter().map(|at| (*at, "n1".to_owned())).collect(),
+            ..held(asked, granted, granted + 1, 0)
+        };
+        let overtakings =
+            |first, second| found(&[first, held(10, 80, 81, 0), second]).overtakings.len();
+
+        assert_eq!(overtakings(task(0, 20, &[22], 50), task(1, 21, &[], 90)), 0, "gets its lock");
+        assert_eq!(overtakings(task(0, 20, &[22], 50), task(1, 21, &[23], 90)), 1, "both queued");
+        assert_eq!(overtakings(task(0, 20, &[22], 50), task(1, 51, &[], 90)), 1, "came too late");
+
+        assert_eq!(overtakings(task(0, 5, &[6], 50), task(1, 21, &[55], 60)), 0, "gets its place");
+        assert_eq!(overtakings(task(0, 5, &[6], 50), task(1, 21, &[23], 60)), 1, "both queued");
     }
 
     #[test]
