@@ -39,9 +39,10 @@ macro_rules! hazards {
 }
 
 hazards! {
-    /// The server can evict keys, so a held lock can be lost when it is full.
+    /// The server can evict keys, and the ledger cannot keep the locks there.
     Eviction = "eviction",
-    /// The same, and its address has `eviction=allow`, so that lock gets a second holder.
+    /// The server can evict keys, and its address has `eviction=allow`, so an evicted lock gets a
+    /// second holder.
     EvictionAllowed = "eviction-allowed",
     /// The server can evict keys, and has shards, among which the prefix does not choose one.
     NoHashTag = "no-hash-tag",

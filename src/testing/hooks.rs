@@ -151,12 +151,12 @@ pub fn script_reply(operation: &Operation, answer: redis::Value) -> Reply {
     crate::node::redis::script_reply(operation, answer)
 }
 
-/// The arguments of the commands that update the ledger behind one operation.
-pub fn ledger_commands(operation: &Operation, token_retention: Duration) -> Vec<Vec<Vec<u8>>> {
-    crate::node::redis::ledger_commands(operation, token_retention)
+/// The arguments of the commands that update the ledger before and behind one operation.
+pub fn ledger_commands(operation: &Operation, retention: Duration) -> [Option<Vec<Vec<u8>>>; 2] {
+    crate::node::redis::ledger_commands(operation, retention)
 }
 
-/// The findings in the reply to one of the [`ledger_commands`].
-pub fn ledger_findings(reply: &redis::Value) -> Vec<crate::protocol::nodes::ledger::Finding> {
-    crate::node::redis::ledger_findings(reply)
+/// What the replies to the [`ledger_commands`] show.
+pub fn ledger_findings(replies: [Option<redis::Value>; 2]) -> crate::node::store::Recorded {
+    crate::node::redis::ledger_findings(replies)
 }

@@ -416,8 +416,8 @@ impl MemoryNode {
     /// Evicts one key, as a full cache does. Returns whether it existed.
     ///
     /// The node's first eviction starts the restart delay, if the client has one. From then on it
-    /// keeps a [ledger](crate::docs::hazards#eviction), so an evicted lock stays taken until its
-    /// holder has stopped.
+    /// keeps a [ledger](crate::docs::hazards#eviction), from which clients restore an evicted
+    /// lock. A lock that was taken before that, and has not been renewed since, is lost.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -430,7 +430,7 @@ impl MemoryNode {
     ///
     /// assert!(cluster.node(0).evict("order:1"));
     /// assert!(redlock.try_acquire("order:1").await.is_err_and(|error| error.is_contention()));
-    /// assert_eq!(guard.lost().await, redquorum::Lost::Forgotten);
+    /// guard.release().await?;
     /// # Ok(())
     /// # }
     /// ```

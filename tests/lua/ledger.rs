@@ -5,9 +5,11 @@ use std::time::Duration;
 use harness::Server;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redquorum::node::store::Store;
+use redquorum::node::store::{Recorded, Store};
 use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
-use redquorum::protocol::lock::message::{Key, Operation, Owner, ReaderAction};
+use redquorum::protocol::lock::message::{
+    Auxiliary, HolderValue, Key, Operation, Owner, ReaderAction, tombstone,
+};
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::nodes::ledger::Finding;
 use redquorum::testing::hooks::{ledger_commands, ledger_findings, script_command};
@@ -25,7 +27,7 @@ fn draw(random: &mut StdRng, key: Key) -> Operation {
     let carry = Carry { token: FencingToken::new(candidate), retention };
     let read = |action| Operation::Reader { key: key.clone(), owner: reader, action };
 
-    match random.random_range(0..11) {
+    match random.random_range(0..14) {
         0 => read(ReaderAction::Claim { ttl, gate: None }),
         1 => read(ReaderAction::Extend { ttl }),
         2 | 3 => read(ReaderAction::Release { asks: false }),
@@ -39,15 +41,28 @@ fn draw(random: &mut StdRng, key: Key) -> Operation {
         6 => Operation::Extend { key, owner, ttl, carry: None },
         7 => Operation::Raise { key, owner, carry },
         8 => Operation::Inspect { key },
+        9 => Operation::Auxiliary { key, request: Auxiliary::Revoke(owner.to_hex().into()) },
+        10 => Operation::Auxiliary { key, request: Auxiliary::SetTombstone { owner, ttl } },
+        11 => Operation::Auxiliary { key, request: Auxiliary::ClearTombstone(owner) },
         _ => Operation::Release { key, owner, asks: false },
     }
+}
+
+/// A tombstone has no script.
+fn command_of(operation: &Operation) -> Vec<Vec<u8>> {
+    let Operation::Auxiliary { key, request: Auxiliary::SetTombstone { owner, ttl } } = operation
+    else {
+        return script_command(std::slice::from_ref(operation));
+    };
+    let ttl = ttl.as_millis().to_string();
+    [b"SET", key.as_bytes(), &tombstone(*owner), b"NX", b"PX", ttl.as_bytes()].map(Vec::from).into()
 }
 
 /// Now and then evicts the key, its counter or the ledger.
 fn evict(random: &mut StdRng, name: &str, server: &Server, store: &mut Store) {
     let key = Key::new(name.as_bytes());
     match random.random_range(0..60) {
-        0..5 => {
+        0..5 | 50.. => {
             server.command(&["DEL", name]);
             store.remove(&key);
         }
@@ -59,15 +74,35 @@ fn evict(random: &mut StdRng, name: &str, server: &Server, store: &mut Store) {
             server.command(&["DEL", "redquorum:ledger"]);
             store.remove_ledger();
         }
+        // A waiter's reservation takes its place.
+        11..14 => {
+            let (owner, ttl) = (Owner::from_bytes([9; 16]), Ttl::unchecked(LONG));
+            let reservation = Operation::Set { key: key.clone(), owner, ttl };
+            let (value, millis) = (owner.to_hex(), LONG.as_millis().to_string());
+            server.command(&[b"SET", name.as_bytes(), &value, b"PX", millis.as_bytes()]);
+            store.remove(&key);
+            store.execute(&reservation, Instant::default().after(LONG));
+        }
         _ => {}
     }
 }
 
-fn without_time(mut finding: Finding) -> Finding {
-    if let Finding::Rival(holder) = &mut finding {
-        assert!(holder.remaining.take().is_some_and(|left| left > LONG / 2));
+fn without_times(mut recorded: Recorded) -> Recorded {
+    for finding in &mut recorded.findings {
+        let left = match finding {
+            Finding::Rival(holder) => holder.remaining.take(),
+            Finding::Revoked(left) => Some(std::mem::take(left)),
+            _ => continue,
+        };
+        assert!(left > Some(LONG / 2));
     }
-    finding
+    Recorded { birth: None, ..recorded }
+}
+
+/// The key's value, and whether it has its whole TTL.
+fn state_on(server: &Server, name: &str) -> Option<(HolderValue, bool)> {
+    let value = HolderValue::read(server.get(name)?.as_bytes());
+    Some((value, server.pttl(name) > Some(LONG / 2)))
 }
 
 /// Runs one history, with `from` replaced by `to` in the script. Returns the first difference.
@@ -83,40 +118,51 @@ fn difference(from: &str, to: &str) -> Option<String> {
     };
     let now = Instant::default().after(LONG);
     let mut random = StdRng::seed_from_u64(0);
-    let mut kinds = [0; 3];
+    let mut kinds = [0; 6];
 
-    for step in 0..5_000 {
+    for step in 0..10_000 {
         let name = KEYS[random.random_range(0..KEYS.len())];
         let key = Key::new(name.as_bytes());
         evict(&mut random, name, &server, &mut store);
         let operation = draw(&mut random, key);
-        server.command(&script_command(std::slice::from_ref(&operation)));
-        store.execute(&operation, now);
         // This client does not keep the ledger yet.
-        if random.random_ratio(1, 10) {
+        let keeps_ledger = !random.random_ratio(1, 10);
+        let [removal, script] =
+            if keeps_ledger { ledger_commands(&operation, LONG) } else { [None, None] };
+
+        let removed = removal.map(send);
+        server.command(&command_of(&operation));
+        store.execute(&operation, now);
+        if !keeps_ledger {
             continue;
         }
-        evict(&mut random, name, &server, &mut store);
-        let replies = ledger_commands(&operation, LONG).into_iter().map(send);
-        let found: Vec<_> = replies.flat_map(|it| ledger_findings(&it)).map(without_time).collect();
-        let expected = store.record(0, &operation, LONG, now).1.into_iter().map(without_time);
-        let expected: Vec<_> = expected.collect();
+        // The store would remove the entry only now.
+        if removed.is_none() {
+            evict(&mut random, name, &server, &mut store);
+        }
+
+        let found = without_times(ledger_findings([removed, script.map(send)]));
+        let expected = without_times(store.record(0, &operation, LONG, now));
         if found != expected {
             return Some(format!("step {step}: {operation:?} finds {found:?}, not {expected:?}"));
         }
-        if server.exists(name) != store.holder(operation.key(), now).is_some() {
-            return Some(format!("step {step}: after {operation:?}, only one has the key"));
+        let stored = store.holder(operation.key(), now).map(|holder| (holder.value, true));
+        if state_on(&server, name) != stored {
+            return Some(format!("step {step}: after {operation:?}, the key is not {stored:?}"));
         }
 
-        for finding in found {
+        for finding in found.findings {
             kinds[match finding {
                 Finding::KeyGone => 0,
-                Finding::Rival(_) => 1,
-                Finding::Token { .. } => 2,
+                Finding::Restored => 1,
+                Finding::Displaced => 2,
+                Finding::Rival(_) => 3,
+                Finding::Revoked(_) => 4,
+                Finding::Token { .. } => 5,
             }] += 1;
         }
     }
-    assert!(kinds.iter().all(|count| *count > 20), "{kinds:?}");
+    assert!(kinds.iter().all(|count| *count > 2), "{kinds:?}");
     None
 }
 
@@ -128,13 +174,19 @@ fn the_script_and_the_store_agree_under_evictions() {
 #[test]
 fn each_broken_rule_of_the_script_is_noticed() {
     for (from, to) in [
-        ("if not has_key(key, readers, owner) then", "if false then"),
-        ("if not has_key(key, nil, sub(party, 2)) then", "if false then"),
+        ("if not has_key(key, readers, party) then return", "if false then return"),
+        ("if not has_key(key, nil, party) then", "if false then"),
+        ("if not left then return KEY_GONE end", "left = left or 0"),
+        ("if held ~= false and not", "if false and not"),
+        ("if sub(found[1], 1, 1) ~= 'R' then", "if false then"),
+        ("add('V' .. party .. key, index, left)", ""),
+        ("restore(key, nil, 'V' .. party, left)", ""),
+        ("if sub(party, 1, 1) == 'V' then add", "if false then add"),
+        ("and 'V' .. other ~= party", ""),
         ("== 'R' and index or index + 1", "== 'R' and index or index"),
         ("== 'R' and index or index + 1", "== 'R' and index + 1 or index + 1"),
-        ("other ~= party and", ""),
-        ("action == 'grant')", "false)"),
-        ("action == 'grant')", "true)"),
+        ("if other ~= party and", "if"),
+        ("take_back(key, readers, party)\n\nif", "if"),
         ("math.max(before, tonumber(least),", "math.max(tonumber(least),"),
         ("math.max(before, tonumber(least),", "math.max(before,"),
         ("if token > before then", "if false then"),

@@ -173,7 +173,7 @@ impl LockView {
             // Only a full cache's ledger still has them.
             Some(0) => Some("readers".to_owned()),
             Some(readers) => Some(count(readers as usize, "reader")),
-            None if self.inspection.is_revoked() => Some("a revoked holder".to_owned()),
+            None if self.inspection.is_revoked() => Some("a revoked or lost holder".to_owned()),
             None => holder,
         }
     }
@@ -196,7 +196,7 @@ impl LockView {
     /// The holder's metadata for display, falling back to [`Self::holder`].
     pub fn who(&self) -> Option<String> {
         let holder = self.holder()?;
-        let mark = if self.inspection.is_revoked() { "(revoked) " } else { "" };
+        let mark = if self.inspection.is_revoked() { "(revoked or lost) " } else { "" };
         Some(self.inspection.holder_info().map_or(holder, |info| format!("{mark}{info}")))
     }
 

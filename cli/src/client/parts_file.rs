@@ -106,7 +106,7 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
             Failure { nodes, ..unconfirmed_error(key) }
         }
         ResumeError::Lost { report, .. } if report.is_revoked() => {
-            lost_error(key, "it was revoked")
+            lost_error(key, "it was revoked, or the nodes have forgotten it")
                 .next("stop the work; `redquorum release` then frees the lock")
         }
         ResumeError::Lost { report, .. } if report.cause_kind() == CauseKind::Eviction => {

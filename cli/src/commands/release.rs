@@ -45,10 +45,10 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             // did not reply.
             Err(_) => Ok(false),
         },
-        Err(ResumeError::Lost { .. }) if redlock.release_revoked(&saved.parts).await => {
-            Err(lost_error(&saved.key, "it was revoked, and this release has freed it")
-                .next("find out who revoked it, and why"))
-        }
+        Err(ResumeError::Lost { .. }) if redlock.release_revoked(&saved.parts).await => Err(
+            lost_error(&saved.key, "it was revoked or forgotten, and this release has freed it")
+                .next("find out who revoked it, or why nodes lost data"),
+        ),
         Err(error) => Err(resume_error(&saved.key, error)),
     };
 

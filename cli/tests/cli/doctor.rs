@@ -133,9 +133,14 @@ fn unsafe_settings_are_reported() {
     for (settings, code, fault) in [
         (&[("maxmemory-policy", "allkeys-lru", "noeviction")][..], exit::WARNING, "eviction-armed"),
         (
-            &[("maxmemory", "100mb", "0"), ("maxmemory-policy", "volatile-ttl", "noeviction")],
+            &[("maxmemory", "100mb", "0"), ("maxmemory-policy", "allkeys-lfu", "noeviction")],
             exit::WARNING,
             "eviction",
+        ),
+        (
+            &[("maxmemory", "100mb", "0"), ("maxmemory-policy", "volatile-ttl", "noeviction")],
+            0,
+            "safe-cache",
         ),
         (&[("maxmemory", &nearly, "0")], exit::DANGER, "memory-full"),
         (&[("min-replicas-to-write", "1", "0")], exit::DANGER, "needs-replicas"),

@@ -78,15 +78,8 @@ const fn setting(fault: &'static str, commands: &'static [&'static [&'static str
 
 const USER: &str = "a$p&p";
 
-const PLANTS: [Plant; 7] = [
+const PLANTS: [Plant; 6] = [
     setting("eviction-armed", &[&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]]),
-    setting(
-        "eviction",
-        &[
-            &["CONFIG", "SET", "maxmemory", "1gb"],
-            &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"],
-        ],
-    ),
     setting("needs-replicas", &[&["CONFIG", "SET", "min-replicas-to-write", "1"]]),
     setting("idle-timeout", &[&["CONFIG", "SET", "timeout", "2"]]),
     setting(

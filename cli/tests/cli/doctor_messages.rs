@@ -40,12 +40,13 @@ fn cache(maxmemory: &str) -> Server {
 }
 
 #[test]
-fn a_cache_gets_advice_to_move_the_locks_before_the_price_of_noeviction() {
+fn a_cache_gets_advice_that_keeps_it_a_cache() {
     let server = cache("1gb");
 
     let Report { text, .. } = doctor(&[server.url()], &["--only", "eviction"]);
 
-    assert_in_order(&text, &["server of their own", "every application", "fail", "redis-cli"]);
+    assert_in_order(&text, &["have a TTL", "volatile-lru", "move the locks"]);
+    assert!(!text.contains("noeviction"), "{text}");
 }
 
 #[test]
@@ -58,7 +59,7 @@ fn a_full_cache_gets_one_finding_and_no_command() {
 
     let report = doctor(&[server.url()], &["--only", "eviction,memory-full", "--no-restart-delay"]);
 
-    assert_in_order(&report.text, &["server of their own", "every application", "fail"]);
+    assert_in_order(&report.text, &["of its maxmemory", "volatile-lru", "move the locks"]);
     assert!(report.headlines == 1 && !report.text.contains("redis-cli"), "{}", report.text);
     assert_eq!(report.code, 1, "its locks work, so it is no danger");
 

@@ -46,14 +46,18 @@ fn an_evicted_lock_is_held_for_each_command() {
     call(&cluster, &format!("acquire --nonblock --ttl 3s first --parts {first}"), 0);
     call(&cluster, &format!("--no-restart-delay acquire --ttl 5m k --parts {parts}"), 0);
 
+    evict(&cluster[0]);
+    call(&cluster, &format!("--no-restart-delay extend --parts {parts}"), 0);
+    evict(&cluster[0]);
     call(&cluster, "--no-restart-delay revoke k", 0);
 
     evict(&cluster[0]);
     call(&cluster, "run --nonblock --ttl 3s k -- true", exit::HELD);
     assert_eq!(json(&cluster, "status --no-restart-delay k")["state"], "held");
     let lost = call(&cluster, &format!("--no-restart-delay extend --parts {parts}"), exit::LOST);
-    assert!(err(&lost).contains("has probably evicted"), "{lost:?}");
+    assert!(err(&lost).contains("revoked"), "{lost:?}");
 
+    evict(&cluster[0]);
     // The pipeline's work may go on until its last step.
     call(&cluster, "run --nonblock --ttl 3s k -- true", exit::HELD);
     call(&cluster, &format!("--no-restart-delay release --parts {parts}"), exit::LOST);
@@ -96,13 +100,27 @@ fn a_semaphore_with_an_evicted_permit_is_not_free() {
 }
 
 #[test]
-fn a_holder_is_told_that_its_lock_was_evicted() {
+fn a_holder_notices_no_eviction_once_the_ledger_has_its_lock() {
     let cluster = evicted_cache();
     let holder = holding(&cluster, "--ttl 5s job");
-    evict(&cluster[0]);
+    for _ in 0..2 {
+        evict(&cluster[0]);
+        eventually("the key is restored", || cluster[0].exists("job"));
+    }
+    stop(holder);
+}
 
-    let output = holder.end();
-    let text = err(&output);
+#[test]
+fn a_holder_is_told_that_its_lock_was_evicted_with_the_ledger() {
+    let cluster = evicted_cache();
+    let holder = holding(&cluster, "--ttl 5s job");
+    // No renewal may come between the two.
+    holder.signal(Signal::SIGSTOP);
+    evict(&cluster[0]);
+    cluster[0].command(&["DEL", "redquorum:ledger"]);
+    holder.signal(Signal::SIGCONT);
+
+    let text = err(&holder.end());
     assert!(text.contains("has probably evicted") && !text.contains("find out who"), "{text}");
 }
 
@@ -140,6 +158,22 @@ fn shards_that_cannot_evict_need_no_hash_tag() {
 
     assert_eq!((code(&run), err(&run)), (0, String::new()));
     assert_eq!(diagnose(&[node.url()], &["--only", "no-hash-tag"]).0, 0);
+}
+
+#[test]
+fn doctor_warns_only_of_a_cache_that_can_lose_locks() {
+    let server = cache().start();
+    let args = ["--only", "eviction,safe-cache"];
+
+    let (code, found, report) = diagnose(&[server.url()], &args);
+    assert!(code == 0 && report.to_string().contains("Other libraries"), "{found:?}: {report:#}");
+
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    let (code, _, report) = diagnose(&[server.url()], &args);
+    assert!(code == exit::WARNING && report.to_string().contains("volatile-lru"), "{report:#}");
+
+    let sharded = StandIn::before(cache().start(), &[KeysInOneSlot]);
+    assert_eq!(diagnose(&[sharded.url()], &args).0, exit::WARNING);
 }
 
 #[test]

@@ -63,7 +63,8 @@ fn doctor_does_not_take_a_hidden_memory_limit_for_none() {
         Lacks("CONFIG"),
     ]);
 
-    assert!(diagnose(&[node.url()], &["--only", "eviction"]).1.contains("eviction"));
+    let (_, found, report) = diagnose(&[node.url()], &["--only", "safe-cache,eviction-armed"]);
+    assert!(found.contains("safe-cache") && found.len() == 1, "{report:#}");
 }
 
 #[tokio::test]

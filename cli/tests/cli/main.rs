@@ -18,6 +18,7 @@ mod documentation;
 mod drills;
 mod exit;
 mod first_connection;
+mod forgotten;
 mod full_cache;
 mod general;
 mod group_doctor;

@@ -83,11 +83,12 @@ impl Redlock {
     pub async fn release_revoked(&self, parts: &LockParts) -> bool {
         let epoch = self.connected().await;
         let Ok((key, owner)) = parts.read(&epoch.config) else { return false };
+        let cleared = clear_tombstones(&epoch, &key, owner).await;
         if epoch.node_table.has_any_evicted() {
-            let release = Operation::Release { key: key.clone(), owner, asks: false };
+            let release = Operation::Release { key, owner, asks: false };
             Broadcast::operation(&epoch, epoch.quorum.all(), &release).all().await;
         }
-        clear_tombstones(&epoch, &key, owner).await.iter().any(Reply::is_granted)
+        cleared.iter().any(Reply::is_granted)
     }
 
     async fn revoke_on(epoch: &Epoch, name: &[u8], value: &str) -> Result<Revoked, RevokeError> {

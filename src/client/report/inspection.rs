@@ -162,7 +162,9 @@ impl Inspection {
         self.readers
     }
 
-    /// Whether the holder was revoked. The lock is free when its keys expire.
+    /// Whether the key has a tombstone: its holder was revoked, or has lost the lock in a loss of
+    /// data and may still be working. The lock is free once that holder has stopped, or its keys
+    /// expire.
     pub fn is_revoked(&self) -> bool {
         self.is_revoked
     }

@@ -106,6 +106,7 @@ impl Validated {
             executor,
             client_name,
             has_warned_of_data: Arc::default(),
+            known_records: Arc::default(),
         };
         Redlock { epochs: Arc::new(Epochs::new(settings, lists)) }
     }

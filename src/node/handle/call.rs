@@ -46,6 +46,11 @@ impl ledger::Call for Call {
         self.may_repeat()
     }
 
+    fn ends_valid_lock(&self) -> bool {
+        let cleanup = self.request().and_then(|request| request.cleanup.as_ref());
+        cleanup.is_some_and(|cleanup| cleanup.ends_valid_lock)
+    }
+
     fn take(&mut self) -> Self {
         self.take()
     }

@@ -161,6 +161,13 @@ impl Inbox {
         connection.gauges.report_vote(votes && !connection.is_suspect());
     }
 
+    /// For a node that is not probed. See
+    /// [`NodeTable::note_lost_data`](crate::registry::NodeTable::note_lost_data).
+    #[cfg(feature = "testing")]
+    pub(crate) fn report_lost_data(&self) {
+        self.shared.node_table.note_lost_data(self.shared.id);
+    }
+
     /// Updates the node's name after its marker has changed.
     pub(crate) fn rename(&mut self, name: NodeName) {
         self.shared.connection.name.store(name.to_bits(), Ordering::Relaxed);

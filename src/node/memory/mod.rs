@@ -25,6 +25,7 @@ use crate::protocol::lock::message::{
     Key, NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown,
 };
 use crate::protocol::lock::{Instant, NodeId, Timeouts};
+use crate::protocol::nodes::ledger::Call as _;
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::{Eligibility, RestartDelay};
 use crate::registry::Wakeups;
@@ -59,6 +60,8 @@ struct ServerState {
     /// How long the server had kept its data at a given time, as the pair of that time and that
     /// duration.
     memory: (Instant, Duration),
+    /// How often it has lost all its data.
+    wipes: u64,
     /// See [`Server::next_seed`].
     seed: u64,
 }
@@ -151,6 +154,7 @@ impl Server {
     pub(crate) fn wipe(&self) {
         let mut state = self.state.lock();
         state.store.wipe();
+        state.wipes += 1;
         state.memory = (self.clock.now(), Duration::ZERO);
         drop(state);
         // Notify the connections, so that clients notice the data loss at once, as they would a
@@ -211,7 +215,7 @@ impl Server {
             if !state.faults.hung {
                 let now = self.clock.now();
                 for (operation, route) in std::mem::take(&mut state.late) {
-                    route.execute(&mut state.store, &operation, now);
+                    route.execute(&mut state.store, &operation, false, now);
                     state.executed += 1;
                 }
             }
@@ -228,10 +232,11 @@ impl Server {
         faults
     }
 
-    fn execute(&self, operation: &Operation) -> Reply {
+    fn execute(&self, operation: &Operation, ends_valid_lock: bool) -> Reply {
         let mut state = self.state.lock();
         state.executed += 1;
-        let reply = self.route.execute(&mut state.store, operation, self.clock.now());
+        let reply =
+            self.route.execute(&mut state.store, operation, ends_valid_lock, self.clock.now());
         let woken = state.wake_ups();
         drop(state);
         tracing::trace!(server = %self.name, ?operation, ?reply, "executed");
@@ -322,6 +327,7 @@ pub(crate) async fn serve(
         inbox.close(ServerMessage::new(NodeFault::Timeout, "no answer yet"));
     }
 
+    let mut seen_wipes = server.state.lock().wipes;
     loop {
         let reachable = async {
             loop {
@@ -352,6 +358,7 @@ pub(crate) async fn serve(
             wakeups: &wakeups,
             clock: &clock,
             timeouts,
+            seen_wipes: &mut seen_wipes,
             waiting: VecDeque::new(),
         };
         if session.run(&shutdown).await {
@@ -368,6 +375,7 @@ struct Session<'a> {
     wakeups: &'a Arc<Wakeups>,
     clock: &'a Clock,
     timeouts: Timeouts,
+    seen_wipes: &'a mut u64,
     /// Unanswered calls, in order.
     waiting: VecDeque<Waiting>,
 }
@@ -488,6 +496,10 @@ impl Session<'_> {
         // In-memory nodes are not probed, so refresh the vote eligibility with every reply instead.
         self.inbox.set_eligibility(self.server.eligibility(self.delay));
         self.inbox.report_vote(now);
+        let wipes = self.server.state.lock().wipes;
+        if std::mem::replace(self.seen_wipes, wipes) != wipes {
+            self.inbox.report_lost_data();
+        }
 
         for waiting in &mut self.waiting {
             let Progress::Sent { not_before } = waiting.progress else { continue };
@@ -495,7 +507,7 @@ impl Session<'_> {
                 break;
             }
             let Some(operation) = waiting.call.operation() else { continue };
-            let reply = self.server.execute(operation);
+            let reply = self.server.execute(operation, waiting.call.ends_valid_lock());
             waiting.progress = if faults.loses_replies {
                 Progress::ReplyLost
             } else {

@@ -41,14 +41,22 @@ pub(crate) struct Conditions {
 }
 
 impl Route {
-    /// Executes an operation that has come over this route.
-    pub(super) fn execute(&self, store: &mut Store, operation: &Operation, now: Instant) -> Reply {
+    /// Executes an operation that has come over this route. `ends_valid_lock` is as in
+    /// [`ledger::Call`].
+    pub(super) fn execute(
+        &self,
+        store: &mut Store,
+        operation: &Operation,
+        ends_valid_lock: bool,
+        now: Instant,
+    ) -> Reply {
         let mut reply = store.execute(operation, now);
         if store.birth(ONLY_RUN, now).is_some() {
-            let retention = ledger::token_retention(None);
-            for finding in store.record(ONLY_RUN, operation, retention, now).1 {
-                reply = ledger::weigh(operation, reply, &finding);
+            let recorded = store.record(ONLY_RUN, operation, ledger::token_retention(None), now);
+            if let Some(removed) = recorded.removed {
+                reply = ledger::weigh_removal(operation, reply, removed, ends_valid_lock);
             }
+            reply = ledger::weigh(operation, reply, &recorded.findings);
         }
         if let Some(observer) = &*self.observer.lock() {
             observer(operation, store.holder(operation.key(), now));

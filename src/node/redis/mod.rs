@@ -238,25 +238,27 @@ pub(crate) fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
     words(&command)
 }
 
-/// The commands that update the ledger behind one operation.
+/// The commands that update the ledger before and behind one operation.
 #[cfg(feature = "testing")]
 pub(crate) fn ledger_commands(
     operation: &Operation,
     token_retention: Duration,
-) -> Vec<Vec<Vec<u8>>> {
+) -> [Option<Vec<Vec<u8>>>; 2] {
     let ledger = command::ledger::Ledger { prefix: b"", run_id: "" };
     let call = command::ledger::ScriptCall { is_loaded: false, prunes: 1, token_retention };
-    let commands = [ledger.remove(&[operation]), ledger.record(&[operation], call)];
-    commands.iter().flatten().map(words).collect()
+    [ledger.remove(operation), ledger.record(&[operation], call)].map(|it| it.as_ref().map(words))
 }
 
-/// The findings in the reply to one of the [`ledger_commands`].
+/// What the replies to the [`ledger_commands`] show.
 #[cfg(feature = "testing")]
-pub(crate) fn ledger_findings(
-    reply: &redis::Value,
-) -> Vec<crate::protocol::nodes::ledger::Finding> {
-    let findings = command::ledger::read_script(reply).map(|reply| reply.findings);
-    findings.into_iter().flatten().flatten().collect()
+pub(crate) fn ledger_findings(replies: [Option<redis::Value>; 2]) -> super::store::Recorded {
+    let [removal, script] = replies;
+    let script = script.as_ref().and_then(command::ledger::read_script);
+    super::store::Recorded {
+        removed: removal.as_ref().map(command::ledger::read_removal),
+        birth: script.as_ref().map(|script| script.birth),
+        findings: script.into_iter().flat_map(|script| script.findings).flatten().collect(),
+    }
 }
 
 #[cfg(feature = "testing")]

@@ -8,7 +8,7 @@ use super::{Store, StoredValue, millis};
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{
     Auxiliary, Data, Found, HOLDER_SUFFIX, Holder, HolderValue, Key, Reply, Scanned, TOMBSTONE,
-    auxiliary_key,
+    auxiliary_key, tombstone,
 };
 
 impl Store {
@@ -53,6 +53,14 @@ impl Store {
                 Reply::Data(Data::Readers(self.readers(key, now).len() as u32))
             }
             Auxiliary::Revoke(value) => self.revoke(key, value, now),
+            Auxiliary::SetTombstone { owner, ttl } => match self.holder(key, now) {
+                Some(holder) if holder.value == HolderValue::tombstone_of(*owner) => Reply::Granted,
+                Some(holder) => Reply::Held(Holder { remaining: None, ..holder }),
+                None => {
+                    self.put_foreign(key, &tombstone(*owner), Some(ttl.duration()), now);
+                    Reply::Granted
+                }
+            },
             Auxiliary::ClearTombstone(owner) => {
                 let revoked = self.holder(key, now).and_then(|holder| holder.value.revoked());
                 let is_ours = revoked == Some(HolderValue::Owner(*owner));
@@ -79,6 +87,11 @@ impl Store {
                 Reply::Data(Data::Page { cursor: 0, locks })
             }
         }
+    }
+
+    /// Deletes a record, as an operator may.
+    pub fn remove_record(&mut self, key: &Key) {
+        self.records.remove(key);
     }
 
     fn stored_record(&self, key: &Key, now: Instant) -> Option<Arc<[u8]>> {

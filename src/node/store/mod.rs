@@ -22,6 +22,7 @@ use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::waiting::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
+pub use self::ledger::{Entries, Recorded};
 pub use self::queue::{PollRecord, QueueRecord, WakeUp};
 
 /// The keys of one server, the queues for them, and their fencing counters.

@@ -110,7 +110,7 @@ impl Store {
         Some(members)
     }
 
-    fn join(&mut self, key: &Key, owner: Owner, ttl: Ttl, now: Instant) -> Reply {
+    pub(super) fn join(&mut self, key: &Key, owner: Owner, ttl: Ttl, now: Instant) -> Reply {
         let empty = Stored { value: StoredValue::Readers(Members::new()), expires: None };
         self.entries.entry(key.clone()).or_insert(empty).extend_ttl(ttl, now);
         if let Some(members) = self.members(key, now) {

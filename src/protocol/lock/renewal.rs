@@ -213,7 +213,7 @@ impl Renewal {
             _ if matches!(self.explicit, Some(Explicit::Wanted(_))) => {
                 Due::Extension(Instant::default())
             }
-            (None, _) => Due::Nothing,
+            (None, _) => lease.tombstones_due(self.check_from).map_or(Due::Nothing, Due::Extension),
             (Some(validity), Some(deadline)) => Due::Verdict(deadline.min(validity.until())),
             (Some(validity), None) => match self.check_due(lease) {
                 Some(check) => Due::Extension(check.min(validity.until())),
@@ -252,13 +252,15 @@ impl Renewal {
         self.can_renew(lease) && now.since(self.schedule.due) > interval(self.schedule.ttl)
     }
 
-    /// Starts an extension or a check.
+    /// Starts an extension or a check, or writes the tombstones of a lost lease.
     pub fn extend(&mut self, lease: &mut Lease, now: Instant) {
         if let Some(Explicit::Wanted(ttl)) = self.explicit {
             self.explicit = Some(Explicit::Started);
             lease.extend(ttl, now);
         } else if self.can_renew(lease) {
             lease.extend(self.schedule.ttl, now);
+        } else if let Some(seen) = self.check_from.filter(|_| lease.keeps_keys()) {
+            lease.write_tombstones(seen, now);
         } else {
             lease.check(now);
         }

@@ -68,6 +68,7 @@ struct NodeEntry {
     confirmation: ConfirmationCell,
     write_error: Rare<ServerMessage>,
     is_erratic: AtomicBool,
+    lost_data: Notify,
     /// The bits of a [`RoundTrip`].
     round_trip: AtomicU64,
     clock_offset: ClockOffset,
@@ -124,6 +125,21 @@ impl NodeTable {
     /// The server's error, if it refuses all writes.
     pub(crate) fn write_error(&self, node: NodeId) -> Option<ServerMessage> {
         self.entry(node)?.write_error.get()
+    }
+
+    /// Reports a loss of data that the client has seen, and not merely failed to rule out.
+    pub(crate) fn note_lost_data(&self, node: NodeId) {
+        if let Some(entry) = self.entry(node) {
+            entry.lost_data.notify_one();
+        }
+    }
+
+    /// Resolves at the next such report. Only one task may wait for each node.
+    pub(crate) async fn lost_data(&self, node: NodeId) {
+        match self.entry(node) {
+            Some(entry) => entry.lost_data.notified().await,
+            None => std::future::pending().await,
+        }
     }
 
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {

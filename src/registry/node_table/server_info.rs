@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::NodeTable;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::judge::Judge;
-use crate::protocol::nodes::ledger::{EvictionSettings, Evictions};
+use crate::protocol::nodes::ledger::{EvictionSettings, Evictions, takes_keys_without_ttl};
 use crate::protocol::nodes::restart::{Double, Evidence, Id, Identity, Role, double};
 
 /// What a server reported. A field is `None` if it was not reported.
@@ -88,11 +88,6 @@ impl ServerInfo {
 #[doc(hidden)]
 pub fn can_evict(policy: Option<&str>, max_memory: Option<u64>) -> bool {
     EvictionSettings::new(policy, max_memory).can_evict()
-}
-
-/// Besides the `allkeys` policies, Dragonfly's `eviction` and Upstash's `optimistic-volatile` do.
-fn takes_keys_without_ttl(policy: &str) -> bool {
-    can_evict(Some(policy), None) && !policy.starts_with("volatile-")
 }
 
 /// Whether the client may run Lua scripts on a node, given its ACL permissions and what the server

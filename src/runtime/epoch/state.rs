@@ -19,6 +19,7 @@ use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::message::{ConnectionId, NotSent};
 use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::primitives::once::KnownRecords;
 use crate::protocol::request::NodeStates;
 use crate::registry::{AttemptCounts, Backlog, ListsInUse, NodeTable, WaiterHints, Wakeups};
 use crate::runtime::executor::Executor;
@@ -55,6 +56,8 @@ pub(crate) struct Epoch {
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
     pub(crate) leftovers: Leftovers,
+    /// `None` if the client writes no records back.
+    pub(crate) known_records: Option<Arc<Mutex<KnownRecords>>>,
     pub(crate) verdicts: Mutex<Verdicts>,
     /// Declared last, because dropping it may wait for the tasks, which end only without the other
     /// fields.

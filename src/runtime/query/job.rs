@@ -10,7 +10,7 @@ use crate::protocol::lock::message::Reply;
 use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::primitives::once::{
-    Batch, Context, End, Job, Step, Storage, Until, VolatileNodes, is_recorded,
+    Batch, Context, End, Job, Knowledge, Step, Storage, Until, VolatileNodes, is_recorded,
 };
 use crate::protocol::request::NodeStates;
 use crate::runtime::epoch::Epoch;
@@ -88,9 +88,12 @@ impl<H: JobHost> Preparation<'_, H> {
                 Step::Send(batch) => {
                     let epoch = self.host.epoch();
                     let replies = exchange(epoch, batch).await;
-                    self.job.handle_replies(&replies, context(epoch, self.host.validity()))
+                    handle_replies(epoch, self.job, &replies, self.host.validity())
                 }
-                Step::Start => return Ok(()),
+                Step::Start => {
+                    remember_own(self.host.epoch(), self.job);
+                    return Ok(());
+                }
                 Step::End(end) => return Err(NotStarted::Ended(end)),
             };
         }
@@ -202,7 +205,31 @@ async fn begin(epoch: &Epoch, job: &mut Job, deadline: Instant) -> Step {
         admitted_by(epoch, deadline, calls as u32, || exchange(epoch, batch)).await
     };
     let replies = read.unwrap_or_else(|unasked| vec![unasked; calls]);
-    job.handle_replies(&replies, context(epoch, Duration::ZERO))
+    handle_replies(epoch, job, &replies, Duration::ZERO)
+}
+
+/// Passes the replies to the job, and the records that they show to its client.
+fn handle_replies(
+    epoch: &Epoch,
+    job: &mut Job,
+    replies: &[Vec<Reply>],
+    validity: Duration,
+) -> Step {
+    let context = context(epoch, validity);
+    remember(epoch, || job.knowledge_in(replies, context));
+    job.handle_replies(replies, context)
+}
+
+/// Passes the records of the job's own attempt to its client.
+pub(crate) fn remember_own(epoch: &Epoch, job: &Job) {
+    remember(epoch, || job.own_knowledge(context(epoch, Duration::ZERO)));
+}
+
+fn remember(epoch: &Epoch, knowledge: impl FnOnce() -> Vec<Knowledge>) {
+    let Some(known) = &epoch.known_records else { return };
+    for knowledge in knowledge() {
+        known.lock().learn(knowledge, epoch.clock.now());
+    }
 }
 
 /// Sends a batch, and returns the replies to each of its calls.

@@ -10,3 +10,4 @@ mod janitor;
 mod last_releases;
 pub(crate) mod start;
 mod waiter_timers;
+mod write_back;

@@ -15,6 +15,7 @@ use super::erratic_nodes;
 use super::janitor;
 use super::last_releases::LastReleases;
 use super::waiter_timers;
+use super::write_back;
 use crate::clock::Clock;
 use crate::config::{BACKLOG, Config};
 #[cfg(feature = "testing")]
@@ -26,6 +27,7 @@ use crate::protocol::lock::NodeId;
 use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::primitives::once::KnownRecords;
 use crate::registry::{
     AttemptCounts, Backlog, CleanupChannel, ListsInUse, NodeTable, WaiterHints, Wakeups,
 };
@@ -37,6 +39,7 @@ use crate::runtime::epoch::random::Random;
 use crate::runtime::epoch::{Epoch, backlog};
 use crate::runtime::executor::Executor;
 use crate::runtime::lease::renewal::{self, Renewer};
+use crate::sync::Mutex;
 
 /// The background tasks of an epoch, before they are spawned.
 struct Tasks {
@@ -78,10 +81,11 @@ pub(crate) struct ClientSettings {
     pub(crate) client_name: String,
     /// Whether the warning about a key that seems to hold data has been logged.
     pub(crate) has_warned_of_data: Arc<AtomicBool>,
+    pub(crate) known_records: Arc<Mutex<KnownRecords>>,
 }
 
 /// Starts one task per node, the janitor, the renewal task, the watches for data loss and for
-/// erratic nodes, and the timers of waiters and backlogs.
+/// erratic nodes, the write-back of records, and the timers of waiters and backlogs.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
@@ -206,6 +210,19 @@ pub(crate) fn start(
     );
     tasks.add(watching);
 
+    // Without a restart delay, a job could start before its records were back.
+    let known_records = delay.map(|_| settings.known_records.clone());
+    if let Some(known) = known_records.clone() {
+        let node_table = node_table.clone();
+        tasks.add(write_back::run(
+            nodes.clone(),
+            node_table,
+            known,
+            clock.clone(),
+            shutdown.clone(),
+        ));
+    }
+
     tasks.add(erratic_nodes::run(
         nodes.clone(),
         node_table.clone(),
@@ -246,6 +263,7 @@ pub(crate) fn start(
         node_table,
         lists_in_use,
         leftovers,
+        known_records,
         verdicts: Default::default(),
         executor: settings.executor.clone(),
     };

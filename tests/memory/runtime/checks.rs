@@ -40,7 +40,9 @@ async fn the_loss_of_a_majority_is_reported_at_once() {
         restart(cluster.majority()).await;
 
         assert!(!guard.is_valid(), "{nodes} nodes, renewed: {is_renewed}");
-        assert_eq!((guard.lost().await, holders(&cluster)), (Lost::Forgotten, nodes / 2));
+        assert_eq!(guard.lost().await, Lost::Forgotten);
+        let values = cluster.nodes().iter().map(|node| node.holder(KEY).expect("a value"));
+        assert_eq!(values.filter(|it| it.contains("revoked:")).count(), nodes / 2 + 1);
         drop(guard);
         sleep(AT_ONCE).await;
         assert_eq!(holders(&cluster), 0);

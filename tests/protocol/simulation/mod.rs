@@ -10,7 +10,8 @@
 //! data, clocks go wrong, and callers cancel. A tenth of the histories have groups as nodes.
 //!
 //! `setups/` has a smaller world, on a scale of minutes, for the set-ups that a client refuses.
-//! Both drive the shipped judge through `node_client.rs`.
+//! Both drive the shipped judge through `node_client.rs`. `forgetting/` has two more, for what
+//! clients put back after a loss of data.
 //!
 //! A run of at least 10,000 seeds, the default, also fails if a situation never occurred, such as a
 //! split vote.
@@ -50,6 +51,7 @@
 pub mod checks;
 mod client;
 pub mod engine;
+mod forgetting;
 pub mod injection;
 mod node_client;
 mod nodes;

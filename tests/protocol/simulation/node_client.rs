@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use redquorum::node::store::Store;
+use redquorum::node::store::{Recorded, Store};
 use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::{Operation, Reply};
 use redquorum::protocol::lock::verdict::Verdict;
@@ -222,6 +222,7 @@ impl Running {
 pub struct Request {
     pub operation: Operation,
     pub may_repeat: bool,
+    pub ends_valid_lock: bool,
 }
 
 impl Call for Request {
@@ -231,6 +232,10 @@ impl Call for Request {
 
     fn may_repeat(&self) -> bool {
         self.may_repeat
+    }
+
+    fn ends_valid_lock(&self) -> bool {
+        self.ends_valid_lock
     }
 
     fn take(&mut self) -> Self {
@@ -304,10 +309,11 @@ impl EvictingServer<'_> {
             return EvictionReadings::Watch { check, births, evicted_keys: Some(evicted_keys) };
         }
 
-        let (birth, findings) = store.record(run, operation, token_retention, now);
+        let Recorded { removed, birth, findings } =
+            store.record(run, operation, token_retention, now);
         let mut findings: Vec<_> = findings.into_iter().map(Some).collect();
         findings.resize(ledger::steps(operation).count(), None);
         let script = birth.map(|birth| ScriptReply { birth, findings });
-        EvictionReadings::Ledger { script, has_failed_removal: false }
+        EvictionReadings::Ledger { script, removed: removed.into_iter().collect() }
     }
 }

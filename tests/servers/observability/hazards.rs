@@ -1,7 +1,7 @@
 //! An unsafe set-up is named in the log and in the metrics.
 
 use clients::{SOON, ms};
-use harness::Quirk::{Omits, Reports};
+use harness::Quirk::{KeysInOneSlot, Omits, Reports};
 use harness::{LogCapture, Server, StandIn, eventually};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use redquorum::{Redlock, RedlockBuilder};
@@ -74,19 +74,68 @@ async fn a_lasting_mistake_counts_until_its_client_is_closed() {
     }
 }
 
-#[tokio::test]
-async fn eviction_counts_until_it_is_turned_off() {
-    Monitoring::during(async |monitoring| {
-        let server = Server::builder()
-            .args(["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"])
-            .start();
-        let _redlock = connect(server.url()).await;
-        monitoring.until_lasting("eviction").await;
+fn cache(policy: &str) -> Server {
+    Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", policy]).start()
+}
 
-        server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
-        monitoring.until_cleared("eviction").await;
-    })
-    .await;
+#[tokio::test]
+async fn a_policy_that_can_evict_the_ledger_counts_until_it_is_changed() {
+    for cure in ["volatile-lru", "noeviction"] {
+        Monitoring::during(async |monitoring| {
+            let server = cache("allkeys-lru");
+            let _redlock = connect(server.url()).await;
+            monitoring.until_lasting("eviction").await;
+            assert!(monitoring.logs.text().contains("volatile-lru"));
+
+            server.command(&["CONFIG", "SET", "maxmemory-policy", cure]);
+            monitoring.until_cleared("eviction").await;
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn so_does_a_cache_that_cannot_keep_the_ledger() {
+    for quirks in [&[Omits("evicted_keys")], &[KeysInOneSlot]] {
+        Monitoring::during(async |monitoring| {
+            let node = StandIn::before(cache("volatile-lru"), quirks);
+            let redlock = connect(node.url()).await;
+            monitoring.until_lasting("eviction").await;
+
+            redlock.close(SOON).await;
+            monitoring.until_cleared("eviction").await;
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_safe_cache_draws_one_warning_at_its_first_eviction_and_no_other() {
+    let server = cache("volatile-ttl");
+    let warnings =
+        |it: &Monitoring| it.logs.text().lines().filter(|l| l.starts_with("WARN")).count();
+    let evict = || {
+        server.command(&["SET", "cached", "page", "EX", "600"]);
+        server.command(&["CONFIG", "SET", "maxmemory", "1"]);
+        harness::eventually_blocking(SOON, "an eviction", || !server.exists("cached"));
+        server.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    };
+
+    for expected in [1, 0] {
+        Monitoring::during(async |monitoring| {
+            let redlock = builder(server.url()).ttl(ms(2_000)).build().await.expect("connected");
+            drop(redlock.acquire("k").await.expect("free"));
+            assert_eq!(warnings(monitoring), 0, "{}", monitoring.logs.text());
+
+            for _ in 0..2 {
+                evict();
+                drop(redlock.acquire("k").await.expect("free"));
+            }
+            assert_eq!(warnings(monitoring), expected, "{}", monitoring.logs.text());
+            monitoring.until_cleared("eviction").await;
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

@@ -28,12 +28,14 @@ async fn a_resume_that_fails_after_an_eviction_frees_nothing() {
     let redlock = builder.build().await.expect("connected");
     let parts = redlock.acquire("k").await.expect("free").into_parts().await.expect("held");
 
+    redlock.revoke("k", &server.get("k").expect("held")).await.expect("revoked");
     evict(&server);
-    let error = redlock.resume(parts.clone()).await.expect_err("evicted");
+    let error = redlock.resume(parts.clone()).await.expect_err("revoked");
     assert!(matches!(error, ResumeError::Lost { .. }), "{error:#}");
     assert!(redlock.lock("k").wait(ms(500)).await.expect_err("held").is_contention());
 
-    assert!(!redlock.release_revoked(&parts).await);
+    evict(&server);
+    assert!(redlock.release_revoked(&parts).await);
     drop(redlock.try_acquire("k").await.expect("released"));
 }
 

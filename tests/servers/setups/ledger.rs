@@ -6,36 +6,12 @@ use clients::SOON;
 use futures::future::{join_all, try_join_all};
 use harness::Quirk::Omits;
 use harness::{Mode, Proxy, StandIn, eventually};
-use redquorum::{Guard, LockRequest, LockState, Lost, NodeVote};
+use redquorum::{Guard, LockRequest, LockState, NodeVote};
 
 use super::*;
 
-/// Longer than any test, so that no entry expires by itself.
-const LONG: Duration = Duration::from_secs(300);
-
-/// A server with a ledger, and two clients that have waited for it.
-async fn full_cache() -> (Server, Redlock, Redlock) {
-    let server = cache();
-    evict(&server);
-    let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
-    assert_serves(&holder).await;
-    assert_serves(&rival).await;
-    (server, holder, rival)
-}
-
-/// A client whose locks outlast the test. It writes entries like any other.
-async fn long_holder(url: String) -> Redlock {
-    Redlock::builder().node(url).ttl(LONG).without_restart_delay().build().await.expect("connected")
-}
-
 fn members(server: &Server) -> u64 {
     redis::from_redis_value(server.command(&["ZCARD", "redquorum:ledger"])).expect("a number")
-}
-
-#[track_caller]
-fn assert_held<G>(result: Result<G, AcquireError>) {
-    let error = result.err().expect("two holders");
-    assert!(error.is_contention(), "{error:#}");
 }
 
 #[tokio::test]
@@ -51,17 +27,14 @@ async fn further_evictions_delay_no_client() {
 async fn an_evicted_lock_stays_held_until_its_holder_has_stopped() {
     let (server, _, rival) = full_cache().await;
     let holder = long_holder(server.url()).await;
-    let mut guard = holder.acquire("k").await.expect("free");
+    let guard = holder.acquire("k").await.expect("free");
     evict(&server);
 
-    assert_held(rival.try_acquire("k").await);
-    assert!(!server.exists("k"), "the refused grant has left its key");
     let inspection = rival.inspect("k").await.expect("a reply");
     assert_eq!(inspection.state(), LockState::Held, "{inspection}");
-
-    guard.extend(LONG).await.expect_err("the key is gone");
-    assert_eq!(guard.lost().await, Lost::Forgotten);
     assert_held(rival.try_acquire("k").await);
+
+    evict(&server);
     drop(guard);
     drop(rival.acquire("k").await.expect("long before the entry expires"));
 }

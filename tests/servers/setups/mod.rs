@@ -7,6 +7,7 @@
 mod advice;
 mod common_node;
 mod departed_replicas;
+mod every_kind;
 mod evictions;
 mod faulty_set_ifeq;
 mod full_caches;
@@ -20,8 +21,11 @@ mod markers;
 mod migration_tools;
 mod plain_login;
 mod replicas;
+mod restored_locks;
+mod restored_records;
 mod several_servers;
 mod test_mode;
+mod tombstones;
 
 use std::time::Duration;
 
@@ -93,6 +97,30 @@ fn add_replica(primary: &Server, count: usize) -> Server {
     replica.follow(primary);
     primary.until_replicas(count);
     replica
+}
+
+#[track_caller]
+fn assert_held<G>(result: Result<G, AcquireError>) {
+    let error = result.err().expect("two holders");
+    assert!(error.is_contention(), "{error:#}");
+}
+
+/// Longer than any test, so that nothing expires by itself.
+const LONG: Duration = Duration::from_secs(300);
+
+/// A server with a ledger, and two clients that have waited for it.
+async fn full_cache() -> (Server, Redlock, Redlock) {
+    let server = cache();
+    evict(&server);
+    let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
+    assert_serves(&holder).await;
+    assert_serves(&rival).await;
+    (server, holder, rival)
+}
+
+/// A client whose locks outlast the test. It writes entries like any other.
+async fn long_holder(url: String) -> Redlock {
+    Redlock::builder().node(url).ttl(LONG).without_restart_delay().build().await.expect("connected")
 }
 
 /// A server that can evict, and has room.

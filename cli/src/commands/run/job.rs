@@ -29,6 +29,8 @@ pub struct Job<'a> {
     pub open_attempt: Cell<Option<u32>>,
     /// Whether that attempt has used up all others, whatever their limit.
     pub is_period_closed: Cell<bool>,
+    /// Whether that attempt has lost its lock, so that the nodes may have lost its records too.
+    pub has_lost_lock: Cell<bool>,
     /// Whether the job has ended its wait because another start on this host stands by.
     pub has_other_standby: Cell<bool>,
     /// When the work or the wait was over, and the client began to close.

@@ -79,6 +79,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
         waited: Cell::new(None),
         open_attempt: Cell::new(None),
         is_period_closed: Cell::new(false),
+        has_lost_lock: Cell::new(false),
         has_other_standby: Cell::new(false),
         ended: Cell::new(None),
         hazards: Cell::default(),
@@ -355,6 +356,7 @@ impl Job<'_> {
     }
 
     async fn record_stop(&self, guard: &Lock, attempt: Option<FailedAttempt>) {
+        self.has_lost_lock.set(!guard.is_valid());
         let (Lock::Once(guard), Some(attempt)) = (guard, attempt) else { return };
         if attempt.is_final {
             self.is_period_closed.set(guard.mark_failed_finally(attempt.reason).await);

@@ -165,12 +165,18 @@ impl Job<'_> {
         let of_limit = limit
             .filter(|limit| attempt <= *limit)
             .map_or_else(String::new, |limit| format!(" of {limit}"));
-        let next = if self.args.again {
-            "if the period had succeeded before, it remains done"
-        } else if self.is_period_closed.get() || limit.is_some_and(|limit| attempt >= limit) {
-            "no attempt is left, so it runs again only with --again"
-        } else {
-            "a waiting host, or the next start in this period, tries again"
+        let is_last = self.is_period_closed.get() || limit.is_some_and(|limit| attempt >= limit);
+        let next = match (self.args.again, is_last, self.has_lost_lock.get()) {
+            (true, _, false) => "if the period had succeeded before, it remains done",
+            (true, _, true) => {
+                "if the period had succeeded before, it remains done, unless the nodes have lost \
+                 that record"
+            }
+            (false, true, false) => "no attempt is left, so it runs again only with --again",
+            (false, true, true) => {
+                "no attempt is left, but the job can run again if the nodes have lost that count"
+            }
+            (false, false, _) => "a waiting host, or the next start in this period, tries again",
         };
         let text = format!(
             "job \"{}\" failed in attempt {attempt}{of_limit} for \"{id}\"; {next}",
@@ -232,5 +238,6 @@ impl Job<'_> {
             ),
             Err(reason) => guard.mark_failed(reason).await,
         }
+        self.has_lost_lock.set(!guard.is_valid());
     }
 }

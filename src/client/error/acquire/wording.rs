@@ -147,8 +147,8 @@ impl AcquireError {
                 if last.as_ref().is_none_or(|run| run.attempt < *attempts) {
                     write!(
                         f,
-                        "; attempt {attempts} is not in the history, so its work may never have \
-                         started"
+                        "; attempt {attempts} is not in the history: its work did not start, or \
+                         the nodes have lost that entry"
                     )?;
                 }
                 if let Some(run) = last.as_ref().filter(|_| f.alternate()) {

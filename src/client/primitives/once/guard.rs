@@ -7,7 +7,7 @@ use crate::client::LockGuard;
 use crate::client::lock::guard_trait::{Leniency, impl_guard};
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::primitives::once::{Context, End, Job, Step};
-use crate::runtime::query::job::{context, exchange, volatile_nodes};
+use crate::runtime::query::job::{context, exchange, remember_own, volatile_nodes};
 
 /// The lock of a job that is due. Releasing it without [`mark_done`](Self::mark_done) leaves the
 /// job due.
@@ -94,6 +94,7 @@ impl OnceGuard {
         let mut job = self.job.clone();
 
         let mut step = end_work(&mut job, context(epoch, self.remaining()));
+        remember_own(epoch, &job);
         while let (Step::Send(batch), false) = (&step, epoch.is_shut_down()) {
             let replies = exchange(epoch, batch.clone()).await;
             step = job.handle_replies(&replies, context(epoch, self.remaining()));

@@ -67,13 +67,11 @@ impl Capabilities {
             | Operation::Extend { carry: Some(_), .. } => "a fenced lock needs scripts",
             Operation::Queue { .. } => "the wait queue needs scripts",
             Operation::Reader { .. } => "a read lock needs scripts",
-            Operation::Auxiliary { request, .. } => {
+            _ if operation.releases() && self.delete.is_some() => return None,
+            Operation::Auxiliary { request, .. } if !operation.releases() => {
                 primitives::source(request).and(Some("this request needs them"))?
             }
             Operation::Inspect { .. } => return None,
-            Operation::Release { .. } | Operation::HandOver { .. } if self.delete.is_some() => {
-                return None;
-            }
             _ => return self.refuses_all_locks(),
         };
         Some(lacks_scripts(what, missing))

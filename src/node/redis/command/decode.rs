@@ -46,6 +46,12 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
                 // so that set created the key. (Two addresses for one server would break this, but
                 // the second has no vote.)
                 HolderValue::Owner(found) if Some(found) == operation.owner() => Reply::Granted,
+                value
+                    if operation.tombstone_owner().map(HolderValue::tombstone_of).as_ref()
+                        == Some(&value) =>
+                {
+                    Reply::Granted
+                }
                 value => Reply::Held(Holder { value, remaining: None }),
             }
         }

@@ -12,7 +12,7 @@ use super::{batch, primitives};
 use crate::node::redis::names;
 use crate::node::redis::query::command;
 use crate::protocol::lock::fencing::{Carry, Fence};
-use crate::protocol::lock::message::{Operation, Owner, OwnerHex};
+use crate::protocol::lock::message::{Operation, Owner, OwnerHex, tombstone};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::waiting::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
@@ -42,23 +42,25 @@ pub(crate) fn digest(operation: &Operation) -> Option<&'static str> {
 pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &[u8]) {
     let key = operation.key().as_bytes();
     let owner = operation.owner().map(Owner::to_hex).unwrap_or_default();
+    let tombstone = operation.tombstone_owner().map(tombstone);
+    let value = tombstone.as_deref().unwrap_or(&owner[..]);
     cmd.clear();
 
     match form {
         Form::Set | Form::SetGet | Form::SetAndCount { .. } => {
-            cmd.arg("SET").arg(key).arg(&owner[..]).arg("NX");
+            cmd.arg("SET").arg(key).arg(value).arg("NX");
             if form.asks_for_holder() {
                 cmd.arg("GET");
             }
             cmd.arg("PX").arg(ttl(operation));
         }
-        Form::Delete(native) => encode_delete(cmd, native, key, &owner),
+        Form::Delete(native) => encode_delete(cmd, native, key, value),
         Form::SetIfEq => {
-            cmd.arg("SET").arg(key).arg(&owner[..]).arg("IFEQ").arg(&owner[..]).arg("GET");
+            cmd.arg("SET").arg(key).arg(value).arg("IFEQ").arg(value).arg("GET");
             cmd.arg("PX").arg(ttl(operation).unwrap_or(1));
         }
         Form::Get => drop(cmd.arg("GET").arg(key)),
-        Form::ReleaseAlone => encode_script_delete(cmd, key, &owner[..]),
+        Form::ReleaseAlone => encode_script_delete(cmd, key, value),
         Form::RecordWhenFull => primitives::encode_record_script(cmd, operation),
         Form::Digest | Form::Text | Form::Record => {
             if let Some(source) = source(operation) {

@@ -3,7 +3,7 @@
 use super::capabilities::{Capabilities, NativeDelete, RUN_SCRIPTS};
 use super::primitives;
 use crate::node::redis::server_error::ServerError;
-use crate::protocol::lock::message::Operation;
+use crate::protocol::lock::message::{Auxiliary, Operation};
 
 /// The command or commands by which an operation is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,13 +78,18 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
         Operation::Claim { fence: None, .. } => without_scripts(Form::Set),
         Operation::Extend { carry: None, .. } => without_scripts(Form::SetIfEq),
         Operation::Inspect { .. } => without_scripts(Form::Get),
-        Operation::HandOver { .. } | Operation::Release { .. }
+        Operation::HandOver { .. }
+        | Operation::Release { .. }
+        | Operation::Auxiliary { request: Auxiliary::ClearTombstone(_), .. }
             if capabilities.no_scripts.is_some() =>
         {
             capabilities.delete.map_or(Form::SetIfEq, Form::Delete)
         }
-        Operation::Set { .. } if capabilities.set_get => Form::SetGet,
-        Operation::Set { .. } => Form::Set,
+        // A tombstone is no record, whose fallback for a full server would overwrite a rival's key.
+        Operation::Set { .. }
+        | Operation::Auxiliary { request: Auxiliary::SetTombstone { .. }, .. } => {
+            if capabilities.set_get { Form::SetGet } else { Form::Set }
+        }
         Operation::SetFenced { .. } => {
             Form::SetAndCount { get: capabilities.set_get, expire: capabilities.conditional_expire }
         }

@@ -12,7 +12,7 @@ use crate::protocol::lock::message::{
     Holder, HolderValue, Key, NodeFault, Operation, Owner, READERS, READERS_SUFFIX, auxiliary_key,
 };
 use crate::protocol::nodes::ledger::{
-    Birth, Finding, Party, ScriptError, ScriptReply, Step, removal, steps,
+    Birth, Finding, Party, Removed, ScriptError, ScriptReply, Step, removal, steps,
 };
 use crate::protocol::nodes::rank::NodeName;
 
@@ -23,6 +23,9 @@ const FIRST_INDEX: u64 = 1 << 45;
 /// A member of this length makes the server keep the set as a skip list, whose look-ups do not slow
 /// down with each held lock.
 const BIRTH_LEN: usize = 65;
+
+/// Turns the name of an entry or a party into that of its revocation's mark.
+const MARK: &[u8] = b"V";
 
 /// The ledger of one prefix, in one run of a server.
 #[derive(Clone, Copy)]
@@ -61,17 +64,12 @@ impl Ledger<'_> {
         births.iter().find(|(name, _)| *name == member).map(|(_, score)| -score as u64)
     }
 
-    /// The command that removes the entries which these operations end, if there are any.
-    pub(crate) fn remove(&self, operations: &[&Operation]) -> Option<Cmd> {
-        let mut command = None;
-        for operation in operations {
-            let Some(party) = removal(operation) else { continue };
-            let deadline = [b"D", &name_of(party)[..], operation.key().as_bytes()].concat();
-            let command =
-                command.get_or_insert_with(|| command!("ZREM", names::ledger(self.prefix)));
-            command.arg(&deadline[1..]).arg(&deadline);
-        }
-        command
+    /// The command that removes the entry which this operation ends, if there is one. Its reply is
+    /// for [`read_removal`]. A mark's deadline is left to the pruning.
+    pub(crate) fn remove(&self, operation: &Operation) -> Option<Cmd> {
+        let entry = [&name_of(removal(operation)?)[..], operation.key().as_bytes()].concat();
+        let with = |kind: &[u8]| [kind, &entry].concat();
+        Some(command!("ZREM", names::ledger(self.prefix), &entry, with(b"D"), with(MARK)))
     }
 
     /// The script behind these operations, if any of them has a step.
@@ -93,6 +91,11 @@ impl Ledger<'_> {
                 Step::Grant { party, ttl } => ("grant", name_of(party), index, ttl.as_millis()),
                 Step::Extend { party, ttl } => ("extend", name_of(party), index, ttl.as_millis()),
                 Step::Token { party, least } => ("token", name_of(party), least, retention),
+                Step::Tombstone { owner, ttl } => {
+                    let mark = [MARK, &name_of(Party::exclusive(owner))].concat();
+                    ("grant", mark, index, ttl.as_millis())
+                }
+                Step::Revoke(owner) => ("revoke", name_of(Party::exclusive(owner)), index, 0),
                 Step::Query => ("query", Vec::new(), index, 0),
             };
             command.arg(action).arg(party).arg(number).arg(ttl);
@@ -132,7 +135,7 @@ fn has_second_key(step: Step) -> bool {
     match step {
         Step::Grant { party, .. } | Step::Extend { party, .. } => party.is_reader,
         Step::Token { .. } => true,
-        Step::Query => false,
+        Step::Tombstone { .. } | Step::Revoke(_) | Step::Query => false,
     }
 }
 
@@ -151,7 +154,8 @@ pub struct LedgerRemoval {
 }
 
 impl LedgerRemoval {
-    /// For the entry of the exclusive holder `owner`, or else for those of all readers.
+    /// For the entry of the exclusive holder `owner`, or else for those of all readers. A mark
+    /// means nothing without its entry.
     pub fn new(prefix: &[u8], key: &[u8], owner: Option<Owner>) -> Self {
         let members = match owner {
             Some(owner) => format!("{{[[X{}]]..KEYS[1]}}", owner.whole()),
@@ -181,6 +185,16 @@ pub(crate) fn read_error(error: &RedisError) -> ScriptError<'_> {
     ScriptError { code: error.code(), is_withheld: is_withheld(error), fault }
 }
 
+/// Reads the reply to [`Ledger::remove`], which counts the entry, its deadline and its mark.
+pub(crate) fn read_removal(reply: &Value) -> Removed {
+    match reply {
+        Value::Int(2) => Removed::Entry,
+        Value::Int(3) => Removed::RevokedEntry,
+        Value::Int(_) => Removed::Nothing,
+        _ => Removed::Unknown,
+    }
+}
+
 /// Reads the script's reply. `None` for an error.
 pub(crate) fn read_script(reply: &Value) -> Option<ScriptReply> {
     let [Value::Int(born), Value::Int(now), findings @ ..] = reply.as_sequence()? else {
@@ -195,21 +209,28 @@ pub(crate) fn read_script(reply: &Value) -> Option<ScriptReply> {
 }
 
 fn read_finding(finding: &Value) -> Option<Finding> {
-    if *finding == Value::Int(0) {
-        return Some(Finding::KeyGone);
-    }
-    match finding.as_sequence()? {
+    let millis = |left: &i64| u64::try_from(*left).ok().map(Duration::from_millis);
+    let parts = match finding {
+        Value::Int(0) => return Some(Finding::KeyGone),
+        Value::Int(2) => return Some(Finding::Restored),
+        Value::Int(3) => return Some(Finding::Displaced),
+        other => other.as_sequence()?,
+    };
+
+    match parts {
+        [Value::Int(left)] => Some(Finding::Revoked(millis(left)?)),
         [Value::Int(before), Value::Int(now)] => Some(Finding::Token {
             before: u64::try_from(*before).ok()?,
             now: u64::try_from(*now).ok()?,
         }),
         [Value::BulkString(party), Value::Int(left)] => {
-            let value = match party.split_first()? {
-                (b'R', _) => HolderValue::read(READERS),
-                (_, owner) => HolderValue::read(owner),
+            let value = match &party[..] {
+                [b'R', ..] => HolderValue::read(READERS),
+                [b'X', owner @ ..] => HolderValue::read(owner),
+                [b'V', b'X', owner @ ..] => HolderValue::tombstone_of(Owner::from_hex(owner)?),
+                _ => return None,
             };
-            let remaining = Some(Duration::from_millis(u64::try_from(*left).ok()?));
-            Some(Finding::Rival(Holder { value, remaining }))
+            Some(Finding::Rival(Holder { value, remaining: Some(millis(left)?) }))
         }
         _ => None,
     }

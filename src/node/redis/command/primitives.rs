@@ -10,7 +10,7 @@ use super::values::{holder, remaining};
 use crate::node::redis::names;
 use crate::protocol::lock::message::{
     Auxiliary, Data, Found, GATE_SUFFIX, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation,
-    OwnerHex, POLLS_SUFFIX, READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
+    OwnerHex, POLLS_SUFFIX, READERS_SUFFIX, ReaderAction, Reply, Scanned, auxiliary_key, tombstone,
 };
 use crate::protocol::primitives::slots::Semaphore;
 
@@ -20,6 +20,7 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
         Auxiliary::WriteRecord { .. } | Auxiliary::RestoreRecord { .. } => None,
         Auxiliary::ReadRecord | Auxiliary::ReadLongRecord | Auxiliary::ReadTtl => None,
         Auxiliary::AwaitReplicas { .. } | Auxiliary::ProbeQueue | Auxiliary::ProbeOffer(_) => None,
+        Auxiliary::SetTombstone { .. } => None,
         Auxiliary::RaiseCount { .. } => Some(&RAISE_COUNT),
         Auxiliary::CountReaders => Some(&READER),
         Auxiliary::Revoke(_) => Some(&REVOKE),
@@ -112,9 +113,9 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             reader_keys(cmd, key, None, prefix).arg("count").arg("").arg(0).arg(MAX_READERS)
         }
         Auxiliary::Revoke(value) => cmd.arg(1).arg(key.as_bytes()).arg(&value[..]),
-        Auxiliary::ClearTombstone(owner) => {
-            cmd.arg(1).arg(key.as_bytes()).arg([TOMBSTONE, &owner.to_hex()].concat())
-        }
+        // It is always sent in the form of a lock's `SET`.
+        Auxiliary::SetTombstone { .. } => cmd,
+        Auxiliary::ClearTombstone(owner) => cmd.arg(1).arg(key.as_bytes()).arg(tombstone(*owner)),
         Auxiliary::LeaveQueue { owner, client } => {
             names::add_queue_and_polls(cmd.arg(2), key, prefix);
             cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..])

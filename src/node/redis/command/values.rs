@@ -2,7 +2,7 @@
 
 use redis::Value;
 
-use crate::protocol::lock::message::{Holder, HolderValue, Operation};
+use crate::protocol::lock::message::{Auxiliary, Holder, HolderValue, Operation};
 
 /// Decodes a script's `[value, remaining TTL]` pair. Returns `Some(None)` if the key is free, and
 /// `None` if the reply is malformed.
@@ -30,7 +30,10 @@ pub(super) fn ttl(operation: &Operation) -> Option<u64> {
         Operation::Set { ttl, .. }
         | Operation::SetFenced { ttl, .. }
         | Operation::Claim { ttl, .. }
-        | Operation::Extend { ttl, .. } => Some(ttl.as_millis()),
+        | Operation::Extend { ttl, .. }
+        | Operation::Auxiliary { request: Auxiliary::SetTombstone { ttl, .. }, .. } => {
+            Some(ttl.as_millis())
+        }
         _ => None,
     }
 }

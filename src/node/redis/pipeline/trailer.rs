@@ -38,7 +38,8 @@ impl Pending {
 }
 
 impl Pipeline<'_> {
-    /// Adds the commands that must follow those of the current write.
+    /// Adds the commands that must follow those of the current write, and the ledger's removals,
+    /// which precede them.
     pub(super) fn add_trailer(&mut self) -> Trailer {
         if self.trailers.cover.holds_replies_back() {
             let held_back = self.trailers.cover.take_held_back();
@@ -64,13 +65,14 @@ impl Pipeline<'_> {
                 ),
             };
             let ledger = Ledger { prefix: &self.settings.prefix, run_id: &self.trailers.run_id };
-            // The removals come first, for a lock that passes on within this write.
-            let (removal, script) = (ledger.remove(&operations), ledger.record(&operations, call));
-            trailer.removes = removal.is_some();
-            trailer.records = script.is_some();
-            self.trailers.is_script_loaded |= trailer.records;
-            for command in removal.into_iter().chain(script) {
-                self.wire.next.add_command(command);
+            let removals: Vec<_> = operations.iter().filter_map(|it| ledger.remove(it)).collect();
+            trailer.removals = removals.len();
+            self.wire.prepend(removals);
+
+            if let Some(script) = ledger.record(&operations, call) {
+                trailer.records = true;
+                self.trailers.is_script_loaded = true;
+                self.wire.next.add_command(script);
             }
         }
         for command in readback::commands(readback, &self.settings.prefix) {

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
-use redis::{Pipeline, RedisResult, Value};
+use redis::{Cmd, Pipeline, RedisResult, Value};
 use tokio::time::Instant as TokioInstant;
 
 use crate::node::redis::numbered_ping::{NumberedPing, Unproven};
@@ -54,6 +54,18 @@ impl Wire {
             next: Pipeline::new(),
             writes: VecDeque::new(),
             ping: NumberedPing::new(),
+        }
+    }
+
+    /// Puts these commands before the collected ones.
+    pub(super) fn prepend(&mut self, commands: Vec<Cmd>) {
+        if commands.is_empty() {
+            return;
+        }
+        let room = Pipeline::with_capacity(commands.len() + self.next.len());
+        let collected = std::mem::replace(&mut self.next, room);
+        for command in commands.into_iter().chain(collected.cmd_iter().cloned()) {
+            self.next.add_command(command);
         }
     }
 

@@ -6,13 +6,14 @@ use super::info::Info;
 use crate::hazard::{Details, Hazard, Lasting};
 use crate::node::redis::names::with_hash_tag;
 use crate::protocol::lock::NodeId;
+use crate::protocol::nodes::ledger::EvictionRisk;
 
 /// The hazards of one node's server.
 pub(crate) struct ServerHazards {
     node: NodeId,
     address: Arc<str>,
     eviction: Lasting,
-    eviction_policy: Option<Arc<str>>,
+    eviction_risk: Option<(EvictionRisk, Arc<str>)>,
     eviction_allowed: Lasting,
     no_hash_tag: Lasting,
     old_version: Lasting,
@@ -24,7 +25,7 @@ impl ServerHazards {
             node,
             address,
             eviction: Lasting::absent(Hazard::Eviction),
-            eviction_policy: None,
+            eviction_risk: None,
             eviction_allowed: Lasting::absent(Hazard::EvictionAllowed),
             no_hash_tag: Lasting::absent(Hazard::NoHashTag),
             old_version: Lasting::absent(Hazard::OldVersion),
@@ -35,19 +36,20 @@ impl ServerHazards {
         Details::of_node(self.node, &self.address)
     }
 
-    /// Reports each new policy by which the server may evict keys.
-    pub(super) fn eviction(&mut self, policy: Option<Arc<str>>) {
-        self.eviction.set_present(policy.is_some());
-        if policy.is_some() && policy != self.eviction_policy {
+    /// Reports each new risk of a cache, which comes with its policy.
+    pub(super) fn eviction(&mut self, risk: Option<(EvictionRisk, Arc<str>)>) {
+        self.eviction.set_present(risk.is_some());
+        if let Some((found, policy)) = risk.as_ref().filter(|_| risk != self.eviction_risk) {
             Hazard::Eviction.report(
-                Details { policy: policy.as_deref(), ..self.details() },
-                "this node can evict keys. If it evicts a held lock, nobody else gets that, but its \
-                 holder is told of the loss. To avoid that, keep locks on a server with \
-                 maxmemory-policy noeviction. On a shared cache, that setting makes writes fail \
-                 when it is full",
+                Details { policy: Some(policy), ..self.details() },
+                &format!(
+                    "this node can evict keys, and {}. To avoid that: {}",
+                    found.consequence(),
+                    found.cure()
+                ),
             );
         }
-        self.eviction_policy = policy;
+        self.eviction_risk = risk;
     }
 
     /// Takes the place of [`eviction`](Self::eviction) if the address has `eviction=allow`.

@@ -12,11 +12,11 @@ use crate::node::redis::query::command;
 use crate::protocol::nodes::judge::{Readings, Replication};
 use crate::protocol::nodes::ledger::{Births, EvictionCheck, EvictionReadings, Readback};
 
-/// The commands at the end of one write, in this order.
+/// The commands that a write has besides those of its calls, in this order.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Trailer {
-    /// Whether it removes entries from the ledger.
-    pub(crate) removes: bool,
+    /// How many entries it removes from the ledger. These commands alone precede the calls.
+    pub(crate) removals: usize,
     /// Whether it runs the ledger's script.
     pub(crate) records: bool,
     pub(crate) readback: Readback,
@@ -34,7 +34,7 @@ pub(crate) fn commands(readback: Readback, prefix: &[u8]) -> impl Iterator<Item 
 }
 
 impl Trailer {
-    /// Takes its replies off the end of its write's replies. Also returns the `INFO replication`,
+    /// Takes its replies out of its write's replies. Also returns the `INFO replication`,
     /// if that was read.
     pub(crate) fn take_readings(
         self,
@@ -42,7 +42,7 @@ impl Trailer {
         ledger: Ledger<'_>,
         address: &Address,
     ) -> (Readings, Option<Box<Info>>) {
-        let Self { removes, records, readback } = self;
+        let Self { removals, records, readback } = self;
         let mut take_if = |was_sent: bool| was_sent.then(|| replies.pop().unwrap_or(Value::Nil));
 
         let info = take_if(readback.replicas).map(|reply| Box::new(Info::of([&reply], address)));
@@ -55,8 +55,9 @@ impl Trailer {
         let evictions = match readback.evictions {
             EvictionCheck::Ledger => {
                 let script = take_if(records).as_ref().and_then(ledger::read_script);
-                let has_failed_removal = !matches!(take_if(removes), None | Some(Value::Int(_)));
-                EvictionReadings::Ledger { script, has_failed_removal }
+                let first = replies.drain(..removals.min(replies.len()));
+                let removed = first.map(|reply| ledger::read_removal(&reply)).collect();
+                EvictionReadings::Ledger { script, removed }
             }
             check => {
                 let stats = take_if(check.reads_count());

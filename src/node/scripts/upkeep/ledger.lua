@@ -6,18 +6,21 @@
 --   'born:' run               minus the time at which the ledger began in that run of the server
 --   'D' member                the deadline of one of the members below
 --   'X' or 'R', owner, key    an index from the key's hash: even for a holder, odd for a reader
+--   'VX', owner, key          the same index: marks that holder as revoked while its entry lives
 --   'T' key                   the key's highest fencing token
 --
 -- Times are Unix ms on this node's clock.
 -- KEYS: the ledger. Then each step's key, and behind it a reader's set or a token's counter.
 -- ARGV: the birth's member; how many expired members to prune. Then for each step its action, its
---   party ('X' or 'R', and the owner), the key's even index or the least token, and a TTL in ms.
--- Returns the birth and the time, and for each step: 1 if there is nothing to report, 0 if the party
---   lacks the key, a rival's party and remaining ms, or the token before and after.
+--   party (a member without its key), the key's even index or the least token, and a TTL in ms.
+-- Returns the birth and the time, and for each step: 1 if there is nothing to report; a rival's
+--   party and remaining ms; the token before and after; a revoked entry's remaining ms in an array;
+--   or one of these:
+local KEY_GONE, RESTORED, DISPLACED = 0, 2, 3
 local ledger, call, sub = KEYS[1], redis.call, string.sub
 local MAX_BIRTHS, MAX_ARGUMENTS = 8, 1000
 -- 'X' or 'R', and the owner's 32 digits.
-local PARTY_LENGTH = 33
+local PARTY_LENGTH, SHARED = 33, 'redquorum:readers'
 -- The server does nothing else during a script. So a script reads the entries of crashed holders in
 -- pages, and stops once it has deleted so many entries or bytes. Its own keys add to the bytes, so
 -- that it can delete more than it writes.
@@ -29,6 +32,12 @@ local additions = {}
 
 local function score(member)
     return tonumber(call('ZSCORE', ledger, member))
+end
+
+-- A live entry's remaining ms.
+local function time_left(entry)
+    local left = (score('D' .. entry) or 0) - now
+    return left >= 0 and left
 end
 
 local function flush()
@@ -81,17 +90,18 @@ local function prune(most)
     end
 end
 
--- Readers are no rivals of a reader. If there are more entries than the script may read, one of
--- them counts as a rival that is about to expire.
+-- Readers are no rivals of a reader, but a mark is one of its own holder. If there are more entries
+-- than the script may read, one of them counts as a rival that is about to expire.
 local function rival(key, party, index)
     local last, kept = sub(party, 1, 1) == 'R' and index or index + 1, 0
     while true do
         local page, expired = call('ZRANGE', ledger, index, last, 'BYSCORE', 'LIMIT', kept, PAGE), {}
         for _, member in ipairs(page) do
-            local other = sub(member, 1, PARTY_LENGTH)
-            if other ~= party and sub(member, PARTY_LENGTH + 1) == key then
-                local left = (score('D' .. member) or 0) - now
-                if left >= 0 then
+            local entry = sub(member, 1, 1) == 'V' and sub(member, 2) or member
+            local other = sub(member, 1, #member - #key)
+            if other ~= party and 'V' .. other ~= party and sub(entry, PARTY_LENGTH + 1) == key then
+                local left = time_left(entry)
+                if left then
                     delete(expired)
                     return { other, left }
                 end
@@ -104,36 +114,91 @@ local function rival(key, party, index)
         local latest = expired[#expired]
         local may_go_on = delete(expired)
         if #page < PAGE then return end
-        if latest and not may_go_on then return { sub(latest, 1, PARTY_LENGTH), 0 } end
+        if latest and not may_go_on then return { sub(latest, 1, #latest - #key), 0 } end
     end
 end
 
-local function has_key(key, readers, owner)
-    if not readers then return read_holder(key) == owner end
-    return read_holder(key) == 'redquorum:readers' and redis.pcall('ZSCORE', readers, owner) and true
+-- What a party stores in the key, or in the set of readers.
+local function value_of(party)
+    return sub(party, 1, 1) == 'V' and 'revoked:' .. sub(party, 3) or sub(party, 2)
+end
+
+local function has_key(key, readers, party)
+    if not readers then return read_holder(key) == value_of(party) end
+    return read_holder(key) == SHARED and (tonumber(redis.pcall('ZSCORE', readers, value_of(party))) or 0) >= now
 end
 
 -- The client takes the rival for the holder, and so would not repeat an undo that is lost.
-local function take_back(key, readers, owner)
+local function take_back(key, readers, party)
     if not readers then return call('DEL', key) end
-    call('ZREM', readers, owner)
+    call('ZREM', readers, value_of(party))
     if call('ZCARD', readers) == 0 then call('DEL', key) end
 end
 
-local function hold(key, readers, party, index, ttl, is_grant)
-    local owner = sub(party, 2)
-    if not has_key(key, readers, owner) then return 0 end
-    local found = rival(key, party, index)
-    if not found then
-        add(party .. key, readers and index + 1 or index, ttl)
-    elseif is_grant then
-        take_back(key, readers, owner)
+-- Writes an evicted key again, but overwrites nothing. Returns whether it did.
+local function restore(key, readers, party, ttl)
+    local held = read_holder(key)
+    if held ~= false and not (readers and held == SHARED) then return false end
+    -- At maxmemory, SET is refused unless the script has already written.
+    call('ZREM', ledger, '')
+    if not readers then return call('SET', key, value_of(party), 'PX', ttl + 1) end
+
+    if not held then
+        -- Readers that have left since the eviction are still in the set.
+        call('DEL', readers)
+        call('SET', key, SHARED, 'PX', ttl + 1)
     end
-    return found or 1
+    call('ZADD', readers, 'GT', now + ttl + 1, value_of(party))
+    extend_ttl(readers, ttl + 1)
+    return extend_ttl(key, ttl + 1)
+end
+
+local function grant(key, readers, party, index, ttl)
+    if not has_key(key, readers, party) then return KEY_GONE end
+    local found = rival(key, party, index)
+    if found then
+        take_back(key, readers, party)
+        -- Readers restore their key themselves, since only they name its set.
+        if sub(found[1], 1, 1) ~= 'R' then restore(key, nil, found[1], found[2]) end
+        return found
+    end
+
+    add(party .. key, readers and index + 1 or index, ttl)
+    if sub(party, 1, 1) == 'V' then add(sub(party, 2) .. key, index, ttl) end
+    return 1
+end
+
+local function extend(key, readers, party, index, ttl)
+    local found = rival(key, party, index)
+    if found then return found end
+
+    local finding = 1
+    if not has_key(key, readers, party) then
+        local left = time_left(party .. key)
+        if not left then return KEY_GONE end
+        if not restore(key, readers, party, math.max(left, tonumber(ttl))) then return DISPLACED end
+        finding = RESTORED
+    end
+    add(party .. key, readers and index + 1 or index, ttl)
+    return finding
+end
+
+local function revoke(key, party, index)
+    -- The entry may be among this script's own additions, and later steps must see the mark.
+    flush()
+    local left = time_left(party .. key)
+    if not left then return 1 end
+    add('V' .. party .. key, index, left)
+    flush()
+
+    -- The key may have been restored since the revocation found it evicted.
+    if has_key(key, nil, party) then call('DEL', key) end
+    restore(key, nil, 'V' .. party, left)
+    return { left }
 end
 
 local function keep_token(key, counter, party, least, ttl)
-    if not has_key(key, nil, sub(party, 2)) then return 0 end
+    if not has_key(key, nil, party) then return KEY_GONE end
     local before = score('T' .. key) or 0
     local token = math.max(before, tonumber(least), tonumber(redis.pcall('ZSCORE', counter, 'n')) or 0)
     if token > before then add('T' .. key, token, ttl) end
@@ -160,8 +225,12 @@ for i = 3, #ARGV, 4 do
     next_key = next_key + (second and 2 or 1)
 
     local finding
-    if action == 'grant' or action == 'extend' then
-        finding = hold(key, second, party, number, ttl, action == 'grant')
+    if action == 'grant' then
+        finding = grant(key, second, party, number, ttl)
+    elseif action == 'extend' then
+        finding = extend(key, second, party, number, ttl)
+    elseif action == 'revoke' then
+        finding = revoke(key, party, number)
     elseif action == 'token' then
         finding = keep_token(key, second, party, number, ttl)
     elseif action == 'query' then

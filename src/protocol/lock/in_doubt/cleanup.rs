@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{
-    ClientId, ConnectionId, Key, Operation, Owner, ReaderAction, Reply,
+    Auxiliary, ClientId, ConnectionId, Key, Operation, Owner, ReaderAction, Reply,
 };
 use crate::protocol::lock::{Drift, Instant, NodeId, Ttl};
 
@@ -29,6 +29,8 @@ pub struct Cleanup {
     pub owner: Owner,
     /// Whether the owner is one of the key's readers, which a compare-and-delete would not find.
     pub is_reader: bool,
+    /// Whether the value to delete is the owner's tombstone.
+    pub is_tombstone: bool,
     /// Whether the owner's lock was valid at its release, as opposed to a failed attempt or an
     /// expired lock.
     pub ends_valid_lock: bool,
@@ -70,6 +72,7 @@ impl Cleanup {
             key,
             owner,
             is_reader: false,
+            is_tombstone: false,
             ends_valid_lock: false,
             queue: None,
             doubt,
@@ -187,6 +190,9 @@ impl Cleanup {
         let key = self.key.clone();
         let owner = self.owner;
         match self.queue {
+            _ if self.is_tombstone => {
+                Operation::Auxiliary { key, request: Auxiliary::ClearTombstone(owner) }
+            }
             queue if self.is_reader => Operation::Reader {
                 key,
                 owner,

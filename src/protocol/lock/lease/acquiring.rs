@@ -58,6 +58,7 @@ impl Lease {
             was_valid_at_release: false,
             releasing: NodeSet::EMPTY,
             reader: None,
+            tombstones: None,
             hold_until: Instant::default(),
             retry_budget: None,
             fencing: options

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::tombstones::Tombstones;
 use super::{End, Event, Lease, NotExtended, Phase, Purpose};
 use crate::protocol::lock::{Instant, NodeSet, Ttl, Validity, renewal};
 
@@ -89,7 +90,7 @@ impl Lease {
             return self.lose(NotExtended::Expired);
         }
         if self.is_lost() {
-            return self.lose(NotExtended::Lost);
+            return self.lose_to_denial(now);
         }
         let new = Validity::new(self.round.started(), asked, self.params.drift);
         let validity = old.max(new).until_at_most(self.limit);
@@ -107,7 +108,7 @@ impl Lease {
             return;
         }
         if self.is_lost() {
-            self.lose(NotExtended::Lost);
+            self.lose_to_denial(now);
         } else {
             self.heal();
         }
@@ -118,7 +119,7 @@ impl Lease {
         if !old.holds_at(now) {
             self.lose(NotExtended::Expired);
         } else if self.is_lost() {
-            self.lose(NotExtended::Lost);
+            self.lose_to_denial(now);
         } else {
             self.event = Some(Event::NotExtended(NotExtended::Unconfirmed));
             self.heal();
@@ -146,6 +147,14 @@ impl Lease {
         if self.validity().is_some() {
             self.end_without_release(End::Expired);
         }
+    }
+
+    /// Ends a valid lease that the nodes deny. A revoked one has its tombstones already.
+    fn lose_to_denial(&mut self, now: Instant) {
+        if let Some(validity) = self.validity().filter(|_| !self.is_revoked()) {
+            self.tombstones = Some(Box::new(Tombstones::new(validity, now)));
+        }
+        self.lose(NotExtended::Lost);
     }
 
     /// Ends the lease. The keys of a lost lock stay until it is released, because its holder may go

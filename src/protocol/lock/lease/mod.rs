@@ -25,6 +25,7 @@ mod releasing;
 mod retry_budget;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod transfer;
 mod transfer_healing;
 
@@ -35,6 +36,7 @@ use self::queue_duties::QueueDuties;
 pub use self::queue_duties::{
     HOLDER_SCORE, MIN_RESERVATION, QUEUE_TTL, QueueNodes, Reservation, reservation_ttl,
 };
+pub use self::tombstones::TOMBSTONE_CALL;
 pub use self::transfer_healing::{Connections, TransferHealing};
 use crate::protocol::lock::answer::{Answer, DeferrableGrants};
 use crate::protocol::lock::eligibility::Eligibility;
@@ -319,6 +321,7 @@ pub struct Lease {
     retry_budget: Option<Box<RetryBudget>>,
     fencing: Option<Box<Fencing>>,
     reader: Option<Box<reader::Reader>>,
+    tombstones: Option<Box<tombstones::Tombstones>>,
     /// The end of the minimum hold (`hold_at_least`), before which the key is not released.
     hold_until: Instant,
 }
@@ -347,6 +350,10 @@ impl Lease {
     /// Before it sends an [`Operation::Queue`], the driver must listen for the owner's wake-ups,
     /// and set `polls` if its client gets none from that node.
     pub fn poll_send(&mut self) -> Option<ToSend> {
+        // A tombstone's deletion comes first, so that the release can hand the free key over.
+        if self.has_unsent_tombstone() {
+            return self.poll_tombstone();
+        }
         let is_release = matches!(self.request, Purpose::Release | Purpose::Undo);
         let (node, mut operation) = match self.queue.pop_next(&mut self.unsent, is_release) {
             Some(node) => (node, self.operation(node)),
@@ -380,7 +387,7 @@ impl Lease {
 
     /// Whether [`Lease::poll_send`] has a call.
     pub fn has_unsent(&self) -> bool {
-        !(self.unsent | self.healing.due).is_empty()
+        !(self.unsent | self.healing.due).is_empty() || self.has_unsent_tombstone()
     }
 
     /// Reports whether the node accepted a call: on which connection, or why not.
@@ -391,6 +398,9 @@ impl Lease {
         accepted: Result<ConnectionId, NotSent>,
         now: Instant,
     ) {
+        if call == TOMBSTONE_CALL {
+            return self.handle_tombstone_sent(node, accepted, now);
+        }
         let connection = match accepted {
             Ok(connection) => connection,
             Err(reason) => return self.record(node, call, Reply::NotSent(reason), now),
@@ -434,6 +444,9 @@ impl Lease {
     /// this lock and has had the key ever since. It cannot if this client had to restore the key
     /// there, because the node may also have lost a grant on which another client still relies.
     pub fn weighed(&self, answer: &Answer) -> Reply {
+        if self.shows_own_tombstone(answer) {
+            return Reply::Absent;
+        }
         let reply = answer.reply.clone();
         let eligibility = answer.eligibility;
 
@@ -484,6 +497,9 @@ impl Lease {
 
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
+        if answer.call == TOMBSTONE_CALL {
+            return self.handle_tombstone_answer(&answer, now);
+        }
         let reply = self.weighed(&answer);
         // This reply may have waited in the mailbox, because it could not decide the round, or came
         // after the lock was granted. Use the time at which it was read from the socket, so that

@@ -99,6 +99,7 @@ impl Lease {
         });
         self.queue.handle_failed_nodes(self.round.failed());
         self.begin(Purpose::Release, now);
+        self.clear_tombstones();
         self.unsent = self.written();
         for node in self.params.quorum.all().filter(|node| !self.unsent.contains(*node)) {
             self.round.record(node, Reply::NotSent(NotSent::NeverWritten), now);

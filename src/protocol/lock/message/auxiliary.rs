@@ -1,5 +1,5 @@
 //! Auxiliary keys, and operations outside any lease. These operations never grant a lock, and they
-//! free a lock only if it has been revoked.
+//! free a lock only if it has been revoked or lost.
 
 use std::sync::Arc;
 
@@ -12,6 +12,11 @@ pub const READERS: &[u8] = b"redquorum:readers";
 /// The prefix that a revocation puts in front of the key's value.
 pub const TOMBSTONE: &[u8] = b"revoked:";
 
+/// The value that keeps rivals out while a revoked or lost `owner` may still work.
+pub fn tombstone(owner: Owner) -> Vec<u8> {
+    [TOMBSTONE, &owner.to_hex()].concat()
+}
+
 pub const MAX_READERS: usize = 10_000;
 
 /// The most bytes of a record that are read.
@@ -20,8 +25,8 @@ pub const MAX_RECORD: usize = 640;
 /// The most bytes that [`Auxiliary::ReadLongRecord`] reads.
 pub const MAX_LONG_RECORD: usize = 8_192;
 
-/// A request outside any lease. It needs no cleanup if its reply is lost. A *record* is a string
-/// value with a TTL, stored under an auxiliary key.
+/// A request outside any lease. Except for a tombstone, it needs no cleanup if its reply is lost. A
+/// *record* is a string value with a TTL, stored under an auxiliary key.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Auxiliary {
     /// Store a record, which must not be empty.
@@ -47,8 +52,11 @@ pub enum Auxiliary {
     /// Revoke a lock: if the key has this value, prefix it with [`TOMBSTONE`], and keep the key's
     /// expiry.
     Revoke(Arc<[u8]>),
-    /// Delete the key if it is this owner's tombstone. Only the revoked owner may send this, after
-    /// it has stopped working.
+    /// Set the key to this owner's tombstone if it is absent. Only the owner's lost lease may send
+    /// this, and must clean up after it.
+    SetTombstone { owner: Owner, ttl: Ttl },
+    /// Delete the key if it is this owner's tombstone. Only that owner may send this, after it has
+    /// stopped working.
     ClearTombstone(Owner),
     /// Remove this owner's entry from the key's queue, if it has one, and leave the key alone.
     LeaveQueue { owner: Owner, client: ClientId },

@@ -14,7 +14,7 @@ mod tests;
 
 pub use auxiliary::{
     Auxiliary, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, READERS, TOMBSTONE, auxiliary_key,
-    has_tag, key_of_auxiliary, write_auxiliary_key,
+    has_tag, key_of_auxiliary, tombstone, write_auxiliary_key,
 };
 pub use explanation::Explanation;
 pub use fault::{Announcement, Denial, NodeFault, ServerMessage};

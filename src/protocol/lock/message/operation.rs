@@ -133,6 +133,7 @@ impl Operation {
                 | Self::Claim { .. }
                 | Self::Queue { .. }
                 | Self::Reader { action: ReaderAction::Claim { .. }, .. }
+                | Self::Auxiliary { request: Auxiliary::SetTombstone { .. }, .. }
         ) || matches!(self, Self::Auxiliary { request, .. } if request.writes_record())
     }
 
@@ -183,14 +184,26 @@ impl Operation {
         }
     }
 
-    /// Whether the operation removes its owner from the node. No write of that owner may follow it
-    /// (rule 2).
+    /// The owner whose tombstone the operation sets or deletes.
+    pub fn tombstone_owner(&self) -> Option<Owner> {
+        match self {
+            Self::Auxiliary {
+                request: Auxiliary::SetTombstone { owner, .. } | Auxiliary::ClearTombstone(owner),
+                ..
+            } => Some(*owner),
+            _ => None,
+        }
+    }
+
+    /// Whether the operation removes an owner, or its tombstone, from the node. No write of that
+    /// owner may follow it (rule 2).
     pub fn releases(&self) -> bool {
         matches!(
             self,
             Self::Release { .. }
                 | Self::HandOver { .. }
                 | Self::Reader { action: ReaderAction::Release { .. }, .. }
+                | Self::Auxiliary { request: Auxiliary::ClearTombstone(_), .. }
         )
     }
 
@@ -210,7 +223,10 @@ impl Operation {
             Self::Reader { action: ReaderAction::Extend { .. }, .. } => "extend",
             Self::Reader { action: ReaderAction::Release { .. }, .. } => "release",
             Self::Auxiliary { request, .. } if request.writes_record() => "record",
-            Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
+            Self::Auxiliary {
+                request: Auxiliary::Revoke(_) | Auxiliary::SetTombstone { .. },
+                ..
+            } => "revoke",
             Self::Auxiliary { request: Auxiliary::ClearTombstone(_), .. } => "release",
             Self::Auxiliary {
                 request: Auxiliary::LeaveQueue { .. } | Auxiliary::DonateTurn { .. },

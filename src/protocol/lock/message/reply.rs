@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::{Instant, NodeId};
 
-use super::{Key, NodeFault, Owner, READERS, ServerMessage, TOMBSTONE};
+use super::{Key, NodeFault, Owner, READERS, ServerMessage, TOMBSTONE, tombstone};
 
 /// How one operation ended on one node. In a round this is the node's vote (rule 5).
 ///
@@ -290,6 +290,10 @@ impl HolderValue {
             Some(owner) => Self::Owner(owner),
             None => Self::Foreign(value[..value.len().min(MAX_FOREIGN_BYTES)].into()),
         }
+    }
+
+    pub fn tombstone_of(owner: Owner) -> Self {
+        Self::Foreign(tombstone(owner).into())
     }
 
     /// Whether readers share the key.

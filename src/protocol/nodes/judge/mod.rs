@@ -246,6 +246,11 @@ impl Judge {
         self.memory.handle_count(count, now)
     }
 
+    /// See [`Memory::take_seen_loss`].
+    pub fn take_seen_loss(&mut self) -> bool {
+        self.memory.take_seen_loss()
+    }
+
     /// Applies a pause of the client's clock. See [`Memory::handle_pause`].
     pub fn handle_pause(&mut self, pause: Paused) -> bool {
         self.memory.handle_pause(pause)

@@ -4,8 +4,9 @@
 //! script fails, as after `SCRIPT FLUSH`. The next write then makes up for it.
 
 use super::evictions::EvictionCheck;
+use super::findings::{Finding, Removed, may_be_evicted, weigh, weigh_removal};
 use super::readback::{EvictionReadings, Readback};
-use super::script::{Finding, steps, weigh};
+use super::script::{removal, steps};
 use crate::protocol::lock::message::{Operation, Reply, Unknown};
 
 /// A client can learn in turn that a server can evict, and that it has.
@@ -19,6 +20,9 @@ pub trait Call {
     /// Whether anything may still be written for it. An entry that followed its owner's release
     /// would stay (rule 2).
     fn may_repeat(&self) -> bool;
+
+    /// Whether it releases a lock that was still valid.
+    fn ends_valid_lock(&self) -> bool;
 
     /// Moves the request out, to answer it later.
     fn take(&mut self) -> Self;
@@ -41,14 +45,22 @@ pub struct HeldBack<C> {
 #[derive(Debug)]
 pub struct Cover<C> {
     held_back: Vec<HeldBack<C>>,
-    /// The check that has followed the write whose replies are being handled, and its findings.
+    /// The check that has followed the write whose replies are being handled.
     done: EvictionCheck,
-    findings: Vec<(Operation, Finding)>,
+    /// What the script has found behind that write, if it has run.
+    findings: Option<Vec<(Operation, Finding)>>,
+    /// What the removals before that write have found.
+    removed: Vec<(Operation, Removed)>,
 }
 
 impl<C> Default for Cover<C> {
     fn default() -> Self {
-        Self { held_back: Vec::new(), done: EvictionCheck::None, findings: Vec::new() }
+        Self {
+            held_back: Vec::new(),
+            done: EvictionCheck::None,
+            findings: None,
+            removed: Vec::new(),
+        }
     }
 }
 
@@ -71,10 +83,13 @@ impl<C: Call> Cover<C> {
         readings: &EvictionReadings,
         operations: impl Iterator<Item = &'a Operation> + Clone,
     ) -> bool {
-        let EvictionReadings::Ledger { script, has_failed_removal } = readings else {
+        let EvictionReadings::Ledger { script, removed } = readings else {
             self.done = readings.done();
             return false;
         };
+
+        let removals = operations.clone().filter(|it| removal(it).is_some());
+        self.removed.extend(removals.cloned().zip(removed.iter().copied()));
 
         let of_each_step = operations.flat_map(|it| steps(it).map(move |_| it));
         let findings = script.as_ref().map_or(&[][..], |script| &script.findings);
@@ -82,12 +97,13 @@ impl<C: Call> Cover<C> {
             return true;
         }
         let found = of_each_step.zip(findings).filter_map(|(it, found)| Some((it, found.clone()?)));
-        self.findings.extend(found.map(|(it, found)| (it.clone(), found)));
+        self.findings = Some(found.map(|(it, found)| (it.clone(), found)).collect());
 
+        let has_failed_removal = removed.contains(&Removed::Unknown);
         if !has_failed_removal {
             self.done = EvictionCheck::Ledger;
         }
-        *has_failed_removal
+        has_failed_removal
     }
 
     /// The reply as it counts. `None` if the call was taken, to wait for the next write.
@@ -108,17 +124,17 @@ impl<C: Call> Cover<C> {
     /// Ends the replies of one write. Its readings cover no others.
     pub fn end_write(&mut self) {
         self.done = EvictionCheck::None;
-        self.findings.clear();
+        self.findings = None;
+        self.removed.clear();
     }
 
     #[inline]
     fn cover(&mut self, needed: Readback, call: &mut C, reply: Reply, holds: u8) -> Option<Reply> {
-        if needed.evictions == EvictionCheck::None && self.findings.is_empty() {
+        if needed.evictions == EvictionCheck::None && self.findings.is_none() {
             return Some(reply);
         }
         let Some(operation) = call.operation() else { return Some(reply) };
-        let findings = self.findings.iter().filter(|(of, _)| of == operation);
-        let reply = findings.fold(reply, |reply, (_, found)| weigh(operation, reply, found));
+        let reply = self.weighed(operation, reply, call.ends_valid_lock());
         if needed.is_met_by(self.done, operation, &reply) {
             return Some(reply);
         }
@@ -129,6 +145,17 @@ impl<C: Call> Cover<C> {
         }
         self.held_back.push(HeldBack { call: call.take(), reply, holds: holds + 1 });
         None
+    }
+
+    fn weighed(&self, operation: &Operation, mut reply: Reply, ends_valid_lock: bool) -> Reply {
+        if may_be_evicted(&reply)
+            && let Some((_, removed)) = self.removed.iter().find(|(of, _)| of == operation)
+        {
+            reply = weigh_removal(operation, reply, *removed, ends_valid_lock);
+        }
+        let Some(findings) = &self.findings else { return reply };
+        let own = findings.iter().filter(|(of, _)| of == operation);
+        weigh(operation, reply, own.map(|(_, finding)| finding))
     }
 }
 
@@ -160,6 +187,10 @@ mod tests {
             !self.is_released
         }
 
+        fn ends_valid_lock(&self) -> bool {
+            self.operation.releases()
+        }
+
         fn take(&mut self) -> Self {
             self.clone()
         }
@@ -172,11 +203,11 @@ mod tests {
 
     fn script(findings: &[Option<Finding>]) -> EvictionReadings {
         let reply = ScriptReply { birth: Birth::new(0, 0), findings: findings.to_vec() };
-        EvictionReadings::Ledger { script: Some(reply), has_failed_removal: false }
+        EvictionReadings::Ledger { script: Some(reply), removed: Vec::new() }
     }
 
     fn failed_script() -> EvictionReadings {
-        EvictionReadings::Ledger { script: None, has_failed_removal: false }
+        EvictionReadings::Ledger { script: None, removed: Vec::new() }
     }
 
     /// A write whose one call is granted.
@@ -263,9 +294,25 @@ mod tests {
     }
 
     #[test]
+    fn a_denied_extension_waits_for_the_script_that_can_restore_its_key() {
+        let operation =
+            Operation::Extend { key: Key::new([1]), owner: OWNER, ttl: ttl(100), carry: None };
+        let mut call = TestCall { operation, ..set(1) };
+        let mut cover = Cover::default();
+
+        cover.handle_readings(&failed_script(), [&call.operation].into_iter());
+        assert_eq!(cover.handle_reply(LEDGER, &mut call, Reply::Absent), None);
+        cover.end_write();
+
+        let restored = script(&[Some(Finding::Restored)]);
+        assert_eq!(later_write(&mut cover, &restored), Some(Reply::Granted));
+    }
+
+    #[test]
     fn a_release_whose_entry_may_have_stayed_is_held_back_but_a_denial_is_not() {
         let operation = Operation::Release { key: Key::new([1]), owner: OWNER, asks: false };
-        let failed_removal = EvictionReadings::Ledger { script: None, has_failed_removal: true };
+        let failed_removal =
+            EvictionReadings::Ledger { script: None, removed: vec![Removed::Unknown] };
         let mut cover = Cover::default();
 
         assert_eq!(write(&mut cover, TestCall { operation, ..set(1) }, &failed_removal), None);

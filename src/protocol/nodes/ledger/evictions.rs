@@ -151,6 +151,11 @@ impl Evictions {
         self.run.have_begun
     }
 
+    /// Whether the server has ever shown its count of evictions.
+    pub fn are_reported(&self) -> bool {
+        self.are_reported
+    }
+
     /// Whether a ledger is needed, and the client knows of none.
     pub fn is_ledger_missing(&self) -> bool {
         self.run.have_begun && (self.run.birth.is_none() || self.run.refuses_script)

@@ -4,7 +4,8 @@
 //! A server that cannot evict, reports a flush and has gained no replica needs none of them.
 
 use super::evictions::{EvictionCheck, EvictionNews};
-use super::script::{ScriptError, ScriptReply, needs_cover};
+use super::findings::{Removed, ScriptReply, needs_cover};
+use super::script::{ScriptError, Step, steps};
 use crate::protocol::lock::message::{Operation, Reply};
 
 /// What to read behind a write. The results reach the judge before that write's replies count.
@@ -34,13 +35,13 @@ impl Readback {
                 return self;
             }
             // An extension shows by itself that its key is still there. But once others rely on the
-            // ledger, it needs an entry.
-            if operation.extends() || matches!(operation, Operation::Raise { .. }) {
-                needed.replicas |= self.replicas && operation.extends();
-                if self.evictions == EvictionCheck::BirthAndCount {
-                    needed.evictions = EvictionCheck::Birth;
-                }
+            // ledger, it needs an entry, and a revocation needs a mark.
+            if self.evictions == EvictionCheck::BirthAndCount
+                && steps(operation).any(|step| step != Step::Query)
+            {
+                needed.evictions = EvictionCheck::Birth;
             }
+            needed.replicas |= self.replicas && operation.extends();
         }
         needed
     }
@@ -64,7 +65,8 @@ pub enum EvictionReadings {
     Ledger {
         /// `None` if the script has failed, or the write had no step for it.
         script: Option<ScriptReply>,
-        has_failed_removal: bool,
+        /// One for each operation that has a [removal](super::removal).
+        removed: Vec<Removed>,
     },
 }
 

@@ -1,12 +1,10 @@
-//! The ledger's script: what a client records behind each operation, and what the answer means.
+//! The ledger's script: what a client records behind each operation.
 
 use std::time::Duration;
 
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::Fence;
-use crate::protocol::lock::message::{
-    Auxiliary, Found, Holder, NodeFault, Operation, Owner, ReaderAction, Reply, Unknown,
-};
+use crate::protocol::lock::message::{Auxiliary, NodeFault, Operation, Owner, ReaderAction};
 
 /// The script looks for expired entries after so many steps, and deletes up to twice as many.
 const STEPS_PER_PRUNING: usize = 8;
@@ -37,38 +35,32 @@ pub struct Party {
     pub is_reader: bool,
 }
 
-/// One step of the script, for the key of an operation. All but `Query` need `party` to have the
-/// key.
+impl Party {
+    pub fn exclusive(owner: Owner) -> Self {
+        Self { owner, is_reader: false }
+    }
+}
+
+/// One step of the script, for the key of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Records the party for `ttl`. If a rival relies on the key, takes the grant back instead.
+    /// Records the party for `ttl`, if it has the key. If a rival relies on the key, takes the grant
+    /// back instead, and restores the rival's key, so that waiters queue behind that.
     Grant { party: Party, ttl: Ttl },
-    /// The same, but keeps the key beside a rival: the holder may rely on it until it is told.
+    /// The same for the owner's tombstone, which is recorded as a revoked entry.
+    Tombstone { owner: Owner, ttl: Ttl },
+    /// Records the party for `ttl`, and restores its key from a live entry. It keeps the key beside
+    /// a rival: the holder may rely on it until it is told.
     Extend { party: Party, ttl: Ttl },
-    /// Records the key's fencing counter, and at least this number. An evicted counter begins again
-    /// at the clock, which may not have passed the last token until a restart delay later.
+    /// Records the key's fencing counter, and at least this number, if the party has the key. An
+    /// evicted counter begins again at the clock, which may not have passed the last token until a
+    /// restart delay later.
     Token { party: Party, least: u64 },
+    /// Marks the owner's entry as revoked, since its tombstone can be evicted too. The entry then
+    /// counts as a rival of its own owner.
+    Revoke(Owner),
     /// Finds who relies on the key.
     Query,
-}
-
-/// What the script has found in a [`Step`], unless there was nothing to report.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Finding {
-    /// The party does not have the key.
-    KeyGone,
-    /// Somebody else relies on the key.
-    Rival(Holder),
-    /// The highest token that the ledger had before the step, and has now.
-    Token { before: u64, now: u64 },
-}
-
-/// What the script has returned.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ScriptReply {
-    pub birth: Birth,
-    /// One for each step.
-    pub findings: Vec<Option<Finding>>,
 }
 
 /// A server's error for a command of the ledger.
@@ -128,9 +120,14 @@ pub fn steps(operation: &Operation) -> impl Iterator<Item = Step> + Clone + use<
         | Operation::Reader { action: ReaderAction::Extend { ttl }, .. } => {
             party.map(|party| Step::Extend { party, ttl })
         }
-        Operation::Inspect { .. } | Operation::Auxiliary { request: Auxiliary::Revoke(_), .. } => {
-            Some(Step::Query)
+        Operation::Auxiliary { request: Auxiliary::SetTombstone { owner, ttl }, .. } => {
+            Some(Step::Tombstone { owner, ttl })
         }
+        // Another library's lock has no entry.
+        Operation::Auxiliary { request: Auxiliary::Revoke(ref value), .. } => {
+            Owner::from_hex(value).map(Step::Revoke)
+        }
+        Operation::Inspect { .. } => Some(Step::Query),
         _ => None,
     };
     let token =
@@ -155,108 +152,20 @@ pub fn token_retention(restart_delay: Option<Duration>) -> Duration {
     restart_delay.unwrap_or(Duration::from_secs(30))
 }
 
-/// The party whose entry an operation removes.
+/// The party whose entry an operation removes. The removal comes first, or a rival's refused grant
+/// could restore the key in between.
 pub fn removal(operation: &Operation) -> Option<Party> {
     match *operation {
         // A waiter's failed claim is never released: its key passes to the waiter's next owner.
         Operation::Release { owner, .. }
         | Operation::HandOver { owner, .. }
-        | Operation::Queue { rename_from: Some(owner), .. } => {
-            Some(Party { owner, is_reader: false })
+        | Operation::Queue { rename_from: Some(owner), .. }
+        | Operation::Auxiliary { request: Auxiliary::ClearTombstone(owner), .. } => {
+            Some(Party::exclusive(owner))
         }
         Operation::Reader { owner, action: ReaderAction::Release { .. }, .. } => {
             Some(Party { owner, is_reader: true })
         }
         _ => None,
-    }
-}
-
-/// Whether this reply counts only if the right readings have followed it. A release that may have
-/// left its entry must be repeated, and a key that seems free may only have been evicted.
-pub(super) fn needs_cover(operation: &Operation, reply: &Reply) -> bool {
-    if operation.releases() {
-        return reply.answers_release();
-    }
-    reply.is_granted() && matches!(steps(operation).next(), Some(step) if step != Step::Query)
-}
-
-/// The reply to an operation as it counts, after the script has made this finding for it.
-pub fn weigh(operation: &Operation, reply: Reply, finding: &Finding) -> Reply {
-    let unknown = |why: &str| Reply::Unknown(Unknown::Error(why.into()));
-    match (finding, reply) {
-        (Finding::Rival(rival), Reply::Found(Found { holder: None, waiting })) => {
-            Reply::Found(Found { holder: Some(rival.clone()), waiting })
-        }
-        (Finding::Rival(rival), Reply::Absent) if operation.owner().is_none() => {
-            let left = rival.remaining.unwrap_or_default();
-            Reply::Refused(
-                format!(
-                    "it has evicted the key, so the holder loses the lock at its next renewal. \
-                     Unless the holder releases it, the ledger keeps it for another {left:.1?}"
-                )
-                .into(),
-            )
-        }
-        (_, reply) if !reply.is_granted() => reply,
-
-        (Finding::KeyGone, _) => unknown("the server has just evicted this lock's key"),
-        (Finding::Rival(rival), _) if operation.creates() => Reply::Held(rival.clone()),
-        // The holder may still have a quorum of other nodes, so this is no denial.
-        (Finding::Rival(_), _) => unknown("another holder relies on this lock here"),
-        (Finding::Token { before, now }, Reply::Fenced(token))
-            if is_new_token(operation) && !(*before < token.as_u64() && token.as_u64() <= *now) =>
-        {
-            unknown("the server has evicted this lock's fencing counter")
-        }
-        (Finding::Token { .. }, reply) => reply,
-    }
-}
-
-fn is_new_token(operation: &Operation) -> bool {
-    matches!(
-        operation,
-        Operation::SetFenced { .. } | Operation::Claim { fence: Some(Fence::Advance { .. }), .. }
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::protocol::fixtures::ttl;
-    use crate::protocol::lock::fencing::{FencingToken, Retention};
-    use crate::protocol::lock::message::Key;
-
-    const OWNER: Owner = Owner::from_bytes([1; 16]);
-
-    fn key() -> Key {
-        Key::new(*b"k")
-    }
-
-    #[test]
-    fn a_rivals_entry_refuses_a_grant_but_denies_no_extension() {
-        let rival = Finding::Rival(Holder::UNNAMED);
-        let set = Operation::Set { key: key(), owner: OWNER, ttl: ttl(100) };
-        let extend = Operation::Extend { key: key(), owner: OWNER, ttl: ttl(100), carry: None };
-
-        assert_eq!(weigh(&set, Reply::Granted, &rival), Reply::Held(Holder::UNNAMED));
-        assert!(matches!(weigh(&extend, Reply::Granted, &rival), Reply::Unknown(_)));
-        assert_eq!(weigh(&extend, Reply::Absent, &Finding::KeyGone), Reply::Absent);
-    }
-
-    #[test]
-    fn a_new_token_counts_only_if_it_is_recorded_and_above_the_earlier_ones() {
-        let retention = Retention::new(Duration::from_secs(60));
-        let set = Operation::SetFenced {
-            key: key(),
-            owner: OWNER,
-            ttl: ttl(100),
-            candidate: 5,
-            retention,
-        };
-        let counts = |token| {
-            let finding = Finding::Token { before: 5, now: 7 };
-            weigh(&set, Reply::Fenced(FencingToken::new(token)), &finding).is_granted()
-        };
-        assert_eq!([5, 6, 7, 8].map(counts), [false, true, true, false]);
     }
 }

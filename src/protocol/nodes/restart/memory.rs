@@ -82,6 +82,8 @@ pub struct Memory {
     /// The ID of a marker that must be replaced, because the node may have lost data since it was
     /// written. New clients could not detect that loss in any other way.
     outdated_marker: Option<Id>,
+    /// See [`Memory::take_seen_loss`].
+    has_seen_loss: bool,
 }
 
 /// When a probe was sent and when its reply arrived. The node executed it in between.
@@ -151,7 +153,7 @@ impl Memory {
 
     /// Applies a probe. If the probe postpones the node's vote, returns the reason.
     pub fn handle_reading(&mut self, reading: &Reading) -> Option<Evidence> {
-        let mut bound = AgeBound { age: None, cause: Evidence::Restarted, is_hidden: false };
+        let mut bound = AgeBound::none();
         let before = self.snapshot();
         let same_marker = self.check_marker(reading, &mut bound);
         self.check_run(reading, same_marker, &mut bound);
@@ -165,6 +167,7 @@ impl Memory {
             self.primary_time = before.time;
         }
         self.last_probe_sent = Some(reading.sent);
+        self.has_seen_loss |= bound.shows_loss;
         if let Some(settings) = reading.eviction_settings {
             self.evictions.handle_settings(settings);
         }
@@ -185,7 +188,7 @@ impl Memory {
     pub fn handle_evictions(&mut self, news: EvictionNews, now: Instant) -> Option<Evidence> {
         let delay = self.delay.map(RestartDelay::min_age).unwrap_or_default();
         let loss = self.evictions.handle(news, delay, now)?;
-        let bound = AgeBound { age: Some(loss.age), cause: Evidence::Evicted, is_hidden: false };
+        let bound = AgeBound { age: Some(loss.age), cause: Evidence::Evicted, ..AgeBound::none() };
         self.postpone_vote(&bound, loss.at)
     }
 
@@ -198,12 +201,19 @@ impl Memory {
     /// raises. If the result is not above the previous one, the node's data was rolled back.
     /// Returns the reason if this postpones the node's vote.
     pub fn handle_count(&mut self, count: u64, now: Instant) -> Option<Evidence> {
-        let mut bound = AgeBound { age: None, cause: Evidence::WentBack, is_hidden: true };
+        let mut bound = AgeBound::none();
         if self.probe_counter.handle_incremented(self.run.and_then(|run| run.id), count) {
             bound.add(Duration::ZERO, Evidence::WentBack);
             self.outdated_marker = self.marker.map(|marker| marker.id);
         }
+        self.has_seen_loss |= bound.shows_loss;
         self.postpone_vote(&bound, now)
+    }
+
+    /// Whether the client has seen a loss of data since the last call: a lost or changed marker, a
+    /// fallen probe counter, or a failover. A restart alone only might have lost writes.
+    pub fn take_seen_loss(&mut self) -> bool {
+        std::mem::take(&mut self.has_seen_loss)
     }
 
     /// Handles a server's refusal to increment the probe counter. An unchanged counter no longer
@@ -585,10 +595,19 @@ struct AgeBound {
     cause: Evidence,
     /// Whether the data loss is invisible to a client that did not know the node before.
     is_hidden: bool,
+    /// See [`Memory::take_seen_loss`].
+    shows_loss: bool,
 }
 
 impl AgeBound {
+    fn none() -> Self {
+        Self { age: None, cause: Evidence::Restarted, is_hidden: false, shows_loss: false }
+    }
+
     fn add(&mut self, age: Duration, cause: Evidence) {
+        use Evidence::{MarkerChanged, MarkerLost, Replaced, RoleChanged, WentBack};
+        self.shows_loss |=
+            matches!(cause, MarkerLost | MarkerChanged | WentBack | Replaced | RoleChanged);
         if self.age.is_none_or(|lowest| age < lowest) {
             self.age = Some(age);
             self.cause = cause;

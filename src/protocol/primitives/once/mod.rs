@@ -13,16 +13,19 @@
 
 mod durability;
 mod history;
+mod known;
 mod records;
 mod replication;
 #[cfg(test)]
 mod tests;
 mod wait;
+mod write_back;
 
 use std::time::Duration;
 
 pub use self::durability::{Storage, VolatileNodes};
 pub use self::history::{History, MAX_HISTORY, Run};
+pub use self::known::{Knowledge, KnownRecords};
 use self::records::{Attempts, Keys, Reading};
 pub use self::records::{
     Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success,
@@ -30,6 +33,7 @@ pub use self::records::{
 pub use self::replication::{Acks, Followers};
 use self::replication::{Progress, Replication};
 pub use self::wait::JobWait;
+pub use self::write_back::WriteBack;
 use super::nodes_where;
 use crate::protocol::lock::message::{Auxiliary, Key, Reply};
 use crate::protocol::lock::wait::Wait;
@@ -370,7 +374,14 @@ impl Job {
         }
         // Rewrite the attempt count, so that its retention starts at the end of the work, like that
         // of a success record.
-        let calls = self.under_lock([self.count(context), self.log(context)], context);
+        let mut calls = self.under_lock([self.count(context), self.log(context)], context);
+        // The nodes may have lost the count with the lock, and this process may be about to exit.
+        if calls.is_empty() && self.params.max_attempts.is_some() {
+            let copy = |call: Call| {
+                Some(Call { request: known::without_overwriting(&call.request, Some)?, ..call })
+            };
+            calls.extend([self.count(context), self.log(context)].into_iter().filter_map(copy));
+        }
         self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
     }
 
@@ -608,11 +619,8 @@ impl Job {
 
     fn record_outcome(&mut self, delay: Duration, context: Context) -> Step {
         self.state = State::Recording;
-        let outcome = if self.has_succeeded() {
-            self.write(&self.keys.done, &self.run.encode(), context)
-        } else {
-            self.count(context)
-        };
+        let outcome =
+            if self.has_succeeded() { self.success(context) } else { self.count(context) };
         let mut calls = vec![outcome];
         calls.extend(self.under_lock([self.log(context)], context));
         Step::Send(Batch { delay, calls, until: Until::Replied })
@@ -647,6 +655,10 @@ impl Job {
 
     fn stored_count(&self) -> u32 {
         Attempts { made: self.run.attempt, is_closed: self.is_closed }.encode()
+    }
+
+    fn success(&self, context: Context) -> Call {
+        self.write(&self.keys.done, &self.run.encode(), context)
     }
 
     fn log(&self, context: Context) -> Call {

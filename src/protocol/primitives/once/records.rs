@@ -207,12 +207,24 @@ impl<'a> Reading<'a> {
 
     /// The call that copies the success record to the nodes that lack it.
     pub(super) fn repair_success(&self, keys: &Keys, nodes: NodeSet) -> Option<Call> {
-        let copies = self.done.iter().zip(self.done_ttls);
-        let (value, ttl) = copies
+        let request = self.longest_copy(self.done, self.done_ttls)?;
+        (!nodes.is_empty()).then(|| Call { nodes, key: keys.done.clone(), request })
+    }
+
+    /// The call that copies the history to these nodes, unless they have one.
+    pub(super) fn copy_history(&self, keys: &Keys, nodes: NodeSet) -> Option<Call> {
+        let request = self.longest_copy(self.histories, self.history_ttls)?;
+        Some(Call { nodes, key: keys.history.clone(), request })
+    }
+
+    /// The write of the copy that lives longest, which is usually the newest.
+    fn longest_copy(&self, values: &[Reply], ttls: &[Reply]) -> Option<Auxiliary> {
+        let (value, ttl) = values
+            .iter()
+            .zip(ttls)
             .filter_map(|(reply, ttl)| Some((stored(reply)?.clone(), self.left(ttl)?)))
             .max_by_key(|(_, ttl)| ttl.duration())?;
-        let request = Auxiliary::RestoreRecord { value, ttl };
-        (!nodes.is_empty()).then(|| Call { nodes, key: keys.done.clone(), request })
+        Some(Auxiliary::RestoreRecord { value, ttl })
     }
 
     /// The call that copies the highest attempt count to the nodes that have a lower one.
@@ -220,6 +232,12 @@ impl<'a> Reading<'a> {
         let highest = self.highest_count();
         let nodes =
             nodes_where(self.counts, |reply| count(reply).is_some_and(|count| count < highest));
+        self.copy_count(keys, nodes)
+    }
+
+    /// The call that copies the highest attempt count to these nodes.
+    pub(super) fn copy_count(&self, keys: &Keys, nodes: NodeSet) -> Option<Call> {
+        let highest = self.highest_count();
         let copies = self
             .counts
             .iter()

@@ -80,6 +80,12 @@ counters! {
     PlaceInherited,
     /// A waiter gave up in its turn, and the newest waiter got that turn.
     TurnDonated,
+    /// An extension restored an evicted key from the ledger.
+    RestoredByHolder,
+    /// A grant was refused for an entry in the ledger, and restored that holder's key.
+    RestoredByRival,
+    /// A valid lock was released while its key was evicted.
+    EvictedLockReleased,
     /// A holder went on working after its lock was reported lost.
     WorkedAfterLoss,
     /// An extension's quorum came after the old deadline.

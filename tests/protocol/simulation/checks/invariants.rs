@@ -26,6 +26,7 @@ pub enum Invariant {
     MutualExclusion,
     ShownDeadlineHolds,
     RenewedLockSurvives,
+    EvictionCostsNoLock,
     AttemptsAreBounded,
     PassesAreUsed,
     ValidityIsCovered,

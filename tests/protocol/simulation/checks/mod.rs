@@ -15,6 +15,7 @@
 
 pub mod counters;
 pub mod invariants;
+mod ledger_invariants;
 pub mod queue_invariants;
 pub mod queue_witness;
 pub mod request_invariants;

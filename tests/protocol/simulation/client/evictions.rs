@@ -2,15 +2,17 @@
 //! each write, by which clients notice that in time.
 
 use redquorum::protocol::lock::NodeId;
+use redquorum::protocol::lock::message::{Auxiliary, Operation};
 use redquorum::protocol::nodes::judge::Readings;
-use redquorum::protocol::nodes::ledger::{Births, EvictionReadings, Readback};
+use redquorum::protocol::nodes::ledger::Readback;
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
+use crate::simulation::injection::inject_ledger::falsify_ledger;
 use crate::simulation::node_client::{EvictingServer, Request, Write};
-use crate::simulation::nodes::network::Connection;
+use crate::simulation::nodes::network::{Call, Connection};
 
 impl World {
     /// Evicts one key: on this server, or on all at once, as caches with the same load do.
@@ -59,16 +61,29 @@ impl World {
         }
         let Connection { client, node, server, .. } = self.connections[self.calls[call].connection];
         let retention = self.links[self.link_of(client, node)].task.token_retention();
-        let (server, call) = (&mut self.servers[server], &mut self.calls[call]);
-        let (run, evicted_keys, now) = (server.run, server.evicted_keys, server.clock.at(self.now));
+        let before = self.before_ledger(server, call);
+        let place = &mut self.servers[server];
+        let Call { readback, ref operation, .. } = self.calls[call];
+        let (run, evicted_keys, now) = (place.run, place.evicted_keys, place.clock.at(self.now));
+        let marker = readback.marker.then(|| place.marker());
 
-        let mut evictions = EvictingServer { store: &mut server.store, run, evicted_keys, now }
-            .read(call.readback.evictions, &call.operation, retention);
-        if self.injected_bug == Some(Bug::OnlyProbesSeeEvictions) {
-            hide_evictions(&mut evictions);
+        let store = &mut place.store;
+        let unmarked =
+            matches!(operation, Operation::Auxiliary { request: Auxiliary::Revoke(_), .. })
+                && self.injected_bug == Some(Bug::RevocationLeavesNoMark);
+        let query = Operation::Inspect { key: operation.key().clone() };
+        let recorded = if unmarked { &query } else { operation };
+        let mut evictions = EvictingServer { store, run, evicted_keys, now }.read(
+            readback.evictions,
+            recorded,
+            retention,
+        );
+        falsify_ledger(self.injected_bug, &mut evictions, &mut place.store, operation, now);
+
+        self.calls[call].readings = Some(Readings { evictions, marker, replication: None });
+        if let Some(before) = before {
+            self.see_ledger(server, call, &before);
         }
-        let marker = call.readback.marker.then(|| server.marker());
-        call.readings = Some(Readings { evictions, marker, replication: None });
     }
 
     /// The client gets those readings. Returns whether it holds the call's reply back.
@@ -84,7 +99,10 @@ impl World {
                 Write::Cover(held)
             }
             (_, Some(reply)) => {
-                Write::New(Request { operation: answered.operation.clone(), may_repeat }, reply)
+                let operation = answered.operation.clone();
+                let ends_valid_lock =
+                    answered.cleanup.as_ref().is_some_and(|it| it.ends_valid_lock);
+                Write::New(Request { operation, may_repeat, ends_valid_lock }, reply)
             }
             (_, None) => return false,
         };
@@ -95,6 +113,7 @@ impl World {
             note!(self, "c{client}: {} has evicted a key", NodeId::new(node));
         }
         (self.calls[call].reply, self.calls[call].cover) = (result.reply, result.next);
+        self.see_evicted_release(call);
         let is_held_back = self.calls[call].cover.is_some();
         if is_held_back {
             self.write_cover(call);
@@ -116,17 +135,6 @@ impl World {
     pub fn cover_arrives(&mut self, call: usize) {
         if self.reaches_server(self.calls[call].connection) {
             self.respond(call);
-        }
-    }
-}
-
-fn hide_evictions(readings: &mut EvictionReadings) {
-    match readings {
-        EvictionReadings::Watch { births, evicted_keys, .. } => {
-            (*births, *evicted_keys) = (Births::Absent, Some(0));
-        }
-        EvictionReadings::Ledger { script, .. } => {
-            script.iter_mut().for_each(|script| script.findings.fill(None));
         }
     }
 }

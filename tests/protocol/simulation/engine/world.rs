@@ -240,7 +240,8 @@ impl World {
         let mut draw = Draw::new(seed);
         let mut plan = Plan::draw(&mut draw, injected_bug);
         if let Some(bug) = injected_bug {
-            plan.evictions = matches!(bug, Bug::OnlyProbesSeeEvictions | Bug::OnlyProbesSeeFlushes);
+            plan.evictions = bug.is_about_the_ledger()
+                || matches!(bug, Bug::OnlyProbesSeeEvictions | Bug::OnlyProbesSeeFlushes);
         }
         // The readings behind a write are modelled for single calls only.
         plan.free_sets = batches::draw_free_sets(seed, injected_bug).filter(|_| !plan.evictions);

@@ -51,6 +51,18 @@ bugs! {
     FlushUnheard => MutualExclusion,
     /// Clients do not read the count of evictions behind a grant.
     OnlyProbesSeeEvictions => MutualExclusion,
+    /// An extension leaves an evicted key away, although its entry is live.
+    RenewalRestoresNothing => EvictionCostsNoLock,
+    /// A grant that an entry refuses leaves the key free.
+    RefusalRestoresNothing => EvictionCostsNoLock,
+    /// The release of an evicted lock counts as a loss.
+    ReleaseIgnoresEntry => EvictionCostsNoLock,
+    /// An extension restores a key that has no entry.
+    RestoresWithoutEntry => StillHeldByQuorum,
+    /// An extension restores its key over another value.
+    RestoreOverwrites => OthersAreUntouched,
+    /// A revocation leaves only a tombstone, which can be evicted.
+    RevocationLeavesNoMark => RevokedIsNotExtended,
     /// Clients without invalidations do not read the marker behind a grant.
     OnlyProbesSeeFlushes => MutualExclusion,
     /// A waiter expects a refused node to complete its quorum.
@@ -315,6 +327,15 @@ impl Bug {
                 | Self::EligibilityNeverExpires
                 | Self::StandstillUnnoticed
         )
+    }
+
+    /// Whether it shows only on a server with a ledger.
+    pub fn is_about_the_ledger(self) -> bool {
+        self.invariant() == Invariant::EvictionCostsNoLock
+            || matches!(
+                self,
+                Self::RestoresWithoutEntry | Self::RestoreOverwrites | Self::RevocationLeavesNoMark
+            )
     }
 
     pub fn is_about_a_minority(self) -> bool {

@@ -2,4 +2,5 @@
 
 pub mod bugs;
 pub mod inject;
+pub mod inject_ledger;
 pub mod inject_queue;

@@ -125,6 +125,8 @@ impl World {
             Some(Bug::OneTombstoneSuffices) if self.draw.chance(500) => Fault::Revoke,
             Some(Bug::ClockSleeps) if self.draw.chance(200) => Fault::Pause,
             Some(Bug::OnlyProbesSeeEvictions) if self.draw.chance(500) => Fault::Evict,
+            Some(Bug::RevocationLeavesNoMark) if self.draw.chance(300) => Fault::Revoke,
+            Some(bug) if bug.is_about_the_ledger() && self.draw.chance(700) => Fault::Evict,
             Some(Bug::OnlyProbesSeeFlushes) if self.draw.chance(800) => Fault::Flush,
             _ if self.plan.evictions && self.draw.chance(300) => {
                 self.draw.pick(&[Fault::Evict, Fault::Evict, Fault::Evict, Fault::Flush])

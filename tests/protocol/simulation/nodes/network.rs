@@ -132,6 +132,8 @@ pub struct Call {
     pub reply: Option<Reply>,
     /// Whether the node really granted: it set the key, or extended an existing one.
     pub truly_granted: bool,
+    /// Whether it is a release that has found its key evicted, and its entry in the ledger.
+    pub ends_evicted_lock: bool,
     /// What a group's primary reported about its replicas, if the call waits for them.
     pub acks: Option<Acks>,
     /// What the client has asked for behind it, and what the server had then.
@@ -217,6 +219,7 @@ impl World {
             cleanup,
             reply,
             truly_granted: false,
+            ends_evicted_lock: false,
             acks: None,
             readback: Readback::default(),
             readings: None,

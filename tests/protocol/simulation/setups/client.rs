@@ -159,7 +159,8 @@ impl World {
     fn send(&mut self, index: usize, server: usize, operation: Operation, readback: Readback) {
         let reply = self.servers[server].execute(&operation, self.now);
         let readback = readback.behind([&operation]);
-        let write = Write::New(Request { operation, may_repeat: true }, reply);
+        let write =
+            Write::New(Request { operation, may_repeat: true, ends_valid_lock: false }, reply);
         self.clients[index].write = Some(InFlight { write, started: self.now, readback });
     }
 
@@ -290,7 +291,7 @@ impl World {
     fn check_released(&mut self, server: usize, owner: Owner) -> Result<(), Violation> {
         let mut store = self.servers[server].store.clone();
         let query = Operation::Inspect { key: self.key.clone() };
-        let (_, findings) = store.record(0, &query, Duration::ZERO, self.now);
+        let findings = store.record(0, &query, Duration::ZERO, self.now).findings;
         let own = HolderValue::Owner(owner);
         let is_own = |it: &Finding| matches!(it, Finding::Rival(holder) if holder.value == own);
         if findings.iter().any(is_own) { Err(Violation::EntryLeft) } else { Ok(()) }

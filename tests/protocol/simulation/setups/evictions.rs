@@ -3,7 +3,7 @@
 use redquorum::protocol::lock::message::{NodeFault, Operation};
 use redquorum::protocol::nodes::judge::Observation;
 use redquorum::protocol::nodes::ledger::{
-    Birth, Births, DatedCount, EvictionCheck, EvictionReadings, Finding, ScriptError,
+    Birth, Births, DatedCount, EvictionCheck, EvictionReadings, Finding, Removed, ScriptError,
 };
 use redquorum::protocol::nodes::restart::{Id, Run};
 
@@ -89,7 +89,8 @@ impl World {
             // Now and then it fails, as after `SCRIPT FLUSH`.
             let fails = self.settings.refuses_script || self.draw.chance(30);
             if fails || (operation.releases() && self.has(Bug::ReleaseLeavesEntry)) {
-                return EvictionReadings::Ledger { script: None, has_failed_removal: fails };
+                let removed = vec![if fails { Removed::Unknown } else { Removed::Nothing }];
+                return EvictionReadings::Ledger { script: None, removed };
             }
         }
 
@@ -118,12 +119,11 @@ impl World {
             EvictionReadings::Ledger { script: Some(script), .. } => {
                 script.birth = self.falsify_birth(script.birth);
                 for finding in &mut script.findings {
-                    finding.take_if(|finding| {
-                        self.has(match finding {
-                            Finding::KeyGone => Bug::IgnoresEvictedGrant,
-                            Finding::Rival(_) => Bug::IgnoresRivalEntries,
-                            Finding::Token { .. } => Bug::KeepsNoTokens,
-                        })
+                    finding.take_if(|finding| match finding {
+                        Finding::KeyGone => self.has(Bug::IgnoresEvictedGrant),
+                        Finding::Rival(_) => self.has(Bug::IgnoresRivalEntries),
+                        Finding::Token { .. } => self.has(Bug::KeepsNoTokens),
+                        Finding::Restored | Finding::Displaced | Finding::Revoked(_) => false,
                     });
                 }
             }

@@ -1,5 +1,6 @@
 //! A file in which several processes record when they rely on a lock.
 
+use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::Write;
@@ -14,6 +15,7 @@ pub struct Journal {
     file: File,
     /// Only the process that has created the file removes it.
     is_owner: bool,
+    old_ledger_since: OnceCell<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub struct Tally {
     pub crashes: usize,
     pub overlaps: usize,
     pub fallen_tokens: usize,
+    /// The holds that began after [`Journal::note_old_ledger`], and were lost.
+    pub losses: usize,
 }
 
 /// Times are Unix microseconds.
@@ -36,6 +40,7 @@ struct Hold {
     /// A holder that is killed counts until its validity ends, since its writes may be under way.
     until: u64,
     has_ended: bool,
+    is_lost: bool,
 }
 
 fn now() -> u64 {
@@ -53,7 +58,7 @@ impl Journal {
     pub fn open(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         let file = File::options().create(true).append(true).open(&path).expect("a file");
-        Self { path, file, is_owner: false }
+        Self { path, file, is_owner: false, old_ledger_since: OnceCell::new() }
     }
 
     pub fn path(&self) -> &Path {
@@ -77,6 +82,16 @@ impl Journal {
         self.append(&json!({ "id": id, "ended": now() }));
     }
 
+    /// Records that a hold has turned out to be lost, after its end.
+    pub fn lose(&self, id: u64) {
+        self.append(&json!({ "id": id, "ended": now(), "is_lost": true }));
+    }
+
+    /// Records that the ledger is one restart delay old.
+    pub fn note_old_ledger(&self) {
+        self.old_ledger_since.get_or_init(now);
+    }
+
     fn append(&self, entry: &Value) {
         (&self.file).write_all(format!("{entry}\n").as_bytes()).expect("written");
     }
@@ -91,6 +106,7 @@ impl Journal {
             if let Some(hold) = holds.get_mut(&number("id")) {
                 hold.until = hold.until.min(number("ended"));
                 hold.has_ended = true;
+                hold.is_lost = entry["is_lost"] == true;
                 continue;
             }
             let hold = Hold {
@@ -100,6 +116,7 @@ impl Journal {
                 from: number("from"),
                 until: number("until"),
                 has_ended: false,
+                is_lost: false,
             };
             holds.insert(number("id"), hold);
         }
@@ -122,6 +139,8 @@ impl Journal {
             let earlier = || holds[..index].iter().filter(|other| other.name == hold.name);
             let overlaps = |it: &Hold| hold.from < it.until && !(hold.is_reader && it.is_reader);
             let has_higher_token = |it: &Hold| it.token.is_some() && it.token >= hold.token;
+            let has_old_ledger = self.old_ledger_since.get().is_some_and(|it| *it < hold.from);
+            tally.losses += usize::from(hold.is_lost && has_old_ledger);
             tally.overlaps += usize::from(earlier().any(overlaps));
             tally.fallen_tokens += usize::from(earlier().any(has_higher_token));
         }

@@ -4,9 +4,10 @@
 use std::process::{Child, Command, Stdio};
 
 use clients::ms;
+use futures::FutureExt;
 use futures::future::join_all;
 use harness::Poller;
-use redquorum::Guard;
+use redquorum::{Guard, Lost, ReleaseError};
 
 use self::journal::{Journal, Tally};
 use super::*;
@@ -165,8 +166,23 @@ async fn take_one(redlock: &Redlock, kind: usize, journal: &Journal) -> Option<(
 
 async fn hold(journal: &Journal, name: &str, is_reader: bool, guard: impl Guard) {
     let id = journal.begin(name, is_reader, guard.locks());
-    tokio::time::sleep(ms(150)).await;
+    // Some holds include a renewal.
+    tokio::time::sleep(if rand::random_ratio(1, 10) { TTL / 2 } else { ms(150) }).await;
     journal.end(id);
+
+    // A busy machine can let a lock run out, or leave a release unconfirmed.
+    let is_forgotten = |lock: &LockGuard| {
+        matches!(lock.lost().now_or_never(), Some(Lost::Forgotten | Lost::TakenOver))
+    };
+    let was_forgotten = guard.locks().iter().any(is_forgotten);
+    let has_time = guard.locks().iter().all(|lock| lock.remaining() > TTL / 2);
+    let is_gone = matches!(
+        guard.release().await,
+        Err(ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })
+    );
+    if was_forgotten || (is_gone && has_time) {
+        journal.lose(id);
+    }
 }
 
 #[track_caller]
@@ -174,13 +190,15 @@ fn assert_safe(cache: &Cache, tally: &Tally) {
     assert_eq!((tally.overlaps, tally.fallen_tokens), (0, 0), "{}: {tally:?}", cache.policy);
 }
 
-/// Beside the holders, a client gets 99 % of free locks without another restart delay.
+/// Beside the holders, a client gets 99 % of free locks without another restart delay. Under a
+/// `volatile` policy, no held lock is lost from then on.
 async fn assert_keeps_granting(policy: &'static str, start: Start, turnover: Duration) {
     let cache = Cache::start(policy, start, turnover);
     let end = async |journal: &Journal| {
         cache.until(journal, || cache.evictions() > 0).await;
         let redlock = client([cache.server.url()]).await;
         assert_serves(&redlock).await;
+        journal.note_old_ledger();
 
         let mut refused = Vec::new();
         for number in 0..200 {
@@ -191,7 +209,11 @@ async fn assert_keeps_granting(policy: &'static str, start: Start, turnover: Dur
         let is_enough = |it: Tally| it.holds >= 100 && it.names == 6 && it.crashes >= 2;
         cache.until(journal, || is_enough(journal.tally())).await;
     };
-    assert_safe(&cache, &cache.run("", end).await);
+    let tally = cache.run("", end).await;
+    assert_safe(&cache, &tally);
+    if policy.starts_with("volatile-") {
+        assert_eq!(tally.losses, 0, "{policy}: {tally:?}");
+    }
 }
 
 /// At this rate it also evicts the marker and the ledger, so few locks may be granted.

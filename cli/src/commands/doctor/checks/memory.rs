@@ -1,8 +1,9 @@
 //! Checks of a server's memory limit and eviction policy.
 //!
-//! A server that evicts is usually some application's cache. The policy that locks need would break
-//! that application, so these checks first advise another server.
+//! A server that evicts is usually some application's cache. `noeviction` would break that
+//! application, so these checks first advise other cures.
 
+use redquorum::protocol::nodes::ledger::{CacheTraits, EvictionRisk};
 use redquorum::{can_evict, with_hash_tag};
 
 use super::each::{each_node, each_server};
@@ -10,7 +11,7 @@ use super::jobs;
 use crate::commands::doctor::change::Setting;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
-use crate::commands::doctor::server::ServerInfo;
+use crate::commands::doctor::server::{ServerInfo, stops_writes};
 use crate::commands::doctor::survey::Survey;
 use crate::config::endpoint::Endpoint;
 use crate::output::format::count;
@@ -26,6 +27,23 @@ fn evicting_policy(server: &ServerInfo, limit: Option<u64>) -> Option<&str> {
 /// The policy by which the server can evict keys at present.
 fn active_eviction(server: &ServerInfo) -> Option<&str> {
     evicting_policy(server, server.setting_number("maxmemory"))
+}
+
+/// The commands of the ledger's script.
+const LEDGER_COMMANDS: [&str; 7] = ["EVAL", "EVALSHA", "TIME", "ZADD", "ZRANGE", "ZREM", "ZSCORE"];
+
+/// Why the ledger cannot keep the locks on a server that evicts by this policy, if it cannot.
+fn eviction_risk(server: &ServerInfo, policy: &str) -> Option<EvictionRisk> {
+    let forbids_command = server
+        .refused
+        .iter()
+        .any(|(command, why)| LEDGER_COMMANDS.contains(command) && !stops_writes(why));
+    let cache = CacheTraits {
+        policy,
+        shows_evictions: server.field("evicted_keys").is_some(),
+        refuses_script: forbids_command || server.prefix_spans_slots || server.has_foreign_ledger,
+    };
+    cache.risk()
 }
 
 /// What eviction does to locks if the address has `eviction=allow`.
@@ -59,31 +77,47 @@ fn high_usage(server: &ServerInfo) -> Option<String> {
 
 /// It has no command, because `noeviction` would make writes fail at once, and a cache grows to any
 /// `maxmemory`.
-fn full_cache_fix(opening: &str) -> Fix {
-    Fix::advise(format!(
-        "{opening}move the locks to a server of their own, with maxmemory-policy noeviction. Do \
+fn full_cache_fix() -> Fix {
+    Fix::advise(
+        "move the locks to a server of their own, with maxmemory-policy noeviction. Do \
          not set that here while this server is so full: the writes of every application on it \
-         would fail"
-    ))
+         would fail",
+    )
     .note(Note::ChangeNodes)
+}
+
+fn describe_cache(server: &ServerInfo, policy: &str) -> String {
+    match high_usage(server) {
+        Some(usage) => format!("has maxmemory-policy {policy}, and {usage}"),
+        None => format!("has maxmemory-policy {policy}"),
+    }
 }
 
 pub fn eviction(survey: &Survey) -> Vec<Finding> {
     let findings = each_server(survey, |_, endpoint, server| {
         let policy = active_eviction(server)?;
-        if let Some(usage) = high_usage(server) {
-            let what = format!("has maxmemory-policy {policy}, and {usage}");
-            let fix = full_cache_fix("if you can accept that, pass --ignore eviction. Otherwise ");
-            return Some(explained(Finding::new(what, fix), endpoint));
+        let what = describe_cache(server, policy);
+        if endpoint.node.allows_eviction() {
+            return Some(Finding::new(what, Fix::advise(FIX_IF_ALLOWED)).because(WHY_IF_ALLOWED));
         }
 
-        let fix = Fix::advise(
-            "if this server is also a cache, move the locks to a server of their own. Only if \
-             nothing on it relies on eviction, turn that off",
-        )
-        .configure(endpoint, server, Setting::NoEviction)
-        .note(Note::ChangeNodes);
-        Some(explained(Finding::new(format!("has maxmemory-policy {policy}"), fix), endpoint))
+        let risk = eviction_risk(server, policy)?;
+        let fix = Fix::advise(risk.cure()).note(Note::ChangeNodes);
+        Some(Finding::new(what, fix).because(risk.consequence()))
+    });
+    jobs::note_refusal(survey, findings, |node| node.can_evict)
+}
+
+pub fn safe_cache(survey: &Survey) -> Vec<Finding> {
+    let findings = each_server(survey, |_, endpoint, server| {
+        let policy = active_eviction(server)?;
+        if endpoint.node.allows_eviction() || eviction_risk(server, policy).is_some() {
+            return None;
+        }
+        let advice = "keep scheduled jobs, and locks that other libraries share, on a server with \
+                      maxmemory-policy noeviction. Do not set that on a cache: once it is full, \
+                      all writes would fail";
+        Some(Finding::new(describe_cache(server, policy), Fix::advise(advice)))
     });
     jobs::note_refusal(survey, findings, |node| node.can_evict)
 }
@@ -138,7 +172,7 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
                 return None;
             }
             let what = format!("has maxmemory-policy {policy}, and {usage}");
-            let finding = Finding::new(what, with_counters(full_cache_fix(""), server))
+            let finding = Finding::new(what, with_counters(full_cache_fix(), server))
                 .because("it refuses new locks whenever it finds no key that it may evict");
             return Some(explained(finding, endpoint));
         }

@@ -276,8 +276,7 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         memory::eviction,
-        "once it is full, it can evict a held lock, whose holder is then told of the loss. It \
-         can also evict a job's records, so scheduled jobs are refused if most nodes can evict"
+        "once it is full, it can evict a held lock, and clients cannot always restore that"
     ),
     check!(
         "no-hash-tag",
@@ -393,8 +392,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         memory::eviction_armed,
-        "it evicts nothing now. If it ever gets a maxmemory, it can evict held locks and the \
-         records of jobs"
+        "it evicts nothing now. If it ever gets a maxmemory, it can evict the records of jobs, and \
+         the locks that are held at its first eviction"
     ),
     check!(
         "no-failover",
@@ -584,6 +583,16 @@ pub const CHECKS: &[Check] = &[
         failover::failover_ttl,
         "nobody can renew a lock during a failover, so its holder loses it unless the TTL is long \
          enough"
+    ),
+    check!(
+        "safe-cache",
+        Note,
+        Unaffected,
+        Needs::Info("maxmemory-policy"),
+        memory::safe_cache,
+        "clients restore an evicted lock from their ledger. The first eviction pauses new locks \
+         for a restart delay, and can end the held ones. From then on, each lock costs the server \
+         a further script. Other libraries' locks are not protected"
     ),
     check!(
         "foreign-keys",

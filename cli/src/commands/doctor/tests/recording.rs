@@ -14,13 +14,14 @@ use crate::config::endpoint::Endpoint;
 
 /// The beginnings of the `INFO` fields that are recorded. The others would only bloat the files, or
 /// describe the machine that made them.
-const FIELDS: [&str; 22] = [
+const FIELDS: [&str; 23] = [
     "aof_base_size",
     "aof_enabled",
     "aof_last_write_status",
     "aof_rewrite_",
     "cluster_enabled",
     "connected_",
+    "evicted_keys",
     "master_host",
     "master_link_status",
     "master_port",

@@ -1,11 +1,13 @@
 //! Passes the judge what the replies show of a server's evictions and of its ledger.
 
+use std::sync::Arc;
+
 use super::Findings;
 use crate::node::redis::command::ledger::{Ledger, read_error, read_script};
 use crate::node::redis::probe::ledger_test::{LedgerTest, LedgerTested};
 use crate::node::redis::query::Response;
 use crate::protocol::lock::Instant;
-use crate::protocol::nodes::ledger::{EvictionCheck, EvictionSettings};
+use crate::protocol::nodes::ledger::{CacheTraits, EvictionCheck, EvictionRisk, EvictionSettings};
 use crate::protocol::nodes::restart::Evidence;
 
 impl Findings {
@@ -24,11 +26,25 @@ impl Findings {
             let settings = EvictionSettings::new(server.eviction.as_deref(), server.max_memory);
             self.hazards.eviction_allowed(settings.may_evict());
         } else {
-            self.hazards.eviction(server.active_eviction());
+            self.hazards.eviction(self.eviction_risk());
         }
         if !self.may_need_ledger() {
             self.hazards.no_hash_tag(None);
         }
+    }
+
+    /// `None` if the server cannot evict, or is a safe cache as far as the client knows.
+    fn eviction_risk(&self) -> Option<(EvictionRisk, Arc<str>)> {
+        let policy = self.server_info.active_eviction()?;
+        let evictions = self.judge.memory().evictions();
+        let cache = CacheTraits {
+            policy: &policy,
+            shows_evictions: evictions.are_reported(),
+            refuses_script: self.lacks_timed_scripts
+                || self.prefix_spans_slots
+                || evictions.is_script_refused(),
+        };
+        Some((cache.risk()?, policy))
     }
 
     /// Whether the server has a ledger, or its next eviction would begin one.
@@ -37,9 +53,11 @@ impl Findings {
     }
 
     /// Applies the reply to a [`slot_test`](crate::node::redis::command::ledger::slot_test).
-    pub(crate) fn handle_slot_test(&self, response: &Response, prefix: &[u8]) {
-        let spans_slots = response.as_ref().is_err_and(|error| error.code() == Some("CROSSSLOT"));
-        self.hazards.no_hash_tag(spans_slots.then_some(prefix));
+    pub(crate) fn handle_slot_test(&mut self, response: &Response, prefix: &[u8]) {
+        self.prefix_spans_slots =
+            response.as_ref().is_err_and(|error| error.code() == Some("CROSSSLOT"));
+        self.hazards.no_hash_tag(self.prefix_spans_slots.then_some(prefix));
+        self.report_eviction_hazards();
     }
 
     pub(crate) fn ledger_test<'a>(&self, prefix: &'a [u8]) -> LedgerTest<'a> {

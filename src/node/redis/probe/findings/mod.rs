@@ -42,6 +42,10 @@ pub(crate) struct Findings {
     follower: Option<Arc<str>>,
     /// The count of evictions, if the last probe has read it.
     counted: Option<Counted>,
+    /// Whether scripts cannot be used, or cannot call `TIME`.
+    lacks_timed_scripts: bool,
+    /// Whether the server refuses a script with the keys of the ledger and of a lock.
+    prefix_spans_slots: bool,
     /// The character that appends an option to the node's address.
     option_separator: char,
     /// The number of pauses of the client's clock that have already been applied to `judge`.
@@ -74,6 +78,8 @@ impl Findings {
             server_info: ServerInfo { run_id, ..ServerInfo::default() },
             follower,
             counted: None,
+            lacks_timed_scripts: false,
+            prefix_spans_slots: false,
             option_separator: '?',
             pauses: 0,
             unlogged_jump: false,
@@ -266,6 +272,9 @@ impl Findings {
 
     /// Publishes all that is known. `cause` is why the judge has just postponed the node's vote.
     fn publish(&mut self, cause: Option<Evidence>) {
+        if self.judge.take_seen_loss() {
+            self.node_table.note_lost_data(self.node);
+        }
         self.server_info.evictions = self.judge.memory().evictions();
         self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
         self.node_table.note(self.node, self.server_info.clone());

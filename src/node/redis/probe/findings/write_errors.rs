@@ -111,7 +111,9 @@ impl Findings {
         self.server_info.has_no_touch = capabilities.no_touch;
         let scripts = script_use(capabilities);
         self.server_info.scripts = Some(scripts);
+        self.lacks_timed_scripts = capabilities.no_scripts.is_some() || capabilities.no_time;
         self.publish(None);
+        self.report_eviction_hazards();
         self.log.note_missing(match scripts {
             Scripts::Allowed => &[],
             Scripts::Replaced => &["scripts"],

@@ -1,0 +1,49 @@
+//! A server is flushed while `run` holds a lock there.
+
+use nix::sys::signal::Signal;
+
+use crate::support::*;
+
+#[test]
+fn a_command_that_is_slow_to_stop_keeps_rivals_out_until_it_has() {
+    let cluster = durable_node();
+    let scratch = Scratch::new();
+    let (started, may_stop) = (scratch.path("started"), scratch.path("may-stop"));
+    let script = format!(
+        "trap '' TERM; touch {}; until [ -e {} ]; do sleep 0.1; done",
+        started.display(),
+        may_stop.display()
+    );
+    let args = ["run", "--ttl", "5m", "--grace", "2m", "job", "--", "sh", "-c", &script];
+    let mut holder = spawn(cli(&cluster, &args));
+    holder.wait_until("it starts", || started.exists());
+
+    cluster[0].command(&["FLUSHDB"]);
+    holder.wait_until("the tombstone", || cluster[0].exists("job"));
+    call(&cluster, "run --ttl 2s --wait 4s job -- true", exit::HELD);
+    assert!(out(&call(&cluster, "--no-restart-delay status job", 0)).contains("revoked or lost"));
+
+    std::fs::write(may_stop, "").expect("a file");
+    assert_eq!(code(&holder.end()), exit::LOST);
+    call(&cluster, "run --ttl 2s --nonblock job -- true", 0);
+}
+
+#[test]
+fn a_job_with_one_attempt_does_not_run_again_and_nothing_promises_that() {
+    const JOB: &str = "--ttl 2s --wait 10s --once release-42 --attempts 1 job";
+    let cluster = durable_node();
+    let runner = holding(&cluster, JOB);
+
+    // Its client is then the first to see the loss, just before it exits.
+    runner.signal(Signal::SIGSTOP);
+    cluster[0].command(&["FLUSHDB"]);
+    runner.signal(Signal::SIGCONT);
+    let stopped = err(&runner.end());
+    assert!(stopped.contains("can run again") && !stopped.contains("only with"), "{stopped}");
+
+    let next =
+        run_to_end(cli(&cluster, &format!("run {JOB} -- echo ran").split(' ').collect::<Vec<_>>()));
+    let text = err(&next);
+    assert!(out(&next).is_empty() && text.contains("has no attempt left"), "{next:?}");
+    assert!(!text.contains("not in the history"), "{text}");
+}

@@ -1,0 +1,156 @@
+//! Keeps rivals out while the holder of a lost lock may still work: rule 8.
+//!
+//! A rival's restart delay covers only its own TTL. So a lease that the nodes have forgotten leaves
+//! a tombstone there until its last validity ends. The lease stays lost: a tombstone is not the
+//! owner, so it confirms no extension, and no copy of the lock's parts can resume.
+//!
+//! A reader joins the readers again instead. One tombstone could not stand for several readers, and
+//! would keep new ones out.
+
+use std::time::Duration;
+
+use super::{Lease, Purpose, ToSend};
+use crate::protocol::lock::answer::Answer;
+use crate::protocol::lock::in_doubt::Cleanup;
+use crate::protocol::lock::message::{
+    Auxiliary, CallId, ConnectionId, HolderValue, NotSent, Operation, Reply,
+};
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Ttl, Validity};
+
+/// The call ID of a tombstone's writes and deletions. Their replies are no votes.
+pub const TOMBSTONE_CALL: CallId = CallId(u64::MAX - 2);
+
+/// The bounds of the pause before the writes are repeated, which grows with the time since the
+/// loss. The key in their way is usually a waiter's, and soon gone.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Tombstones {
+    /// The last validity that the holder has seen.
+    validity: Validity,
+    lost_at: Instant,
+    written_at: Option<Instant>,
+    /// The nodes that have yet to be sent the write, or the deletion once the release has begun.
+    unsent: NodeSet,
+    /// The nodes that may have a tombstone.
+    written: NodeSet,
+    /// The nodes that have shown, since the last loss of data, that they keep rivals out.
+    blocking: NodeSet,
+}
+
+impl Tombstones {
+    pub(super) fn new(validity: Validity, lost_at: Instant) -> Self {
+        let [unsent, written, blocking] = [NodeSet::EMPTY; 3];
+        Self { validity, lost_at, written_at: None, unsent, written, blocking }
+    }
+}
+
+impl Lease {
+    /// When to call [`Lease::write_tombstones`], if the client has last `seen` a possible loss of
+    /// data at that time. A key that was merely deleted gets no tombstone, so that an operator or a
+    /// test can still free a lock.
+    pub fn tombstones_due(&self, seen: Option<Instant>) -> Option<Instant> {
+        let tombstones = self.tombstones.as_ref().filter(|_| self.keeps_keys())?;
+        let (seen, quorum) = (seen?, self.params.quorum);
+        let due = match tombstones.written_at.filter(|written_at| *written_at >= seen) {
+            None => seen,
+            Some(_) if !quorum.may_hold(quorum.all() - tombstones.blocking) => return None,
+            Some(at) => at.after(at.since(tombstones.lost_at).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)),
+        };
+        tombstones.validity.holds_at(due).then_some(due)
+    }
+
+    /// Schedules a write for each node that may let a rival in. None follows the release (rule 2).
+    pub fn write_tombstones(&mut self, seen: Instant, now: Instant) {
+        let keeps_keys = self.keeps_keys();
+        let Some(tombstones) = self.tombstones.as_mut().filter(|_| keeps_keys) else { return };
+        if tombstones.written_at.replace(now) < Some(seen) {
+            tombstones.blocking = NodeSet::EMPTY;
+        }
+        if tombstones.validity.holds_at(now) {
+            tombstones.unsent = self.params.quorum.all() - tombstones.blocking;
+        }
+    }
+
+    /// Schedules a deletion for each node that may have a tombstone (rule 3).
+    pub(super) fn clear_tombstones(&mut self) {
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.unsent = tombstones.written;
+        }
+    }
+
+    pub(super) fn has_unsent_tombstone(&self) -> bool {
+        self.tombstones.as_ref().is_some_and(|tombstones| !tombstones.unsent.is_empty())
+    }
+
+    /// Whether this is a reply to the release that shows the lease's own tombstone, which is no
+    /// sign of a revocation.
+    pub(super) fn shows_own_tombstone(&self, answer: &Answer) -> bool {
+        let Some(tombstones) = &self.tombstones else { return false };
+        tombstones.written.contains(answer.node) && answer.reply.revokes(self.owner)
+    }
+
+    pub(super) fn poll_tombstone(&mut self) -> Option<ToSend> {
+        let ttl = self.tombstone_ttl()?;
+        let node = self.tombstones.as_mut()?.unsent.pop()?;
+        let (key, owner) = (self.key.clone(), self.owner);
+
+        if self.request == Purpose::Release {
+            let doubt = *self.doubts.get(node.index())?;
+            let mut cleanup = Cleanup::new(node, key, owner, doubt, ttl, self.params.drift);
+            cleanup.is_tombstone = true;
+            // The tombstone may be on a group's true primary.
+            cleanup.ends_valid_lock = true;
+            let operation = cleanup.operation();
+            return Some(ToSend { node, call: TOMBSTONE_CALL, operation, cleanup: Some(cleanup) });
+        }
+
+        let operation = match &self.reader {
+            Some(reader) => {
+                self.for_reader(reader, Operation::Claim { key, owner, ttl, fence: None })
+            }
+            None => Operation::Auxiliary { key, request: Auxiliary::SetTombstone { owner, ttl } },
+        };
+        Some(ToSend { node, call: TOMBSTONE_CALL, operation, cleanup: None })
+    }
+
+    /// The rest of the last validity, plus its drift allowance.
+    fn tombstone_ttl(&self) -> Option<Ttl> {
+        let tombstones = self.tombstones.as_ref()?;
+        let left = tombstones.validity.ttl_from(tombstones.written_at?, self.params.drift);
+        Some(left.min(self.longest_ttl))
+    }
+
+    /// A tombstone shares the node's doubt with the key. That only makes both cleanups more careful.
+    pub(super) fn handle_tombstone_sent(
+        &mut self,
+        node: NodeId,
+        accepted: Result<ConnectionId, NotSent>,
+        now: Instant,
+    ) {
+        let (Ok(connection), Some(ttl)) = (accepted, self.tombstone_ttl()) else { return };
+        if self.request == Purpose::Release {
+            return;
+        }
+        if let Some(doubt) = self.doubts.get_mut(node.index()) {
+            doubt.wrote(connection, now, ttl);
+        }
+        if let Some(tombstones) = self.tombstones.as_mut().filter(|_| self.reader.is_none()) {
+            tombstones.written.insert(node);
+        }
+    }
+
+    pub(super) fn handle_tombstone_answer(&mut self, answer: &Answer, now: Instant) {
+        let Some(tombstones) = self.tombstones.as_mut().filter(|_| answer.creates) else { return };
+        if let Some(doubt) = self.doubts.get_mut(answer.node.index()) {
+            doubt.answered(answer.connection, &answer.reply, now);
+        }
+
+        let own = HolderValue::Owner(self.owner);
+        let has_key = matches!(&answer.reply, Reply::Held(holder) if holder.value == own);
+        if answer.reply.is_granted() || has_key {
+            tombstones.blocking.insert(answer.node);
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! What the ledger has found beside an operation, and what that operation's reply then counts for.
+
+use std::time::Duration;
+
+use super::script::{Birth, Step, steps};
+use crate::protocol::lock::fencing::Fence;
+use crate::protocol::lock::message::{
+    Auxiliary, Data, Found, Holder, HolderValue, Operation, ReaderAction, Reply, Unknown,
+};
+
+/// What the script has returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ScriptReply {
+    pub birth: Birth,
+    /// One for each step.
+    pub findings: Vec<Option<Finding>>,
+}
+
+/// What the script has found in a [`Step`], unless there was nothing to report.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Finding {
+    /// The party does not have the key, and no entry can restore it.
+    KeyGone,
+    /// The party's key was evicted, and its entry has restored it.
+    Restored,
+    /// The party's entry is live, but its key has another value, such as a waiter's reservation.
+    Displaced,
+    /// Somebody else relies on the key. A revoked entry shows as a tombstone.
+    Rival(Holder),
+    /// The entry is marked as revoked, and expires after this time.
+    Revoked(Duration),
+    /// The highest token that the ledger had before the step, and has now.
+    Token { before: u64, now: u64 },
+}
+
+/// What the [removal](super::removal) of an entry has found.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Removed {
+    Nothing,
+    Entry,
+    RevokedEntry,
+    /// The command has failed, so the entry may have stayed.
+    Unknown,
+}
+
+/// Whether an eviction can explain this denial: the key is free, or a waiter has just taken it. A
+/// tombstone, or another library's value, ends a lock as on any server.
+pub(super) fn may_be_evicted(reply: &Reply) -> bool {
+    match reply {
+        Reply::Absent | Reply::NotOurs => true,
+        Reply::Held(holder) | Reply::HeldWithWaiters(holder) => {
+            matches!(holder.value, HolderValue::Owner(_)) || holder.value.is_shared()
+        }
+        _ => false,
+    }
+}
+
+/// Whether this reply counts only if the right readings have followed it. A release that may have
+/// left its entry must be repeated, and a key that seems free may only have been evicted.
+pub(super) fn needs_cover(operation: &Operation, reply: &Reply) -> bool {
+    if operation.releases() {
+        return reply.answers_release();
+    }
+    match steps(operation).next() {
+        Some(Step::Grant { .. } | Step::Tombstone { .. } | Step::Token { .. }) => {
+            reply.is_granted()
+        }
+        Some(Step::Extend { .. }) => reply.is_granted() || may_be_evicted(reply),
+        Some(Step::Revoke(_)) => {
+            matches!(reply, Reply::Data(Data::Revoked(_))) || may_be_evicted(reply)
+        }
+        Some(Step::Query) | None => false,
+    }
+}
+
+/// The reply to an operation as it counts, after the script has run with these findings for it.
+pub fn weigh<'a>(
+    operation: &Operation,
+    reply: Reply,
+    findings: impl IntoIterator<Item = &'a Finding>,
+) -> Reply {
+    let mut findings = findings.into_iter().peekable();
+    let has_key = findings.peek().is_none_or(|first| matches!(first, Finding::Token { .. }));
+    // A rival's refused grant has come between the two commands.
+    if has_key && operation.extends() && may_be_evicted(&reply) {
+        return unknown("this lock's evicted key has only just been restored");
+    }
+    findings.fold(reply, |reply, finding| weigh_finding(operation, reply, finding))
+}
+
+fn weigh_finding(operation: &Operation, reply: Reply, finding: &Finding) -> Reply {
+    let is_evicted = may_be_evicted(&reply);
+    let is_own_tombstone = |rival: &Holder| {
+        operation.owner().is_some_and(|it| rival.value.revoked() == Some(HolderValue::Owner(it)))
+    };
+
+    match (finding, reply) {
+        (Finding::Rival(rival), Reply::Found(Found { holder: None, waiting })) => {
+            Reply::Found(Found { holder: Some(rival.clone()), waiting })
+        }
+        (Finding::Revoked(left), _) if is_evicted => Reply::Data(Data::Revoked(*left)),
+        (_, reply) if !(reply.is_granted() || (is_evicted && operation.extends())) => reply,
+
+        (Finding::Restored, _) => Reply::Granted,
+        (Finding::Displaced, _) => unknown("a waiter has taken this lock's evicted key"),
+        (Finding::Rival(rival), _) if is_own_tombstone(rival) => Reply::Held(rival.clone()),
+        (_, reply) if !reply.is_granted() => reply,
+
+        (Finding::KeyGone, _) => unknown("the server has just evicted this lock's key"),
+        (Finding::Rival(rival), _) if operation.creates() => Reply::Held(rival.clone()),
+        // The holder may still have a quorum of other nodes, so this is no denial.
+        (Finding::Rival(_), _) => unknown("another holder relies on this lock here"),
+        (Finding::Token { before, now }, Reply::Fenced(token))
+            if is_new_token(operation) && !(*before < token.as_u64() && token.as_u64() <= *now) =>
+        {
+            unknown("the server has evicted this lock's fencing counter")
+        }
+        (Finding::Token { .. } | Finding::Revoked(_), reply) => reply,
+    }
+}
+
+/// The reply to a release as it counts, after the removal of its entry.
+///
+/// An entry stays for a while after it has expired. So it vouches for an evicted key only if the
+/// lock was valid at its release.
+pub fn weigh_removal(
+    operation: &Operation,
+    reply: Reply,
+    removed: Removed,
+    ends_valid_lock: bool,
+) -> Reply {
+    if !may_be_evicted(&reply) {
+        return reply;
+    }
+    if let Operation::Auxiliary { request: Auxiliary::ClearTombstone(_), .. } = operation {
+        return if removed == Removed::RevokedEntry { Reply::Granted } else { reply };
+    }
+
+    let Some(owner) = operation.owner().filter(|_| ends_valid_lock) else { return reply };
+    // The release of a missing key has not looked for waiters.
+    let asks = matches!(
+        operation,
+        Operation::Release { asks: true, .. }
+            | Operation::Reader { action: ReaderAction::Release { asks: true }, .. }
+    );
+    match removed {
+        Removed::Entry if asks => Reply::Awaited,
+        Removed::Entry => Reply::Granted,
+        Removed::RevokedEntry => {
+            Reply::Held(Holder { value: HolderValue::tombstone_of(owner), remaining: None })
+        }
+        Removed::Nothing | Removed::Unknown => reply,
+    }
+}
+
+fn unknown(why: &str) -> Reply {
+    Reply::Unknown(Unknown::Error(why.into()))
+}
+
+fn is_new_token(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::SetFenced { .. } | Operation::Claim { fence: Some(Fence::Advance { .. }), .. }
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::assert_matches;
+
+    use super::*;
+    use crate::protocol::fixtures::ttl;
+    use crate::protocol::lock::fencing::{FencingToken, Retention};
+    use crate::protocol::lock::message::{Key, Owner, READERS, tombstone};
+
+    const OWNER: Owner = Owner::from_bytes([1; 16]);
+
+    fn key() -> Key {
+        Key::new(*b"k")
+    }
+
+    #[test]
+    fn a_rivals_entry_refuses_a_grant_but_denies_no_extension() {
+        let rival = Finding::Rival(Holder::UNNAMED);
+        let set = Operation::Set { key: key(), owner: OWNER, ttl: ttl(100) };
+        let extend = Operation::Extend { key: key(), owner: OWNER, ttl: ttl(100), carry: None };
+
+        assert_eq!(weigh(&set, Reply::Granted, [&rival]), Reply::Held(Holder::UNNAMED));
+        assert!(matches!(weigh(&extend, Reply::Granted, [&rival]), Reply::Unknown(_)));
+        assert_eq!(weigh(&extend, Reply::Absent, [&Finding::KeyGone]), Reply::Absent);
+    }
+
+    #[test]
+    fn a_new_token_counts_only_if_it_is_recorded_and_above_the_earlier_ones() {
+        let retention = Retention::new(Duration::from_secs(60));
+        let set = Operation::SetFenced {
+            key: key(),
+            owner: OWNER,
+            ttl: ttl(100),
+            candidate: 5,
+            retention,
+        };
+        let counts = |token| {
+            let finding = Finding::Token { before: 5, now: 7 };
+            weigh(&set, Reply::Fenced(FencingToken::new(token)), [&finding]).is_granted()
+        };
+        assert_eq!([5, 6, 7, 8].map(counts), [false, true, true, false]);
+    }
+
+    fn held(value: &[u8]) -> Reply {
+        Reply::Held(Holder { value: HolderValue::read(value), remaining: None })
+    }
+
+    #[test]
+    fn an_entry_outweighs_a_missing_key_or_a_waiters_but_no_other_value() {
+        let extend = Operation::Extend { key: key(), owner: OWNER, ttl: ttl(100), carry: None };
+        let waiter = Owner::from_bytes([2; 16]).to_hex();
+
+        for reply in [Reply::Absent, held(&waiter), held(READERS)] {
+            assert_eq!(weigh(&extend, reply.clone(), [&Finding::Restored]), Reply::Granted);
+            assert_matches!(
+                weigh(&extend, reply.clone(), [&Finding::Displaced]),
+                Reply::Unknown(_)
+            );
+            assert_matches!(weigh(&extend, reply, []), Reply::Unknown(_), "restored by a rival");
+        }
+        for reply in [held(&tombstone(OWNER)), held(b"another library's")] {
+            assert_eq!(weigh(&extend, reply.clone(), [&Finding::Displaced]), reply);
+        }
+    }
+
+    #[test]
+    fn a_removed_entry_confirms_only_the_release_of_a_valid_lock() {
+        let weighed = |asks, removed, is_valid| {
+            let release = Operation::Release { key: key(), owner: OWNER, asks };
+            weigh_removal(&release, Reply::Absent, removed, is_valid)
+        };
+
+        assert_eq!(weighed(false, Removed::Entry, true), Reply::Granted);
+        assert_eq!(weighed(true, Removed::Entry, true), Reply::Awaited);
+        assert!(weighed(false, Removed::RevokedEntry, true).revokes(OWNER));
+        assert_eq!(weighed(false, Removed::Entry, false), Reply::Absent);
+        assert_eq!(weighed(false, Removed::Nothing, true), Reply::Absent);
+    }
+}

@@ -1,0 +1,67 @@
+//! The effects of the injected bugs on the readings behind a write, and on the ledger's script.
+
+use redquorum::node::store::Store;
+use redquorum::protocol::lock::Instant;
+use redquorum::protocol::lock::message::Operation;
+use redquorum::protocol::nodes::ledger::{Births, EvictionReadings, Finding, Removed};
+
+use super::bugs::Bug;
+
+pub fn falsify_ledger(
+    bug: Option<Bug>,
+    readings: &mut EvictionReadings,
+    store: &mut Store,
+    operation: &Operation,
+    now: Instant,
+) {
+    let Some(bug) = bug else { return };
+    match readings {
+        EvictionReadings::Watch { births, evicted_keys, .. } => {
+            if bug == Bug::OnlyProbesSeeEvictions {
+                (*births, *evicted_keys) = (Births::Absent, Some(0));
+            }
+        }
+        EvictionReadings::Ledger { script, removed } => {
+            if bug == Bug::ReleaseIgnoresEntry {
+                removed.fill(Removed::Nothing);
+            }
+            for finding in script.iter_mut().flat_map(|script| &mut script.findings) {
+                *finding = finding.take().and_then(|it| falsify(bug, it, store, operation, now));
+            }
+        }
+    }
+}
+
+fn falsify(
+    bug: Bug,
+    finding: Finding,
+    store: &mut Store,
+    operation: &Operation,
+    now: Instant,
+) -> Option<Finding> {
+    match (bug, &finding, operation.clone()) {
+        (Bug::OnlyProbesSeeEvictions, ..) => None,
+        (Bug::RenewalRestoresNothing, Finding::Restored, _) => {
+            store.remove(operation.key());
+            Some(Finding::KeyGone)
+        }
+        (Bug::RefusalRestoresNothing, Finding::Rival(_), _) if operation.creates() => {
+            store.remove(operation.key());
+            Some(finding)
+        }
+        (
+            Bug::RestoresWithoutEntry,
+            Finding::KeyGone,
+            Operation::Extend { key, owner, ttl, .. },
+        ) => {
+            store.execute(&Operation::Set { key, owner, ttl }, now);
+            Some(Finding::Restored)
+        }
+        (Bug::RestoreOverwrites, Finding::Displaced, Operation::Extend { key, owner, ttl, .. }) => {
+            store.remove(&key);
+            store.execute(&Operation::Set { key, owner, ttl }, now);
+            Some(Finding::Restored)
+        }
+        _ => Some(finding),
+    }
+}
