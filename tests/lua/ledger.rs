@@ -174,21 +174,21 @@ fn the_script_and_the_store_agree_under_evictions() {
 #[test]
 fn each_broken_rule_of_the_script_is_noticed() {
     for (from, to) in [
-        ("if not has_key(key, readers, party) then return", "if false then return"),
-        ("if not has_key(key, nil, party) then", "if false then"),
-        ("if not left then return KEY_GONE end", "left = left or 0"),
+        ("if not has_key(key, second, value) then return", "if false then return"),
+        ("if not has_key(key, nil, value) then", "if false then"),
+        ("if left < 0 then return KEY_GONE end", ""),
         ("if held ~= false and not", "if false and not"),
         ("if sub(found[1], 1, 1) ~= 'R' then", "if false then"),
-        ("add('V' .. party .. key, index, left)", ""),
-        ("restore(key, nil, 'V' .. party, left)", ""),
-        ("if sub(party, 1, 1) == 'V' then add", "if false then add"),
+        ("add('V' .. party .. key, number, left)", ""),
+        ("restore(key, nil, value_of('V' .. party), left)", ""),
+        ("if #party > PARTY_LENGTH then add", "if false then add"),
         ("and 'V' .. other ~= party", ""),
-        ("== 'R' and index or index + 1", "== 'R' and index or index"),
-        ("== 'R' and index or index + 1", "== 'R' and index + 1 or index + 1"),
+        ("readers and index or index + 1", "index"),
+        ("readers and index or index + 1", "index + 1"),
         ("if other ~= party and", "if"),
-        ("take_back(key, readers, party)\n\nif", "if"),
-        ("math.max(before, tonumber(least),", "math.max(tonumber(least),"),
-        ("math.max(before, tonumber(least),", "math.max(before,"),
+        ("if not second or call('ZCARD', second) == 0 then", "if false then"),
+        ("math.max(before, tonumber(number),", "math.max(tonumber(number),"),
+        ("math.max(before, tonumber(number),", "math.max(before,"),
         ("if token > before then", "if false then"),
     ] {
         assert!(difference(from, to).is_some(), "{from} changed to {to}");
