@@ -23,18 +23,23 @@ impl World {
         for other in 0..self.servers.len() {
             let place = &mut self.servers[other];
             let is_full = other == server || are_all_full;
-            if is_full
-                && place.answers()
-                && !place.membership.is_replica
-                && place.store.remove(&self.keys[key])
-            {
-                place.evicted_keys += 1;
-                place.evicted_at.insert(key, self.now);
-                self.counters.add(Seen::Evicted);
-                if loses_ledger {
-                    place.store.remove_ledger();
-                }
-                let birth = place.store.birth(place.run, place.clock.at(self.now));
+            if !is_full || !place.answers() || place.membership.is_replica {
+                continue;
+            }
+            let now = place.clock.at(self.now);
+            let Some(holder) = place.store.holder(&self.keys[key], now) else { continue };
+
+            place.store.remove(&self.keys[key]);
+            place.evicted_keys += 1;
+            place.evicted_at.insert(key, self.now);
+            self.counters.add(Seen::Evicted);
+            if loses_ledger {
+                place.store.remove_ledger();
+            }
+
+            // A live entry stands for the key, however young the ledger is.
+            if place.store.entries_of(&self.keys[key], now).holder != Some(holder.value) {
+                let birth = place.store.birth(place.run, now);
                 let covered_for = birth.map_or(0, |birth| birth.age.as_nanos() as u64);
                 place.unrecorded_at.insert(key, self.now.saturating_sub(covered_for));
             }
