@@ -1,10 +1,12 @@
 //! The current version and the previous release on a server that evicts their locks.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use harness::{Server, eventually_blocking};
 
-use crate::releases::BOTH_WAYS;
+use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
 use crate::{redquorum, stdout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,5 +48,65 @@ fn an_evicted_lock_excludes_a_rival_of_another_version() {
             let output = output.expect("the CLI starts");
             assert_eq!(output.status.code(), Some(code), "{rival}, {key}: {output:?}");
         }
+    }
+}
+
+/// The CLI of a version, with these arguments and then the script, if there is one.
+fn cli_on(server: &Server, folder: &Path, version: &str, arguments: &str, script: &str) -> Command {
+    let mut command = redquorum(version);
+    command.env("REDQUORUM_NODES", server.url()).current_dir(folder).args(arguments.split(' '));
+    if !script.is_empty() {
+        command.args(["--", "sh", "-c", script]);
+    }
+    command
+}
+
+#[test]
+#[ignore = "make compat"]
+fn a_fleet_of_two_versions_shares_one_ledger_and_no_lock() {
+    const HOLD: &str =
+        "touch held; trap 'rm held; exit' TERM; until [ -e end ]; do sleep 0.1; done";
+
+    for [holder, rival] in BOTH_WAYS {
+        let (server, folder) = (cache(), tempfile::tempdir().expect("a folder"));
+        let cli = |version, words, script| cli_on(&server, folder.path(), version, words, script);
+        evict(&server);
+        // Its ledger is then old enough for the other version too.
+        stdout(&mut cli(rival, "run --ttl 6s first", "true"));
+        stdout(&mut cli(holder, "run --ttl 6s --wait 2s first", "true"));
+
+        let mut holding = cli(holder, "run --ttl 6s job", HOLD).spawn().expect("the CLI starts");
+        eventually_blocking(TIMEOUT, "the holder starts", || folder.path().join("held").exists());
+        for _ in 0..8 {
+            evict(&server);
+            let output = cli(rival, "run --ttl 6s --wait 1s job", "[ ! -e held ]").output();
+            let output = output.expect("the CLI starts");
+            assert!(matches!(output.status.code(), Some(0 | 75)), "{rival}: {output:?}");
+        }
+
+        std::fs::write(folder.path().join("end"), "").expect("a file");
+        let status = holding.wait().expect("it ends");
+        assert!(status.success() || holder != CURRENT, "its key was not restored: {status}");
+    }
+}
+
+#[test]
+#[ignore = "make compat"]
+fn a_revoked_entry_keeps_the_last_release_out_until_that_releases_it() {
+    let (server, folder) = (cache(), tempfile::tempdir().expect("a folder"));
+    let code = |version, words: &str| {
+        let words = format!("--no-restart-delay {words}");
+        let output = cli_on(&server, folder.path(), version, &words, "").output();
+        output.expect("the CLI starts").status.code()
+    };
+    evict(&server);
+    assert_eq!(code(PREVIOUS, "acquire k --ttl 1h --parts k"), Some(0));
+    assert_eq!(code(CURRENT, "revoke k"), Some(0));
+
+    evict(&server);
+    assert_eq!(code(PREVIOUS, "run --wait 0 k -- true"), Some(75));
+    assert_eq!(code(PREVIOUS, "release --parts k"), Some(76));
+    for version in [PREVIOUS, CURRENT] {
+        assert_eq!(code(version, "run --wait 0 k -- true"), Some(0), "{version}");
     }
 }

@@ -169,5 +169,5 @@ fn the_readme_program_is_refused_on_a_hosted_server_until_its_address_has_confir
 
     let (printed, warnings) = run(group[0].url() + "?confirm=0");
     assert_eq!(printed, b"paid invoice 4711\n");
-    assert!(warnings.contains("can evict keys"), "{warnings}");
+    assert!(!warnings.contains("evict"), "a safe cache draws no alarm: {warnings}");
 }
