@@ -24,7 +24,7 @@ fn flush(server: &Server) {
 
 #[tokio::test]
 async fn a_lost_lock_of_any_kind_keeps_a_waiting_rival_out_until_its_guard_ends() {
-    let losses: [(fn(&Server), usize); 3] = [(Server::wipe, 1), (flush, 1), (Server::wipe, 3)];
+    let losses = [(Server::wipe as fn(&Server), 1), (flush, 1), (Server::wipe, 3)];
     for (index, (lose, nodes)) in losses.into_iter().enumerate() {
         let servers = ServerSet::start(nodes);
         let (holder, rival) = (watchful_holder(servers.urls()).await, client(servers.urls()).await);

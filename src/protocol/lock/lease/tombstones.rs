@@ -122,7 +122,7 @@ impl Lease {
         Some(left.min(self.longest_ttl))
     }
 
-    /// A tombstone shares the node's doubt with the key. That only makes both cleanups more careful.
+    /// A tombstone shares the node's doubt with the key. That only makes cleanups more careful.
     pub(super) fn handle_tombstone_sent(
         &mut self,
         node: NodeId,

@@ -44,8 +44,8 @@ impl Party {
 /// One step of the script, for the key of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Records the party for `ttl`, if it has the key. If a rival relies on the key, takes the grant
-    /// back instead, and restores the rival's key, so that waiters queue behind that.
+    /// Records the party for `ttl`, if it has the key. If a rival relies on the key, takes the
+    /// grant back instead, and restores the rival's key, so that waiters queue behind that.
     Grant { party: Party, ttl: Ttl },
     /// The same for the owner's tombstone, which is recorded as a revoked entry.
     Tombstone { owner: Owner, ttl: Ttl },

@@ -1,5 +1,5 @@
-//! Writes a client's [`KnownRecords`] to a node that has lost its data. That node grants no lock for
-//! a restart delay, so no job finds its period due before they are back.
+//! Writes a client's [`KnownRecords`] to a node that has lost its data. That node grants no lock
+//! for a restart delay, so no job finds its period due before they are back.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -195,7 +195,7 @@ impl World {
         for node in &mut self.nodes {
             if self.draw.chance(share) {
                 node.store.wipe();
-                node.lost_at = Some(self.now).filter(|_| !self.is_deleted);
+                node.lost_at = (!self.is_deleted).then_some(self.now);
             }
         }
 
