@@ -71,10 +71,9 @@ fn doctor_queries_every_seed() {
 fn every_replica_is_examined_and_gets_its_fix() {
     let group = Group::stable(3, 1);
     for server in group.iter() {
-        server.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
         server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     }
-    let found = findings(&[group.url()], &[], "eviction");
+    let found = findings(&[group.url()], &[], "eviction-armed");
     assert_eq!(found.len(), 3, "{found:#?}");
     for server in group.iter() {
         let fix = format!("-p {} CONFIG SET maxmemory-policy noeviction", server.port());

@@ -47,7 +47,7 @@ fn an_append_only_file_counts_only_after_its_first_rewrite() {
 fn replicas_are_examined_without_confirmation_too() {
     let group = Group::stable(2, 0);
     group[1].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
-    group[1].command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    group[1].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
 
     let found = findings(&with_option(&group[0], "confirm=0"), "eviction");
 
@@ -224,7 +224,7 @@ fn a_server_that_can_evict_but_has_room_gets_a_warning_that_names_jobs() {
 
     for url in [server.url(), with_option(&server, "eviction=allow")] {
         let found = findings(&url, "eviction");
-        assert!(found[0]["level"] == "warning" && found[0]["why"].to_string().contains("jobs"));
+        assert!(found[0]["level"] == "warning" && found[0].to_string().contains("jobs"));
         assert_eq!(diagnose(&[url], &["--only", "availability"]).0, 0);
     }
 }

@@ -16,7 +16,7 @@ fn connecting_last(cluster: &ServerSet, last: &[usize]) -> Vec<Proxy> {
 #[test]
 fn run_and_acquire_warn_about_eviction() {
     let cluster = ServerSet::start_with(1, |_| {
-        Server::builder().args(["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"])
+        Server::builder().args(["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"])
     });
     let scratch = Scratch::new();
     let parts = scratch.path("parts");
@@ -26,11 +26,14 @@ fn run_and_acquire_warn_about_eviction() {
     ] {
         let output = run_to_end(cli(&cluster, args));
         assert!(
-            code(&output) == 0 && err(&output).matches("noeviction").count() == 1,
+            code(&output) == 0 && err(&output).matches("volatile-lru").count() == 1,
             "{output:?}"
         );
     }
     assert_eq!(err(&run_to_end(cli(&cluster, &["run", "-q", "job", "--", "true"]))), "");
+
+    cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    assert_eq!(err(&run_to_end(cli(&cluster, &["run", "job", "--", "true"]))), "");
 }
 
 #[test]

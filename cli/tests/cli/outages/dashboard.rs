@@ -40,7 +40,7 @@ fn each_panel_has_a_description_and_suits_a_scrape_every_minute() {
 fn a_panel_says_none_only_if_a_client_reports_no_fault() {
     let healthy = ServerSet::start_with(1, |_| good());
     let evicting = ServerSet::start_with(1, |_| {
-        good().args(["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"])
+        good().args(["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"])
     });
     let mut test = RuleTest::new(60);
     for (job, nodes) in [("healthy", &healthy), ("evicting", &evicting)] {

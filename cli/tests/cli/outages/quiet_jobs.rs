@@ -31,7 +31,7 @@ fn count<'a>(scrape: &'a Scrape, job: &str, hazard: &str) -> Option<&'a str> {
 #[test]
 fn a_quiet_job_on_a_server_that_evicts_fires_the_alert() {
     let evicting = ServerSet::start_with(1, |_| {
-        good().args(["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"])
+        good().args(["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"])
     });
 
     let ran = run_job(&evicting, "report", &["true"]);
@@ -57,7 +57,7 @@ fn a_quiet_job_on_a_server_that_evicts_fires_the_alert() {
 fn the_file_denies_no_hazard_of_a_node_that_has_not_replied() {
     let nodes = ServerSet::start_with(3, |_| good());
     nodes[2].command(&["CONFIG", "SET", "maxmemory", "100mb"]);
-    nodes[2].command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    nodes[2].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     let (distant, scratch) = (Proxy::start(&nodes[2]), Scratch::new());
     let eviction = |mode| {
         distant.replies(mode);
@@ -76,7 +76,7 @@ fn the_file_denies_no_hazard_of_a_node_that_has_not_replied() {
 #[test]
 fn a_hazard_that_ends_during_the_run_is_not_in_the_file() {
     let nodes = ServerSet::start_with(1, |_| {
-        good().args(["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"])
+        good().args(["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"])
     });
     let scratch = Scratch::new();
     let proxy = Proxy::start(&nodes[0]);
