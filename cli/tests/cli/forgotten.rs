@@ -1,6 +1,6 @@
-//! A server is flushed while `run` holds a lock there.
+//! A server loses its data while `run` holds a lock there.
 
-use nix::sys::signal::Signal;
+use harness::Server;
 
 use crate::support::*;
 
@@ -31,19 +31,19 @@ fn a_command_that_is_slow_to_stop_keeps_rivals_out_until_it_has() {
 #[test]
 fn a_job_with_one_attempt_does_not_run_again_and_nothing_promises_that() {
     const JOB: &str = "--ttl 2s --wait 10s --once release-42 --attempts 1 job";
-    let cluster = durable_node();
-    let runner = holding(&cluster, JOB);
+    let flush = |server: &Server| drop(server.command(&["FLUSHDB"]));
 
-    // Its client is then the first to see the loss, just before it exits.
-    runner.signal(Signal::SIGSTOP);
-    cluster[0].command(&["FLUSHDB"]);
-    runner.signal(Signal::SIGCONT);
-    let stopped = err(&runner.end());
-    assert!(stopped.contains("can run again") && !stopped.contains("only with"), "{stopped}");
+    for lose in [flush, Server::wipe] {
+        let cluster = durable_node();
+        let runner = holding(&cluster, &JOB.replace("2s", "9s"));
+        lose(&cluster[0]);
+        let stopped = err(&runner.end());
+        assert!(stopped.contains("can run again") && !stopped.contains("only with"), "{stopped}");
 
-    let next =
-        run_to_end(cli(&cluster, &format!("run {JOB} -- echo ran").split(' ').collect::<Vec<_>>()));
-    let text = err(&next);
-    assert!(out(&next).is_empty() && text.contains("has no attempt left"), "{next:?}");
-    assert!(!text.contains("not in the history"), "{text}");
+        let words = format!("run {JOB} -- echo ran");
+        let next = run_to_end(cli(&cluster, &words.split(' ').collect::<Vec<_>>()));
+        let text = err(&next);
+        assert!(out(&next).is_empty() && text.contains("has no attempt left"), "{next:?}");
+        assert!(!text.contains("not in the history"), "{text}");
+    }
 }

@@ -115,11 +115,13 @@ impl StopReason {
         matches!(self, Self::MaxHold | Self::NoTerminal)
     }
 
-    /// The text for a scheduled job's history. A client that has lost the lock records nothing.
+    /// The text for a scheduled job's history. After a loss, that only puts back an attempt that
+    /// the nodes have lost too. While they do not reply, nothing is recorded.
     fn job_result(&self) -> Option<&'static str> {
         match self {
             Self::MaxHold => Some("stopped by --max-hold"),
             Self::NoTerminal => Some("stopped at a prompt"),
+            Self::Lock { is_already_lost: true, .. } => Some("lost its lock"),
             Self::Lock { .. } | Self::Paused => None,
         }
     }
