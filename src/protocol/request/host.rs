@@ -58,6 +58,12 @@ pub trait Host: NodeStates {
     /// then unconfirmed.
     fn verdict(&self, node: NodeId) -> Option<Verdict>;
 
+    /// When a restart delay that ends at `end` does so for this key, which may be a
+    /// [long lock](crate::protocol::nodes::restart::LongLocks).
+    fn delay_end_for(&self, _key: &Key, end: Instant) -> Instant {
+        end
+    }
+
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;
 

@@ -25,6 +25,8 @@ impl Request {
         if end == Instant::FAR_FUTURE || end <= self.started {
             return;
         }
+        let target = &self.spec.target;
+        let end = host.delay_end_for(&target.key(self.held.min(target.leases() - 1)), end);
         self.delay_end = self.delay_end.max(end);
         if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
             head.handle_delay(end);

@@ -44,7 +44,7 @@ impl NodeTable {
     }
 
     /// Lengthens a node's restart delay if `key` was seen to outlast it.
-    pub(super) fn cover_long_lock(
+    pub(crate) fn cover_long_lock(
         &self,
         key: &Key,
         eligibility: Eligibility,

@@ -334,6 +334,11 @@ impl Host for RequestHost {
         (is_connected || verdict.eligibility == Eligibility::Unconfirmed).then_some(verdict)
     }
 
+    fn delay_end_for(&self, key: &Key, end: Instant) -> Instant {
+        let usual = Eligibility::CountsFrom(end);
+        self.epoch.node_table.cover_long_lock(key, usual, self.now()).counts_from().unwrap_or(end)
+    }
+
     fn slowest(&self) -> RoundTrip {
         self.epoch.slowest()
     }

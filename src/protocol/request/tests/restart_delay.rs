@@ -29,6 +29,14 @@ fn a_waiter_that_sleeps_through_a_restart_delay_gets_its_whole_wait_afterwards()
 }
 
 #[test]
+fn so_it_does_after_the_longer_delay_for_a_long_lock() {
+    let mut run = waiting(lock(DEFAULT), &["a"]);
+    run.client.eligibility = Eligibility::CountsFrom(at(3_000));
+    run.client.long_lock_excess = ms(6_000);
+    assert_ends_at(run, 14_000);
+}
+
+#[test]
 fn a_restart_delay_that_ended_before_the_request_adds_nothing() {
     let client = Client {
         now: at(4_000),

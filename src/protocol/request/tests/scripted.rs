@@ -41,6 +41,8 @@ pub struct Client {
     pub disconnected: NodeSet,
     pub eligibility: Eligibility,
     pub keeps_evicting: bool,
+    /// By how much a restart delay is longer for the keys that are `taken`.
+    pub long_lock_excess: Duration,
     pub slowest: RoundTrip,
     pub cohorts: Cohorts,
     pub listening: Option<Owner>,
@@ -67,6 +69,7 @@ impl Client {
             disconnected: NodeSet::EMPTY,
             eligibility: Eligibility::COUNTS,
             keeps_evicting: false,
+            long_lock_excess: Duration::ZERO,
             slowest: RoundTrip::default(),
             cohorts: Cohorts::new(ClientId::default()),
             listening: None,
@@ -138,6 +141,11 @@ impl Host for Client {
 
     fn hears_wake_ups(&self, _: NodeId) -> bool {
         self.hears_wake_ups
+    }
+
+    fn delay_end_for(&self, key: &Key, end: Instant) -> Instant {
+        let is_taken = self.taken.iter().any(|name| name.as_bytes() == key.as_bytes());
+        if is_taken { end.after(self.long_lock_excess) } else { end }
     }
 
     fn verdict(&self, node: NodeId) -> Option<Verdict> {
