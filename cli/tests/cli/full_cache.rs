@@ -111,17 +111,17 @@ fn a_holder_notices_no_eviction_once_the_ledger_has_its_lock() {
 }
 
 #[test]
-fn a_holder_is_told_that_its_lock_was_evicted_with_the_ledger() {
-    let cluster = evicted_cache();
-    let holder = holding(&cluster, "--ttl 5s job");
-    // No renewal may come between the two.
-    holder.signal(Signal::SIGSTOP);
-    evict(&cluster[0]);
-    cluster[0].command(&["DEL", "redquorum:ledger"]);
-    holder.signal(Signal::SIGCONT);
+fn a_holder_is_told_whether_an_eviction_or_a_flush_has_taken_its_ledger() {
+    for (policy, cause) in [("allkeys-lru", "has probably evicted"), ("volatile-lru", "flush")] {
+        let cluster = evicted_cache();
+        cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", policy]);
+        let holder = holding(&cluster, "--ttl 5s job");
+        cluster[0].command(&["DEL", "job", "redquorum:ledger"]);
 
-    let text = err(&holder.end());
-    assert!(text.contains("has probably evicted") && !text.contains("find out who"), "{text}");
+        let text = err(&holder.end());
+        assert!(text.contains(cause), "{text}");
+        assert_eq!(text.contains("evict"), policy == "allkeys-lru", "{text}");
+    }
 }
 
 fn run_on(node: &StandIn, words: &str) -> Output {

@@ -66,10 +66,14 @@ impl ServerInfo {
     /// Whether its last restart delay began with a new marker, which it may have evicted.
     pub(crate) fn may_have_evicted_marker(&self) -> bool {
         use Evidence::{MarkedLately, MarkerChanged, MarkerLost};
-        let evicts_any_key = self.eviction.as_deref().is_some_and(takes_keys_without_ttl);
         let has_new_marker =
             matches!(self.delayed_by, Some(MarkedLately | MarkerChanged | MarkerLost));
-        evicts_any_key && has_new_marker && self.evictions.have_begun()
+        self.evicts_any_key() && has_new_marker && self.evictions.have_begun()
+    }
+
+    /// Whether its policy also takes the marker and the ledger, which have no TTL.
+    pub(crate) fn evicts_any_key(&self) -> bool {
+        self.eviction.as_deref().is_some_and(takes_keys_without_ttl)
     }
 
     /// Whether a scan that reads keys changes which of them the server evicts.

@@ -305,6 +305,11 @@ pub(crate) fn lost_in_eviction(round: &Round, owner: Owner, epoch: &Epoch) -> Op
     }
 
     let node = round.denied().find(evicts)?;
+    let server = table.server_info(node);
+    if server.evictions.has_just_lost_ledger(epoch.clock.now()) && !server.evicts_any_key() {
+        let observed = format!("{node} has lost this key and its ledger, as in a flush");
+        return Some(Cause::new(CauseKind::Flush, observed));
+    }
     let observed = format!("{node} has evicted keys before, and has probably evicted this one");
     Some(Cause::new(CauseKind::Eviction, observed))
 }

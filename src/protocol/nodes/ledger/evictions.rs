@@ -126,6 +126,7 @@ struct RunEvictions {
     have_begun: bool,
     /// When its ledger was born, by its own clock.
     birth: Option<u64>,
+    has_lost_ledger: bool,
     refuses_script: bool,
 }
 
@@ -159,6 +160,11 @@ impl Evictions {
     /// Whether a ledger is needed, and the client knows of none.
     pub fn is_ledger_missing(&self) -> bool {
         self.run.have_begun && (self.run.birth.is_none() || self.run.refuses_script)
+    }
+
+    /// Whether the server's ledger has begun anew in this run, and still delays grants.
+    pub fn has_just_lost_ledger(&self, now: Instant) -> bool {
+        self.run.has_lost_ledger && self.are_delaying_grants(now)
     }
 
     /// Whether each eviction starts the restart delay, because the ledger's script cannot run.
@@ -223,7 +229,9 @@ impl Evictions {
     /// The ledger's age, if it is another than before.
     fn handle_birth(&mut self, birth: Birth) -> Option<Duration> {
         self.run.have_begun = true;
-        (self.run.birth.replace(birth.at) != Some(birth.at)).then_some(birth.age)
+        let earlier = self.run.birth.replace(birth.at);
+        self.run.has_lost_ledger |= earlier.is_some_and(|at| at != birth.at);
+        (earlier != Some(birth.at)).then_some(birth.age)
     }
 
     /// Without the script, a count that has fallen was reset, and like a hidden one may conceal an
