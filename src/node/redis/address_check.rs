@@ -4,16 +4,15 @@
 //! It has a resolver and connections of its own, so it cannot affect the node's last address or
 //! back-off.
 //!
-//! Each connection of the check sends the login and two commands.
+//! Each connection of the check sends the login and two commands, and `QUIT` if few are free.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join, join_all};
-use redis::Cmd;
 use redis::aio::MultiplexedConnection;
-use tokio::time::error::Elapsed;
+use redis::{Cmd, RedisResult};
 use tokio::time::timeout;
 
 use super::address::Address;
@@ -27,9 +26,8 @@ use super::probe::{dated_field, marker};
 use super::query::{Response, command, query_some, query_some_unproven};
 use super::settings::Settings;
 use crate::config::ConnectionOptions;
-use crate::protocol::nodes::address_check::{
-    CONNECTIONS, CONNECTIONS_AT_ONCE, CheckResult, Sample, Servers,
-};
+use crate::protocol::lock::message::NodeFault;
+use crate::protocol::nodes::address_check::{CONNECTIONS, CheckResult, Pace, Sample, Servers};
 use crate::protocol::nodes::restart::Id;
 
 /// A new connection of a client's check may take this many round trips, or this long.
@@ -56,9 +54,10 @@ pub(super) async fn run(
         timeout(settings.stall_timeout(), sampler.on_established(established)).await.ok()?
     };
 
-    let Some(own) = on_established().await else { return CheckResult::Unclear };
+    let first = timeout(settings.stall_timeout(), sampler.begin(established)).await;
+    let Ok(Some((own, pace))) = first else { return CheckResult::Unclear };
     let mut others = Vec::new();
-    let _ = timeout(limit, sampler.on_new_connections(&mut others)).await;
+    let _ = timeout(limit, sampler.on_new_connections(pace, &mut others)).await;
     let now = if own.compare(&others) == Servers::One { None } else { on_established().await };
     let verdict = own.judge(&others, now);
 
@@ -93,9 +92,10 @@ pub(crate) async fn diagnose_address(
     sampler: Sampler<'_>,
     established: &MultiplexedConnection,
 ) -> Option<bool> {
-    let own = sampler.on_established(established).await.filter(Sample::identifies_server)?;
+    let (own, pace) =
+        sampler.begin(established).await.filter(|(own, _)| own.identifies_server())?;
     let mut others = Vec::new();
-    sampler.on_new_connections(&mut others).await;
+    sampler.on_new_connections(pace, &mut others).await;
     if others.is_empty() {
         return None;
     }
@@ -117,30 +117,49 @@ pub(crate) struct Sampler<'a> {
     pub(crate) timeout: Duration,
 }
 
+/// Why a new connection has given no sample.
+enum NoSample {
+    ServerFull,
+    Failed,
+    TimedOut,
+}
+
 impl Sampler<'_> {
+    /// Takes the established connection's sample, and finds out how many more its server can bear.
+    async fn begin(&self, established: &MultiplexedConnection) -> Option<(Sample, Pace)> {
+        let [marker, info] = self.commands();
+        let commands = [marker, info, Some(command!("INFO", "clients"))];
+        let [marker, info, clients] = query_some(established, commands).await.ok()?;
+
+        let free = Info::of(&clients?, self.login).free_connections();
+        Some((self.read([marker, info])?, Pace::for_free_connections(free)))
+    }
+
     /// Connects to each of the host's IP addresses in turn. If they raced, as for a regular
     /// connection, the same one could win each time.
-    async fn on_new_connections(&self, samples: &mut Vec<Sample>) {
+    async fn on_new_connections(&self, mut pace: Pace, samples: &mut Vec<Sample>) {
         let mut targets = self.targets().await;
         let mut left = CONNECTIONS;
 
         while left > 0 && !targets.is_empty() {
-            let round: Vec<_> =
-                targets.iter().copied().cycle().take(left.min(CONNECTIONS_AT_ONCE)).collect();
+            let count = left.min(pace.connections_at_once());
+            let round: Vec<_> = targets.iter().copied().cycle().take(count).collect();
             let next = round.len() % targets.len();
             targets.rotate_left(next);
             left -= round.len();
 
+            let slower = pace.after_full_server();
             let results =
-                join_all(round.iter().map(|target| self.on_new_connection(*target))).await;
+                join_all(round.iter().map(|target| self.on_new_connection(*target, pace))).await;
             for (target, result) in round.iter().zip(results) {
                 match result {
-                    Ok(Some(sample)) => samples.push(sample),
+                    Ok(sample) => samples.push(sample),
+                    Err(NoSample::ServerFull) if let Some(slower) = slower => pace = slower,
                     // A balancer may give the next connection to a server that works.
-                    Ok(None) if targets == [*target] => {}
+                    Err(NoSample::Failed) if targets == [*target] => {}
                     // Leave the tries to the other addresses. One without a route would take as
                     // long each time.
-                    Ok(None) | Err(_) => {
+                    Err(_) => {
                         targets.retain(|other| other != target);
                         left += 1;
                     }
@@ -161,13 +180,32 @@ impl Sampler<'_> {
     async fn on_new_connection(
         &self,
         target: Option<SocketAddr>,
-    ) -> Result<Option<Sample>, Elapsed> {
-        let sample = async {
-            let mut brief = open_brief(self.options, self.login, target.as_slice()).await.ok()?;
-            let query = query_some_unproven(&brief.connection, self.commands());
-            self.read(brief.io.run(query).await.ok()?)
-        };
-        timeout(self.timeout, sample.boxed()).await
+        pace: Pace,
+    ) -> Result<Sample, NoSample> {
+        match timeout(self.timeout, self.query_new_connection(target, pace).boxed()).await {
+            Ok(Ok(responses)) => self.read(responses).ok_or(NoSample::Failed),
+            Ok(Err(error)) if NodeFault::of_error(&error) == NodeFault::TooManyClients => {
+                Err(NoSample::ServerFull)
+            }
+            Ok(Err(_)) => Err(NoSample::Failed),
+            Err(_) => Err(NoSample::TimedOut),
+        }
+    }
+
+    async fn query_new_connection(
+        &self,
+        target: Option<SocketAddr>,
+        pace: Pace,
+    ) -> RedisResult<[Option<Response>; 2]> {
+        let mut brief = open_brief(self.options, self.login, target.as_slice()).await?;
+
+        // If the client closed the connection, the server could see the next one first.
+        let quit = (pace == Pace::Serial).then(|| command!("QUIT"));
+        let [marker, info] = self.commands();
+        let query = query_some_unproven(&brief.connection, [marker, info, quit]);
+        let responses = brief.io.run(query).await;
+        let [marker, info, _] = responses.map_err(|error| brief.first_error.explain(error))?;
+        Ok([marker, info])
     }
 
     async fn on_established(&self, connection: &MultiplexedConnection) -> Option<Sample> {

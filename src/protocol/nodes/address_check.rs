@@ -18,10 +18,50 @@ use super::restart::{Id, MarkerSeen, Role};
 pub const CONNECTIONS: usize = 16;
 
 /// One connection at a time is slow on a distant server, and all at once could fill a busy one.
-pub const CONNECTIONS_AT_ONCE: usize = 4;
+const CONNECTIONS_AT_ONCE: usize = 4;
+
+/// With fewer free connections, the checks of a dozen clients that start together could fill the
+/// server.
+const AMPLE_CONNECTIONS: u64 = 64;
 
 /// How long a passed check, which the server stores, spares new clients theirs.
 pub const PASS_VALIDITY: Duration = Duration::from_secs(3_600);
+
+/// How a check opens its connections. Those of a small plan are few, and the application needs
+/// them too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    Concurrent,
+    /// Each only after the server has closed the one before.
+    Serial,
+}
+
+impl Pace {
+    /// The pace for a server with so many free connections, if it tells them.
+    pub fn for_free_connections(free: Option<u64>) -> Self {
+        if free.is_some_and(|free| free < AMPLE_CONNECTIONS) {
+            Self::Serial
+        } else {
+            Self::Concurrent
+        }
+    }
+
+    pub fn connections_at_once(self) -> usize {
+        match self {
+            Self::Concurrent => CONNECTIONS_AT_ONCE,
+            Self::Serial => 1,
+        }
+    }
+
+    /// The pace after a full server has turned a connection away. `None` if its IP address must get
+    /// no more, since each would take the place that the application is waiting for.
+    pub fn after_full_server(self) -> Option<Self> {
+        match self {
+            Self::Concurrent => Some(Self::Serial),
+            Self::Serial => None,
+        }
+    }
+}
 
 /// What a client's check means for its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +169,15 @@ mod tests {
 
     fn replica(marker: &str) -> Sample {
         Sample { role: Some(Role::Replica), ..primary(marker) }
+    }
+
+    #[test]
+    fn a_check_slows_down_where_connections_are_scarce_and_ends_where_there_are_none() {
+        let paces = [None, Some(64), Some(63), Some(0)].map(Pace::for_free_connections);
+        assert_eq!(paces.map(Pace::connections_at_once), [4, 4, 1, 1]);
+
+        assert_eq!(Pace::Concurrent.after_full_server(), Some(Pace::Serial));
+        assert_eq!(Pace::Serial.after_full_server(), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use clients::{SOON, all_count, ms, until_status};
 use futures::future::join_all;
-use harness::{Network, Proxy, Server, ServerSet, Sharded, eventually};
+use harness::{Mode, Network, Proxy, Server, ServerSet, Sharded, eventually};
 use redquorum::{Health, NodeVote, Settings};
 use serde_json::json;
 
@@ -204,6 +204,58 @@ async fn twenty_clients_start_on_a_server_with_room_for_just_them() {
     for redlock in join_all((0..20).map(|_| client([server.url()]))).await {
         assert_serves(&redlock).await;
     }
+}
+
+fn with_max_clients(limit: u32) -> Server {
+    Server::builder().args(["--maxclients", &limit.to_string()]).start()
+}
+
+fn rejected(server: &Server) -> u64 {
+    server.info("stats", "rejected_connections").expect("reported").parse().expect("a number")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn twelve_starts_at_once_leave_room_for_the_application_on_a_plan_of_30_connections() {
+    let server = with_max_clients(30);
+    let proxy = Proxy::start(&server);
+    // At a distance, the checks overlap.
+    proxy.replies(Mode::Delay(ms(20)));
+    let starts = tokio::spawn(join_all([(); 12].map(|()| client([proxy.url()]))));
+
+    let application = redis::Client::open(server.url()).expect("an address");
+    while !starts.is_finished() {
+        let mut connection = application.get_connection().expect("the application is refused");
+        redis::cmd("QUIT").exec(&mut connection).expect("the application is refused");
+        tokio::time::sleep(ms(5)).await;
+    }
+
+    for redlock in starts.await.expect("each has started") {
+        assert_serves(&redlock).await;
+    }
+    assert_eq!(rejected(&server), 0);
+    assert!(proxy.traffic().accepted >= 12 + 16, "no client has checked the address");
+}
+
+#[tokio::test]
+async fn a_check_ends_at_the_first_connection_for_which_the_server_has_no_room() {
+    // The harness has a connection too.
+    let server = with_max_clients(2);
+
+    assert_serves(&client([server.url()]).await).await;
+
+    assert_eq!(rejected(&server), 1);
+}
+
+#[tokio::test]
+async fn a_balancer_is_refused_also_if_its_servers_have_room_for_only_one_sample() {
+    let (first, second) = (with_max_clients(3), with_max_clients(3));
+    let balancer = Proxy::start(&first);
+    // Only the last connection of the check reaches the second server.
+    balancer.leads_to_after(16, &second);
+
+    let error = builder([balancer.url()]).build().await.expect_err("two servers");
+
+    assert!(format!("{error:#}").contains("several independent servers"), "{error:#}");
 }
 
 #[tokio::test]

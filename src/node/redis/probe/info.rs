@@ -63,6 +63,8 @@ pub struct Info {
     replica_count: Option<u64>,
     pub(crate) full_syncs: Option<u64>,
     partial_syncs: Option<u64>,
+    connections: Option<u64>,
+    max_connections: Option<u64>,
 }
 
 impl Info {
@@ -133,6 +135,8 @@ impl Info {
                 "maxmemory" => self.max_memory = value.parse().ok(),
                 "maxmemory_policy" => self.eviction = Some(word(value)),
                 "unexpected_error_replies" => self.replay_errors = value.parse().ok(),
+                "connected_clients" => self.connections = value.parse().ok(),
+                "maxclients" => self.max_connections = value.parse().ok(),
                 "sync_full" => self.full_syncs = value.parse().ok(),
                 "sync_partial_ok" => self.partial_syncs = value.parse().ok(),
                 _ if is_numbered(field, "slave") && self.replicas.len() < MAX_LISTED => {
@@ -195,6 +199,11 @@ impl Info {
     /// How many replica connections the server has accepted.
     pub(crate) fn syncs(&self) -> Option<u64> {
         self.full_syncs?.checked_add(self.partial_syncs?)
+    }
+
+    /// How many more connections the server accepts.
+    pub(crate) fn free_connections(&self) -> Option<u64> {
+        Some(self.max_connections?.saturating_sub(self.connections?))
     }
 
     pub(crate) fn read_config(&mut self, config: &Value) {
