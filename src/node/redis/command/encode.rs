@@ -245,12 +245,13 @@ pub(crate) fn holder_probe(prefix: &[u8]) -> Cmd {
     command!("SET", names::marker(prefix), "", "NX", "GET", "PX", 1)
 }
 
-/// An `EVALSHA` and an `EVAL` that test whether scripts may run. They do nothing, because `key`
-/// does not exist.
+/// An `EVALSHA` and an `EVAL` that test whether scripts may run. They do nothing, whatever `key`
+/// holds, because their owner is longer than the part of a value that scripts compare.
 pub(crate) fn script_probes(key: &[u8]) -> [Cmd; 2] {
+    const NOBODY: &[u8] = &[b'-'; 65];
     let mut digest = Cmd::new();
-    digest.arg("EVALSHA").arg(EXTEND.digest.as_str()).arg(1).arg(key).arg("").arg(1);
+    digest.arg("EVALSHA").arg(EXTEND.digest.as_str()).arg(1).arg(key).arg(NOBODY).arg(1);
     // Use a real script, because a proxy may allow only known ones. This is the shortest that every
     // lock needs.
-    [digest, delete_if(key, b"-", Form::Text)]
+    [digest, delete_if(key, NOBODY, Form::Text)]
 }

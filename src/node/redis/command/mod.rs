@@ -27,4 +27,4 @@ pub(super) use self::encode::{
 pub(super) use self::form::{Form, form, other_form, release_alone, without_scripts};
 #[cfg(feature = "testing")]
 pub(crate) use self::scripts::compact;
-pub(super) use self::scripts::{list_fields, release_probes, sources};
+pub(super) use self::scripts::{list_fields, receipt_probe, sources};

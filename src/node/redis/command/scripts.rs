@@ -65,6 +65,13 @@ pub(super) static SCAN: LazyLock<Source> = script!("primitives/scan");
 pub(super) static LEDGER: LazyLock<Source> = script!("read_holder", "extend_ttl", "upkeep/ledger");
 static FIELDS: LazyLock<Source> = script!("upkeep/fields");
 
+/// Does nothing. Its text has the digests of the [`preloaded`] scripts, and it is loaded after
+/// them. So one command shows whether the server has them all.
+static RECEIPT: LazyLock<Source> = LazyLock::new(|| {
+    let digests = preloaded().map(|source| source.digest.as_str()).concat();
+    Source::new(&format!("return #'{digests}'"))
+});
+
 /// Lists at most so many of a hash's fields.
 pub(crate) fn list_fields(hash: &[u8], most: usize) -> Cmd {
     command!("EVAL", &FIELDS.code, 1, hash, most)
@@ -90,25 +97,32 @@ pub(crate) fn compact(text: &str) -> String {
     lines.flat_map(|line| [if line.starts_with("--") { "" } else { line }, "\n"]).collect()
 }
 
-/// The scripts of all releases except [`RELEASE`], which the permission check sends as text.
-fn releases() -> [&'static Source; 4] {
-    [&HAND_OVER, &READER, &SLOT_HAND_OVER, &GATE_HAND_OVER]
-}
-
 /// The scripts that the handshake loads if the server lacks any. Others are sent as text on first
 /// use. Every release script is included, because a program that exits right after dropping its
 /// guard cannot resend one after `NOSCRIPT`.
-pub(crate) fn sources() -> impl Iterator<Item = &'static str> {
-    let others: [&Source; 7] = [&RELEASE, &CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &QUEUE, &INSPECT];
-    releases().into_iter().chain(others).map(|source| source.code.as_str())
+fn preloaded() -> [&'static Source; 11] {
+    [
+        &HAND_OVER,
+        &READER,
+        &SLOT_HAND_OVER,
+        &GATE_HAND_OVER,
+        &RELEASE,
+        &CLAIM,
+        &FENCED_CLAIM,
+        &RAISE,
+        &EXTEND,
+        &QUEUE,
+        &INSPECT,
+    ]
 }
 
-/// Commands that fail with `NOSCRIPT` if a release script is not cached. They do nothing, since the
-/// key `none` never exists. Unlike `SCRIPT EXISTS`, they need no extra permission.
-pub(crate) fn release_probes(none: &[u8]) -> [Cmd; 4] {
-    releases().map(|source| {
-        let keys = if source.digest == SLOT_HAND_OVER.digest { 5 } else { 3 };
-        // The read lock script takes these as action and owner, the others as owner and client.
-        command!("EVALSHA", &source.digest, keys, vec![none; keys], "release", "-")
-    })
+/// The texts of the [`preloaded`] scripts and their receipt, in the order in which to load them.
+pub(crate) fn sources() -> impl Iterator<Item = &'static str> {
+    preloaded().into_iter().chain([&*RECEIPT]).map(|source| source.code.as_str())
+}
+
+/// A command that fails with `NOSCRIPT` unless a client has loaded these very [`sources`]. Unlike
+/// `SCRIPT EXISTS`, it needs no extra permission. Some services reject a script without a `key`.
+pub(crate) fn receipt_probe(key: &[u8]) -> Cmd {
+    command!("EVALSHA", &RECEIPT.digest, 1, key)
 }

@@ -1,6 +1,6 @@
 //! The commands of the handshake. After `HELLO`, a client's first connection to an initialized node
-//! takes one round trip, and other connections take two. Writing a marker or confirming a group
-//! takes more.
+//! takes one round trip, and other connections take two. Writing a marker, confirming a group,
+//! or finding out what a restricted user lacks takes more.
 //!
 //! If an ACL forbids any of them, the client continues without it: locking needs only `SET` and
 //! scripts.
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{OptionFuture, join, join5};
+use futures::future::{OptionFuture, join, join4, join5};
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
 use super::pushes::{Pushes, Subscription};
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::address::Address;
-use crate::node::redis::command::{Capabilities, holder_probe, release_probes, sources};
+use crate::node::redis::command::{Capabilities, holder_probe, receipt_probe, sources};
 use crate::node::redis::failure::{Aborted, Failed};
 use crate::node::redis::group::confirm::{ConfirmResult, Confirming, Kind, NotConfirmed};
 use crate::node::redis::names;
@@ -154,7 +154,11 @@ pub(super) async fn run(
         !needs_marker && findings.follow_up().leaves_canary && probe.has_canary == Some(false);
     let has_set_get = by_version.set_get && findings.has_marker();
     let untested = pushes.filter(|_| matches!(subscription, Subscription::Untested));
-    let has_more_to_send = needs_marker || lacks_canary || needs_scripts || untested.is_some();
+    // A user who may run only `EVALSHA` can use scripts once they are loaded.
+    let checks_permissions =
+        permissions.needs_check || (needs_scripts && !permissions.allow_scripts());
+    let has_more_to_send =
+        needs_marker || lacks_canary || needs_scripts || checks_permissions || untested.is_some();
     let defers_checks = is_first && permissions.allow_scripts() && !has_more_to_send;
 
     let mut capabilities =
@@ -177,9 +181,7 @@ pub(super) async fn run(
                 sources().filter(|_| needs_scripts).map(|code| command!("SCRIPT", "LOAD", code)),
             ),
             async {
-                // Check the permissions again, because a user who may run only `EVALSHA` can use
-                // scripts now that they are loaded.
-                if needs_scripts && !permissions.allow_scripts() {
+                if checks_permissions {
                     permissions =
                         Permissions::check(connection, &settings.prefix, settings.in_queue).await?;
                 }
@@ -296,16 +298,16 @@ async fn greet(
         plan.tracked.then(|| command!("CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP")),
         // Tests the permission to load scripts.
         Some(command!("SCRIPT", "LOAD", "return 1")),
+        Some(receipt_probe(&names::none(&settings.prefix))),
     ];
 
-    let (ping, setup, releases, probe, permissions) = join5(
+    let (ping, setup, probe, permissions) = join4(
         // Send `PING` as a separate query, so that its error is seen even if the server rejects the
         // client with one error and disconnects.
         query_unproven(connection, command!("PING")),
         query_some(connection, setup),
-        query_all(connection, release_probes(&names::none(&settings.prefix))),
         reading::read(connection, &settings.clock, &plan).boxed(),
-        Permissions::check(connection, &settings.prefix, settings.in_queue),
+        Permissions::ask(connection, &settings.prefix, settings.in_queue),
     )
     .await;
     let ping = match ping? {
@@ -315,7 +317,7 @@ async fn greet(
         ping => Some(ping),
     };
 
-    let [name, hello, _, _, load] = setup?;
+    let [name, hello, _, _, load, receipt] = setup?;
     let is_missing =
         |response: &Option<Response>| matches!(response, Some(Err(error)) if is_forbidden(error));
     let missing = [("PING", &ping), ("CLIENT SETNAME", &name), ("SCRIPT LOAD", &load)]
@@ -331,7 +333,7 @@ async fn greet(
     // A missing canary script is evidence only if this user may load scripts. Otherwise no client
     // with this user could have loaded it.
     probe.has_served = probe.has_canary.filter(|_| may_load);
-    let has_scripts = permissions.runs_scripts && releases?.iter().all(Result::is_ok);
+    let has_scripts = permissions.runs_scripts && matches!(receipt, Some(Ok(_)));
     let hello = hello.and_then(Result::ok).unwrap_or(Value::Nil);
     probe.info.read_hello(&hello);
     let client_id = old_connections::number(&hello);

@@ -1,16 +1,20 @@
-//! Tests the user's ACL permissions on each new connection, by running commands on a key that never
-//! exists.
+//! Tests the user's ACL permissions on each new connection.
 //!
-//! A server's operator may watch its error count and its ACL log. So a script asks about the
+//! Most users have them all, and one script can confirm that. For the others, the client runs each
+//! command on a key that never exists, and learns from the errors what is missing.
+//!
+//! A server's operator may watch its error count and its ACL log. So the client only asks about the
 //! commands that have no harmless form, and about those that the documented ACL leaves out.
 //!
 //! The results decide whether operations use scripts or native commands.
 
+mod asked;
 mod lost_features;
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisResult, Value};
 
+use self::asked::Asked;
 pub(super) use self::lost_features::{
     GET_MARKER, INCREMENT_COUNTER, READ_COUNTER, SET_MARKER, USES, lost_feature,
 };
@@ -28,6 +32,8 @@ pub(super) struct Permissions {
     no_scripts: Option<&'static str>,
     /// Whether both `EVALSHA` and `EVAL` succeeded.
     pub(super) runs_scripts: bool,
+    /// Whether [`Permissions::ask`] has met a restriction that only a check can name.
+    pub(super) needs_check: bool,
     no_time: bool,
     batches: bool,
     conditional_expire: bool,
@@ -48,76 +54,55 @@ enum TestedDelete {
     Unavailable,
 }
 
-/// Replies with 1 (allowed), 0 (forbidden) or -1 (not known) for each field of [`Asked`], and runs
-/// none of the commands. Before Redis 7.0 it must try `HSET`, with an extra argument that makes it
-/// fail after the permission check.
-const ASK_SCRIPT: &str = "\
-local k = KEYS[1]
-local function may(...)
- local known, allowed = pcall(redis.acl_check_cmd, ...)
- return known and (allowed and 1 or 0) or -1
-end
-local hset = may('HSET', k, 'f', 'v')
-if hset < 0 then
- local why = redis.pcall('HSET', k, 'f', 'v', 'f').err
- hset = (why:find('run th') or why:find('nknown')) and 0 or 1
-end
-return { hset, may('DELEX', k), may('DELIFEQ', k, ''), may('MSETEX', '1', k, ''), may('CLIENT', \
-                          'NO-TOUCH', 'ON') }";
-
-/// Whether the user may run these commands; `None` if the server lacks the command, or cannot tell.
-#[derive(Clone, Copy, Debug, Default)]
-struct Asked {
-    hset: Option<bool>,
-    delex: Option<bool>,
-    delifeq: Option<bool>,
-    msetex: Option<bool>,
-    no_touch: Option<bool>,
-}
-
-impl Asked {
-    /// Reads the reply to [`ASK_SCRIPT`].
-    fn read(response: &Response) -> Self {
-        let Ok(Value::Array(flags)) = response else { return Self::default() };
-        let [hset, delex, delifeq, msetex, no_touch] =
-            std::array::from_fn(|index| match flags.get(index) {
-                Some(Value::Int(1)) => Some(true),
-                Some(Value::Int(0)) => Some(false),
-                _ => None,
-            });
-        Self { hset, delex, delifeq, msetex, no_touch }
-    }
-
-    fn may_allow(self, delete: NativeDelete) -> bool {
-        Some(false)
-            != match delete {
-                NativeDelete::Delex => self.delex,
-                NativeDelete::Delifeq => self.delifeq,
-            }
-    }
+/// How to find out about the commands that scripts call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    AskForAll,
+    TryEach,
 }
 
 impl Permissions {
+    /// Like [`Permissions::check`], but with a quarter of its commands and none of its cache
+    /// misses. The result is complete unless it `needs_check`.
+    pub(super) async fn ask(
+        connection: &MultiplexedConnection,
+        prefix: &[u8],
+        in_queue: bool,
+    ) -> RedisResult<Self> {
+        Self::test(connection, prefix, in_queue, Method::AskForAll).await
+    }
+
     /// Checks scripts and the commands that they call, in one round trip.
     pub(super) async fn check(
         connection: &MultiplexedConnection,
         prefix: &[u8],
         in_queue: bool,
     ) -> RedisResult<Self> {
+        Self::test(connection, prefix, in_queue, Method::TryEach).await
+    }
+
+    async fn test(
+        connection: &MultiplexedConnection,
+        prefix: &[u8],
+        in_queue: bool,
+        method: Method,
+    ) -> RedisResult<Self> {
         let none = names::none(prefix);
-        let mut commands = Vec::from(script_probes(&none));
-        commands.push(command!(
-            "EVAL",
-            "return tonumber(redis.pcall('TIME')[1] or '') and 1 or 0",
-            1,
-            &none
-        ));
-        commands.push(command!("PEXPIRE", &none, 1000, "GT"));
-        commands.push(command!("MGET", &none));
-        commands.push(command!("EVAL", ASK_SCRIPT, 1, &none));
-        commands.extend(
-            script_commands(in_queue).map(|(name, arguments)| command!(name, &none, arguments)),
-        );
+        let asks = method == Method::AskForAll;
+        // Reading a missing key lowers the server's hit rate. But an ACL may protect the marker.
+        let read_key = if asks { names::marker(prefix) } else { none.clone() };
+        let mut commands = Vec::from(script_probes(&read_key));
+        commands.extend([
+            command!("EVAL", "return tonumber(redis.pcall('TIME')[1] or '') and 1 or 0", 1, &none),
+            command!("PEXPIRE", &none, 1000, "GT"),
+            command!("MGET", &read_key),
+            Asked::command(&none, script_commands(in_queue).filter(|_| asks)),
+        ]);
+        if !asks {
+            commands.extend(
+                script_commands(in_queue).map(|(name, arguments)| command!(name, &none, arguments)),
+            );
+        }
 
         let responses = query_all(connection, commands).await?;
         let [digest, text, time, compare, mget, asked, responses @ ..] = &responses[..] else {
@@ -151,12 +136,15 @@ impl Permissions {
         let no_time = matches!(time, Ok(Value::Int(0)))
             || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
         let runs_scripts = digest.is_ok() && text.is_ok();
+        let needs_check =
+            asks && (asked.all_listed != Some(true) || text.is_err() || mget.is_err());
         let conditional_expire = matches!(compare, Ok(Value::Int(0)));
 
         Ok(Self {
             missing,
             no_scripts,
             runs_scripts,
+            needs_check,
             no_time,
             batches,
             conditional_expire,
