@@ -20,8 +20,8 @@
 //! The client checks the type of each reply as well, because a damaged reply can leave their number
 //! right. Neither check notices an omitted and a repeated reply within one write.
 //!
-//! If the last reply in flight is omitted, only the next write or the timeout reveals that. An idle
-//! connection sends a `PING` once per probe interval, to find out whether it is dead.
+//! If the last reply in flight is omitted, only the next write or the timeout reveals that. On an
+//! idle connection, each probe shows whether it is dead. If there is none, a lone `PING` does.
 
 use redis::{Cmd, ErrorKind, RedisError, Value};
 

@@ -56,6 +56,15 @@ pub(super) fn query_all(
     send_all(connection, commands, Some(NumberedPing::new()))
 }
 
+/// Like [`query_all`], for commands whose replies nobody reads. If one is omitted or repeated, the
+/// next write's [`NumberedPing`] shows that.
+pub(super) fn send_unproven(
+    connection: &MultiplexedConnection,
+    commands: impl IntoIterator<Item = Cmd>,
+) -> impl Future<Output = RedisResult<()>> {
+    send_all(connection, commands, None).map_ok(drop)
+}
+
 /// Sends the commands that are present together, and returns each response in its command's
 /// position.
 pub(super) fn query_some<const N: usize>(

@@ -44,6 +44,9 @@ pub const ENTRY_LIFETIME: Duration = PROBE_INTERVAL.saturating_add(Duration::fro
 /// Entries older than this many microseconds are removed.
 const ENTRY_RETENTION_MICROS: u64 = 60_000_000;
 
+/// The record's TTL is renewed by the first write in each period of this many microseconds.
+const TTL_RENEWAL_MICROS: u64 = 3_600_000_000;
+
 /// Lists that share more than this many nodes are assumed compatible, because each shared node
 /// doubles the work of comparing them.
 const MAX_SHARED_NODES: usize = 12;
@@ -229,6 +232,8 @@ pub struct Change {
     pub time: u64,
     /// Obsolete entries to remove.
     pub remove: Vec<String>,
+    /// Whether to renew the record's TTL. A change that does not must not create the record.
+    pub renews_ttl: bool,
 }
 
 /// Whether an entry belongs to a running client.
@@ -291,15 +296,13 @@ impl Record {
     /// just been renewed by another client, or is too long to store.
     pub fn change(&self, mine: &NodeLists, starts: bool) -> Option<Change> {
         let text = |kind: Kind, lists: &NodeLists| format!("{} {}", kind.word(), lists.write());
-        let is_recent = |entry: &Entry| {
-            entry.kind == Kind::Use
-                && entry.lists == *mine
-                && self.time.abs_diff(entry.at) < RENEWAL_SHARING_MICROS
-        };
+        let own = self.entries.iter().find(|entry| entry.kind == Kind::Use && entry.lists == *mine);
+        let is_recent = own.is_some_and(|own| self.time.abs_diff(own.at) < RENEWAL_SHARING_MICROS);
         let entry = text(Kind::Use, mine);
-        if entry.len() > MAX_ENTRY_BYTES || (!starts && self.entries.iter().any(is_recent)) {
+        if entry.len() > MAX_ENTRY_BYTES || (!starts && is_recent) {
             return None;
         }
+
         let last = self.last_start();
         let serves = |entry: &&Entry| match entry.kind {
             Kind::Use => self.time.abs_diff(entry.at) < ENTRY_RETENTION_MICROS,
@@ -310,7 +313,10 @@ impl Record {
         // The client's own entries are overwritten, not removed.
         let remove = self.entries.iter().filter(|entry| entry.lists != *mine && !serves(entry));
         let remove = remove.map(|entry| text(entry.kind, &entry.lists)).collect();
-        Some(Change { write, time: self.time, remove })
+
+        let period = |time: u64| time / TTL_RENEWAL_MICROS;
+        let renews_ttl = starts || own.is_none_or(|own| period(own.at) != period(self.time));
+        Some(Change { write, time: self.time, remove, renews_ttl })
     }
 
     /// Whether a client with the lists `mine` may start. `first` is the client's first reading of
@@ -627,6 +633,20 @@ mod tests {
             [None, None]
         );
         assert_eq!(record(100, &[("start", old.clone(), 20)]).missed_migration(&old), None);
+    }
+
+    #[test]
+    fn the_ttl_is_renewed_with_a_new_entry_and_once_an_hour() {
+        let mine = lists("abc", "");
+        let renews = |now, written: Option<u64>, starts| {
+            let entry = written.map(|at| ("use", mine.clone(), at));
+            record(now, entry.as_slice()).change(&mine, starts).unwrap().renews_ttl
+        };
+
+        assert!(!renews(3_599, Some(3_594), false));
+        assert!(renews(3_600, Some(3_595), false));
+        assert!(renews(3_599, Some(3_594), true));
+        assert!(renews(3_599, None, false));
     }
 
     /// Clients with the same lists share an entry, and remove obsolete ones.

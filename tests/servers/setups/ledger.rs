@@ -149,6 +149,21 @@ async fn a_flushed_script_fails_no_try() {
     assert_held(rival.try_acquire("k").await);
 }
 
+/// A request sends the script's text after a failure, so a probe must not vouch for its digest.
+#[tokio::test]
+async fn a_client_that_loses_eval_goes_on_without_the_ledger() {
+    let (server, _, _) = full_cache().await;
+    let redlock = builder([server.url()]).probe_interval(clients::ms(100));
+    let redlock = redlock.build().await.expect("connected");
+    let probes = server.commandstats("hincrby");
+    eventually(SOON, "some probes", || server.commandstats("hincrby") > probes + 6).await;
+
+    server.command(&["ACL", "SETUSER", "default", "-eval"]);
+
+    drop(redlock.lock("k").wait(2 * SOON).await.expect("after a restart delay"));
+    assert!(!redlock.nodes()[0].has_ledger);
+}
+
 #[tokio::test]
 async fn a_lock_takes_no_further_round_trip() {
     let (server, _, _) = full_cache().await;

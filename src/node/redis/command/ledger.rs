@@ -113,12 +113,13 @@ impl Ledger<'_> {
 
     /// The script without a lock: it begins the ledger if there is none, and shows whether this
     /// client can keep it. Its key is in another slot of a cluster whenever a lock's would be.
-    pub(crate) fn test(&self) -> Cmd {
+    /// That key is the marker, since reading a missing one would lower the server's hit rate.
+    pub(crate) fn test(&self, is_loaded: bool) -> Cmd {
         const PRUNES: usize = 100;
-        let none = names::none(self.prefix);
-        let mut command = self.script(false, 1);
-        command.arg(&none).arg(self.birth_member()).arg(PRUNES);
-        command.arg("test").arg("").arg(index(&none)).arg(0);
+        let key = names::marker(self.prefix);
+        let mut command = self.script(is_loaded, 1);
+        command.arg(&key).arg(self.birth_member()).arg(PRUNES);
+        command.arg("test").arg("").arg(index(&key)).arg(0);
         command
     }
 

@@ -127,7 +127,7 @@ pub(super) async fn run(
         return Err(Aborted::Unusable(Failed::refused(why)));
     }
     if findings.judge().lacks_ledger() {
-        let test = findings.ledger_test(&settings.prefix);
+        let test = findings.ledger_test(&settings.prefix, false);
         findings.handle_ledger_test(&test.run(connection).boxed().await?);
     }
 

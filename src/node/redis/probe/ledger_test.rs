@@ -19,7 +19,9 @@ pub(super) struct Counted {
 pub(crate) struct LedgerTest<'a> {
     pub(super) prefix: &'a [u8],
     pub(super) run_id: String,
-    pub(super) script: Cmd,
+    /// `None` unless the script has run on this connection.
+    pub(super) by_digest: Option<Cmd>,
+    pub(super) by_text: Cmd,
     /// `None` if the client keeps the ledger, and so needs no date.
     pub(super) counted: Option<Counted>,
 }
@@ -31,8 +33,15 @@ pub(crate) struct LedgerTested {
 
 impl LedgerTest<'_> {
     pub(crate) async fn run(self, connection: &MultiplexedConnection) -> RedisResult<LedgerTested> {
+        // Only the text can show that the script is refused. The server may just have lost it.
+        if let Some(command) = self.by_digest
+            && let Ok(reply) = query(connection, command).await?
+        {
+            return Ok(LedgerTested { response: Ok(reply), dated: None });
+        }
+
         let read = self.counted.map(|_| dated_field::get(self.prefix, EVICTED));
-        let [response, field] = query_some(connection, [Some(self.script), read]).await?;
+        let [response, field] = query_some(connection, [Some(self.by_text), read]).await?;
         let response = response.unwrap_or(Ok(Value::Nil));
         let Some(Counted { count, time }) = self.counted.filter(|_| response.is_err()) else {
             return Ok(LedgerTested { response, dated: None });

@@ -8,7 +8,7 @@ use crate::node::redis::names;
 use crate::node::redis::query::command;
 use crate::protocol::nodes::lists_in_use::{Change, MAX_ENTRIES_READ, Record};
 
-/// The sorted set's TTL, which each write renews.
+/// The sorted set's TTL.
 const LISTS_TTL: Duration = Duration::from_secs(7 * 86_400);
 
 /// The command that reads the newest entries and their timestamps.
@@ -41,9 +41,13 @@ pub(crate) fn read_lists(reply: &Value, time: u64) -> Record {
 pub(crate) fn write(prefix: &[u8], change: &Change) -> Vec<Cmd> {
     let name = names::lists(prefix);
     let entries: Vec<_> = change.write.iter().map(|entry| (change.time, entry)).collect();
-    let mut commands = vec![command!("ZADD", &name, entries)];
+    // The set may have been evicted since it was read, and must not come back without a TTL.
+    let condition = (!change.renews_ttl).then_some("XX");
+    let mut commands = vec![command!("ZADD", &name, condition, entries)];
     commands.extend((!change.remove.is_empty()).then(|| command!("ZREM", &name, &change.remove)));
-    commands.push(command!("PEXPIRE", &name, LISTS_TTL.as_secs() * 1_000));
+    if change.renews_ttl {
+        commands.push(command!("PEXPIRE", &name, LISTS_TTL.as_secs() * 1_000));
+    }
     commands
 }
 
@@ -52,10 +56,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_writes_and_removes_its_entries_and_renews_the_ttl() {
-        let commands = |remove: &[&str]| {
+    fn a_change_writes_and_removes_its_entries_and_creates_no_set_without_a_ttl() {
+        let commands = |remove: &[&str], renews_ttl| {
             let remove = remove.iter().map(|entry| entry.to_string()).collect();
-            let commands = write(b"", &Change { write: vec!["new".into()], time: 5, remove });
+            let change = Change { write: vec!["new".into()], time: 5, remove, renews_ttl };
+            let commands = write(b"", &change);
             let words = |command: &Cmd| {
                 let packed = String::from_utf8(command.get_packed_command()).unwrap();
                 let mut words: Vec<_> = packed.lines().skip(2).step_by(2).collect();
@@ -64,7 +69,7 @@ mod tests {
             };
             commands.iter().map(words).collect::<Vec<_>>()
         };
-        assert_eq!(commands(&[]), ["ZADD 5 new", "PEXPIRE 604800000"]);
-        assert_eq!(commands(&["old"]), ["ZADD 5 new", "ZREM old", "PEXPIRE 604800000"]);
+        assert_eq!(commands(&[], false), ["ZADD XX 5 new"]);
+        assert_eq!(commands(&["old"], true), ["ZADD 5 new", "ZREM old", "PEXPIRE 604800000"]);
     }
 }

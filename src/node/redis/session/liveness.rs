@@ -21,15 +21,33 @@ pub(super) struct Liveness {
     /// When the present silence began, moved later by the time for which this process was paused
     /// since.
     silent_since: Instant,
+    /// When a ping became due, if a probe in flight has taken its place.
+    awaits_probe_since: Option<Instant>,
 }
 
 impl Liveness {
     pub(super) fn new(idle_interval: Duration, now: Instant) -> Self {
-        Self { idle_interval, last_reply: now, silent_since: now }
+        Self { idle_interval, last_reply: now, silent_since: now, awaits_probe_since: None }
     }
 
     pub(super) fn handle_reply(&mut self, now: Instant) {
         self.last_reply = now;
+        self.awaits_probe_since = None;
+    }
+
+    /// Lets the probe in flight stand in for the ping that is due, with that ping's timeouts.
+    pub(super) fn await_probe(&mut self, now: Instant) {
+        self.awaits_probe_since = Some(now);
+    }
+
+    /// Reports that no probe is in flight. Returns whether one has stood in for a ping, and failed.
+    pub(super) fn handle_no_probe(&mut self) -> bool {
+        self.awaits_probe_since.take().is_some()
+    }
+
+    /// Since when a reply is awaited, given when the oldest write in flight was `sent`.
+    pub(super) fn waiting_since(&self, sent: Option<Instant>) -> Option<Instant> {
+        self.awaits_probe_since.or(sent)
     }
 
     pub(super) fn last_reply(&self) -> Instant {

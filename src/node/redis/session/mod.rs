@@ -198,12 +198,13 @@ impl<'a> Session<'a> {
         self.link.connected.io.poll(cx);
         self.deliver_replies(cx)?;
         self.check_connection(cx)?;
-        self.check_for_stall(cx);
 
         while self.tick.as_mut().poll(cx).is_ready() {
             self.on_tick(cx)?;
         }
         self.poll_prober(cx)?;
+        self.follow_probe(cx)?;
+        self.check_for_stall(cx);
         if let Some(replicator) = &mut self.replicator {
             replicator.poll(&self.link, cx);
         }
@@ -284,16 +285,7 @@ impl<'a> Session<'a> {
             // Apply any earlier probe first, because it determines whether these replies count.
             self.poll_prober(cx)?;
 
-            let now = TokioInstant::now();
-            self.liveness.handle_reply(now);
-            if self.unblocked(sent) == sent {
-                self.inbox.note_round_trip(now - sent, self.settings.clock.now());
-            } else {
-                // A congested group always has a `WAIT` in flight, so admission would otherwise
-                // never learn of it.
-                self.inbox.note_delay(now - sent, self.settings.clock.now());
-            }
-            self.inbox.clear_suspect();
+            self.note_reply(sent);
 
             match replies.values {
                 Ok(mut values) => {
@@ -316,6 +308,41 @@ impl<'a> Session<'a> {
         self.link.unread.reader.register(cx.waker());
         self.link.unread.was_read();
         Ok(())
+    }
+
+    /// Records that the server has replied to what was `sent` then.
+    fn note_reply(&mut self, sent: TokioInstant) {
+        let now = TokioInstant::now();
+        self.liveness.handle_reply(now);
+        if self.unblocked(sent) == sent {
+            self.inbox.note_round_trip(now - sent, self.settings.clock.now());
+        } else {
+            // A congested group always has a `WAIT` in flight, so admission would otherwise never
+            // learn of it.
+            self.inbox.note_delay(now - sent, self.settings.clock.now());
+        }
+        self.inbox.clear_suspect();
+    }
+
+    /// An answered probe shows as much as a ping. A failed one leaves open whether the replies are
+    /// still in step, which only the pipeline acts on.
+    fn follow_probe(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
+        if let Some(sent) = self.prober.take_answered_probe() {
+            self.note_reply(sent);
+        } else if !self.prober.is_probing() && self.liveness.handle_no_probe() {
+            self.ping(cx)?;
+        }
+        Ok(())
+    }
+
+    fn ping(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
+        self.pipeline.end_write();
+        self.deliver_replies(cx)
+    }
+
+    /// Since when the server owes a reply to a write, or to a probe in the place of a ping.
+    fn waiting_since(&self) -> Option<TokioInstant> {
+        self.liveness.waiting_since(self.pipeline.waiting_since())
     }
 
     /// Takes the replies to a write's trailer, and applies them before its other replies count.
@@ -344,12 +371,12 @@ impl<'a> Session<'a> {
     }
 
     fn broken(&self, why: ServerMessage) -> Ended {
-        let idle_until = self.pipeline.waiting_since().unwrap_or_else(TokioInstant::now);
+        let idle_until = self.waiting_since().unwrap_or_else(TokioInstant::now);
         Ended::Broken(why, idle_until.saturating_duration_since(self.liveness.last_reply()))
     }
 
     fn check_for_stall(&mut self, cx: &mut Context<'_>) {
-        let Some(sent) = self.pipeline.waiting_since() else { return };
+        let Some(sent) = self.waiting_since() else { return };
         while self.stall_check.as_mut().poll(cx).is_ready() {
             let waited = self.unblocked(sent).elapsed();
             let now = self.settings.clock.now();
@@ -390,10 +417,13 @@ impl<'a> Session<'a> {
     /// Runs the periodic work: timeouts, pings, probes, confirmations, and DNS and credential
     /// changes.
     fn on_tick(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
+        // A probe whose replies have just been read is not overdue.
+        self.poll_prober(cx)?;
+        self.follow_probe(cx)?;
+
         let now = TokioInstant::now();
         let timeouts = self.settings.timeouts();
-        let since = self.pipeline.waiting_since();
-        let since = since.map(|sent| self.unblocked(sent));
+        let since = self.waiting_since().map(|sent| self.unblocked(sent));
         if self.linger.is_some_and(|until| until <= now) {
             return Err(Ended::ClientGone);
         }
@@ -407,12 +437,15 @@ impl<'a> Session<'a> {
                 ));
             }
         }
-        if self.liveness.needs_ping(since, now) {
-            self.pipeline.end_write();
-            self.deliver_replies(cx)?;
-        }
 
         self.prober.tick(now, self.pipeline.capabilities);
+        if self.liveness.needs_ping(since, now) {
+            if self.prober.is_probing() {
+                self.liveness.await_probe(now);
+            } else {
+                self.ping(cx)?;
+            }
+        }
         self.prober.check_address(&self.link.address);
         self.inbox.report_vote(self.settings.clock.now());
         if let Some(monitor) = &mut self.monitor {

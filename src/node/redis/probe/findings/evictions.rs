@@ -60,11 +60,12 @@ impl Findings {
         self.report_eviction_hazards();
     }
 
-    pub(crate) fn ledger_test<'a>(&self, prefix: &'a [u8]) -> LedgerTest<'a> {
+    pub(crate) fn ledger_test<'a>(&self, prefix: &'a [u8], is_loaded: bool) -> LedgerTest<'a> {
         LedgerTest {
             prefix,
             run_id: self.run_id().to_owned(),
-            script: self.ledger(prefix).test(),
+            by_digest: is_loaded.then(|| self.ledger(prefix).test(true)),
+            by_text: self.ledger(prefix).test(false),
             counted: self.counted.filter(|_| self.judge.lacks_ledger()),
         }
     }

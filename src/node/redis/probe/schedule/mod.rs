@@ -25,7 +25,7 @@ use crate::node::redis::address::Address;
 use crate::node::redis::address_check;
 use crate::node::redis::command::{Capabilities, ledger};
 use crate::node::redis::permissions::Permissions;
-use crate::node::redis::query::{Response, query, query_all};
+use crate::node::redis::query::{Response, query, send_unproven};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
@@ -104,6 +104,10 @@ pub(crate) struct Prober<'a> {
     connection: MultiplexedConnection,
     tracked: bool,
     job: Option<BoxFuture<'a, RedisResult<Done>>>,
+    /// When the latest job began, if it is a probe.
+    probe_sent: Option<TokioInstant>,
+    /// The same for a probe whose replies have arrived, until the session takes this.
+    answered_probe: Option<TokioInstant>,
     due: Due,
     /// Whether the judge has asked for a check of the address, which has not begun.
     wants_address_check: bool,
@@ -115,6 +119,9 @@ pub(crate) struct Prober<'a> {
     wants_settings: bool,
     /// Whether the server has been asked if a ledger could share a script with a lock.
     has_tested_slots: bool,
+    /// Whether the ledger's script has run, and no request has failed since. A request sends its
+    /// text after a failure, so the next probe must show whether that is allowed.
+    is_ledger_script_loaded: bool,
     /// The client counts its requests to probe all nodes. This is the count that this prober last
     /// acted on.
     generation: u64,
@@ -141,6 +148,8 @@ impl<'a> Prober<'a> {
             connection,
             tracked,
             job: None,
+            probe_sent: None,
+            answered_probe: None,
             due: Due {
                 copied_marker: now,
                 permissions: now + settings.connection.probe_interval,
@@ -151,6 +160,7 @@ impl<'a> Prober<'a> {
             wants_trial: false,
             wants_settings: false,
             has_tested_slots: false,
+            is_ledger_script_loaded: false,
             generation: settings.node_table.probe_generation(),
             clocks: (clock.now(), clock.wall_micros()),
         }
@@ -180,6 +190,15 @@ impl<'a> Prober<'a> {
 
     pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
         self.findings.handle_lock_replies(replies);
+    }
+
+    pub(crate) fn is_probing(&self) -> bool {
+        self.job.is_some() && self.probe_sent.is_some()
+    }
+
+    /// When the probe was sent, if one has got all its replies since the last call.
+    pub(crate) fn take_answered_probe(&mut self) -> Option<TokioInstant> {
+        self.answered_probe.take()
     }
 
     pub(crate) fn findings(&mut self) -> &mut Findings {
@@ -334,6 +353,7 @@ impl<'a> Prober<'a> {
         let now = TokioInstant::now();
         match done {
             Done::Probed(mut probe) => {
+                self.answered_probe = self.probe_sent.or(self.answered_probe);
                 probe.info.redact(address);
                 self.findings.handle_probe(&probe);
                 self.findings.handle_writes(&probe.writes, address);
@@ -343,6 +363,7 @@ impl<'a> Prober<'a> {
             }
             Done::FollowedUp(count, ledger) => {
                 if let Some(tested) = &ledger {
+                    self.is_ledger_script_loaded = tested.response.is_ok();
                     self.findings.handle_ledger_test(tested);
                 }
                 let count = count?;
@@ -414,13 +435,16 @@ impl<'a> Prober<'a> {
         if self.lacks_canary && follow_up.leaves_canary {
             writes.push(Canary::of(settings).load());
         }
-        let ledger = follow_up.tests_ledger.then(|| self.findings.ledger_test(&settings.prefix));
+        let ledger = follow_up
+            .tests_ledger
+            .then(|| self.findings.ledger_test(&settings.prefix, self.is_ledger_script_loaded));
         self.begin(|connection| async move {
             let count = OptionFuture::from(
                 run.map(|run| counter::increment(&connection, settings, run).boxed()),
             );
             let ledger = OptionFuture::from(ledger.map(|test| test.run(&connection).boxed()));
-            let (count, _, ledger) = join3(count, query_all(&connection, writes), ledger).await;
+            // The writes come first, so that the counter's `PING` covers them too.
+            let (_, count, ledger) = join3(send_unproven(&connection, writes), count, ledger).await;
             Ok(Done::FollowedUp(count.transpose()?, ledger.transpose()?))
         });
     }
@@ -429,6 +453,7 @@ impl<'a> Prober<'a> {
         let settings = self.settings;
         let mut plan = self.findings.plan(settings, false, self.tracked);
         plan.rereads_settings = std::mem::take(&mut self.wants_settings);
+        self.is_ledger_script_loaded &= !self.wants_trial;
         if std::mem::take(&mut self.wants_trial) && !self.findings.judge().is_replica() {
             plan.tries_write = Some(settings.prefix.clone());
         }
@@ -437,6 +462,7 @@ impl<'a> Prober<'a> {
                 reading::read(&connection, &settings.clock, &plan).boxed().await?,
             )))
         });
+        self.probe_sent = Some(TokioInstant::now());
     }
 
     fn write_marker(&mut self, age: Duration) {
@@ -467,6 +493,7 @@ impl<'a> Prober<'a> {
         job: impl FnOnce(MultiplexedConnection) -> F,
     ) {
         self.job = Some(Box::pin(job(self.connection.clone())));
+        self.probe_sent = None;
     }
 }
 

@@ -57,7 +57,7 @@ async fn a_refused_ping_costs_only_the_calls_of_its_write() {
     assert!(ended.is_none());
 }
 
-/// No probe has a timeout, so only this `PING` finds out that an idle connection is dead.
+/// The probe stands in for a `PING`, and has its timeout.
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_that_is_dead_is_given_up() {
     let Fixture { inbox, history, settings, shutdown, .. } = &mut Fixture::new();
@@ -69,6 +69,40 @@ async fn an_idle_connection_that_is_dead_is_given_up() {
 
     assert!(matches!(ended, Ended::TimedOut(_)));
     assert!((limit..limit + Duration::from_millis(250)).contains(&started.elapsed()));
+}
+
+/// Runs an idle session for three probe intervals, on a server that gives this reply to `TIME`.
+/// Returns its commands, and why it has ended, if it has.
+async fn idle(time: &'static str) -> (Vec<String>, Option<Ended>) {
+    let Fixture { inbox, history, settings, shutdown, .. } = &mut Fixture::new();
+    let (link, server) = link().await;
+    let (sender, commands) = std::sync::mpsc::channel();
+    tokio::spawn(serve_all(server, move |command| {
+        sender.send(command.to_owned()).unwrap();
+        echo(command).unwrap_or_else(|| if command == "TIME" { time } else { "+OK\r\n" }.into())
+    }));
+
+    let session = Session::new(inbox, link, history, settings).run(shutdown);
+    let ended = tokio::time::timeout(PROBE_INTERVAL * 7 / 2, session).await.ok();
+    (commands.try_iter().collect(), ended)
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_failed_probe_is_followed_by_a_lone_ping() {
+    for (time, expected) in [("+OK\r\n", 3), ("-LOADING the dataset\r\n", 6)] {
+        let (commands, ended) = idle(time).await;
+
+        let pings = commands.iter().filter(|command| command.starts_with("PING")).count();
+        assert_eq!(pings, expected, "{commands:?}");
+        assert!(ended.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_connection_that_omits_a_reply_to_a_probe_is_given_up() {
+    let (_, ended) = idle("").await;
+
+    assert!(matches!(ended, Some(Ended::TimedOut(_))));
 }
 
 /// A server closes the connection at `QUIT`, and unread input would turn that into a reset.
