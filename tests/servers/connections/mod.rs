@@ -15,3 +15,4 @@ mod replies;
 mod runtime_changes;
 mod short_lived;
 mod startup;
+mod upkeep_costs;

@@ -224,6 +224,8 @@ impl Info {
         match name {
             "appendonly" => self.has_append_only_setting = true,
             "appendfsync" => self.fsync = Some(word(value)),
+            "maxmemory" => self.max_memory = value.parse().ok(),
+            "maxmemory-policy" => self.eviction = Some(word(value)),
             "io-threads" => self.has_io_threads = value != "1",
             "no-appendfsync-on-rewrite" => self.syncs_in_rewrite = value == "no",
             _ => {}
@@ -287,6 +289,11 @@ impl Info {
     /// Whether `CONFIG GET` shows `appendonly`. Hosted services hide it.
     pub fn has_append_only_setting(&self) -> bool {
         self.has_append_only_setting
+    }
+
+    /// Whether `CONFIG GET` works, and takes several names, as from Redis 7.0.
+    pub(crate) fn can_get_several_settings(&self) -> bool {
+        self.has_append_only_setting && self.redis >= Some((7, 0, 0))
     }
 
     pub(crate) fn capabilities(&self) -> Capabilities {

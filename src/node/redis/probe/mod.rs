@@ -6,6 +6,7 @@
 pub(super) mod canary;
 pub(super) mod counter;
 pub(super) mod dated_field;
+mod eviction_source;
 pub(super) mod findings;
 mod hazards;
 pub(super) mod info;

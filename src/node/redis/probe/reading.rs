@@ -7,6 +7,7 @@ use redis::{Cmd, RedisResult, Value};
 
 use super::canary::{self, Canary};
 use super::dated_field::DatedField;
+use super::eviction_source::EvictionSource;
 use super::info::Info;
 use super::writes::{self, Writes};
 use super::{counter, lists};
@@ -28,6 +29,7 @@ pub(crate) struct Plan {
     pub(crate) whole: bool,
     /// Whether to read the settings for persistence and eviction, even if the probe is not whole.
     pub(crate) rereads_settings: bool,
+    pub(crate) eviction_source: EvictionSource,
     /// Whether to ask for an invalidation message when the marker changes.
     pub(crate) tracked: bool,
     /// The run ID whose probe counter is to be read: the one that the client incremented last.
@@ -64,6 +66,8 @@ pub(crate) struct Probe {
     /// Whether it has read the settings for persistence and eviction.
     pub(crate) has_settings: bool,
     pub(crate) info: Info,
+    /// How the next probe on this connection can read the settings for eviction.
+    pub(crate) next_eviction_source: Option<EvictionSource>,
     /// The server's time, in microseconds.
     pub(crate) time: Option<u64>,
     pub(crate) marker: MarkerValue,
@@ -109,6 +113,20 @@ pub(crate) async fn read(
     clock: &Clock,
     plan: &Plan,
 ) -> RedisResult<Probe> {
+    let probe = read_once(connection, clock, plan).await?;
+    if plan.eviction_source != EvictionSource::Config || probe.info.eviction.is_some() {
+        return Ok(probe);
+    }
+    // The user has lost `CONFIG GET`. The settings must precede the count, so all is read again.
+    let plan = Plan { eviction_source: EvictionSource::Info, ..plan.clone() };
+    read_once(connection, clock, &plan).await
+}
+
+async fn read_once(
+    connection: &MultiplexedConnection,
+    clock: &Clock,
+    plan: &Plan,
+) -> RedisResult<Probe> {
     let prefix = plan.prefix.as_deref();
     let whole = plan.whole;
     let reads_settings = whole || plan.rereads_settings;
@@ -130,7 +148,8 @@ pub(crate) async fn read(
         plan.reads_pass.clone(),
         // These settings can change while the server runs. Read them before the count, which then
         // includes all that earlier ones have evicted.
-        Some(command!("INFO", "memory")),
+        plan.eviction_source.info_command(),
+        plan.eviction_source.config_command(),
         (whole || plan.reads_evictions).then(|| command!("INFO", "stats")),
         Some(command!("TIME")),
         Some(command!("INFO", "server")),
@@ -153,6 +172,7 @@ pub(crate) async fn read(
         births,
         pass,
         memory,
+        memory_settings,
         stats,
         time,
         server,
@@ -185,6 +205,17 @@ pub(crate) async fn read(
     if let Some(Ok(threads)) = threads {
         probe.info.read_config(&threads);
     }
+
+    let mut config = Info::default();
+    if let Some(Ok(settings)) = memory_settings {
+        config.read_config(&settings);
+    }
+    probe.next_eviction_source = Some(if whole {
+        EvictionSource::after_handshake(&probe.info)
+    } else {
+        plan.eviction_source.apply(config, &mut probe.info)
+    });
+
     probe.lists = record.and_then(|record| Some(lists::read_lists(&record.ok()?, probe.time?)));
     Ok(probe)
 }

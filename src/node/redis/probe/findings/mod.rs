@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::canary::Canary;
 use super::counter::Count;
 use super::dated_field;
+use super::eviction_source::EvictionSource;
 use super::hazards::ServerHazards;
 use super::info::Info;
 use super::ledger_test::Counted;
@@ -46,6 +47,7 @@ pub(crate) struct Findings {
     lacks_timed_scripts: bool,
     /// Whether the server refuses a script with the keys of the ledger and of a lock.
     prefix_spans_slots: bool,
+    eviction_source: EvictionSource,
     /// The character that appends an option to the node's address.
     option_separator: char,
     /// The number of pauses of the client's clock that have already been applied to `judge`.
@@ -80,6 +82,7 @@ impl Findings {
             counted: None,
             lacks_timed_scripts: false,
             prefix_spans_slots: false,
+            eviction_source: EvictionSource::Info,
             option_separator: '?',
             pauses: 0,
             unlogged_jump: false,
@@ -140,6 +143,7 @@ impl Findings {
             prefix: settings.marker_prefix().cloned(),
             whole,
             rereads_settings: false,
+            eviction_source: if whole { EvictionSource::Info } else { self.eviction_source },
             tracked: tracked && plan.watches_data,
             run: self.server_info.run_id.clone().filter(|_| plan.watches_data),
             doubts: self.node_table.doubts(self.node),
@@ -178,6 +182,7 @@ impl Findings {
         self.note_takeover(probe, cause);
         self.update_server_info(probe);
         self.update_replicas(probe);
+        self.eviction_source = probe.next_eviction_source.unwrap_or(self.eviction_source);
         let count = probe.info.evicted_keys.filter(|count| *count > 0);
         self.counted = count.zip(probe.time).map(|(count, time)| Counted { count, time });
         self.publish(cause);
