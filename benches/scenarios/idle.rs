@@ -28,8 +28,9 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         let empty = number(&server, "memory", "used_memory");
         let connecting = stream::iter(0..count).map(|_| Redlock::connect(server.url()));
         let clients: Vec<_> = connecting.buffer_unordered(8).try_collect().await?;
-        // Until the server has shrunk the buffers of the handshakes.
-        tokio::time::sleep(window / 3).await;
+        // Until the server has shrunk the buffers of the handshakes, and each client's first probe,
+        // which reads more, is over.
+        tokio::time::sleep(PROBE_INTERVAL + window / 3).await;
 
         let before = totals(&server);
         tokio::time::sleep(window).await;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use futures::future::try_join;
+use futures::future::{try_join, try_join3};
 use harness::{Group, Server};
 use redquorum::Redlock;
 use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::{Table, count};
+use redquorum_bench::usage::{Usage, cache_with_room, full_cache};
 use tokio::time::sleep;
 
 /// A whole number of probe intervals.
@@ -16,45 +17,25 @@ const WINDOW: Duration = Duration::from_secs(30);
 /// Long enough for a group's frequent confirmations to end after a request.
 const SETTLE: Duration = Duration::from_secs(12);
 
-#[derive(Clone, Copy, Debug)]
-struct Cost {
-    /// Including those that scripts call.
-    commands: u64,
-    misses: u64,
-    /// Changes that count towards a save point.
-    changes: u64,
+/// A table row's commands, cache misses and changes.
+type Cost = [u64; 3];
+
+fn cost(usage: Usage) -> Cost {
+    [usage.commands, usage.misses, usage.changes]
 }
 
-impl Cost {
-    fn so_far(server: &Server) -> Self {
-        let info: redis::InfoDict =
-            redis::from_redis_value(server.command(&["INFO", "all"])).expect("fields");
-        let field = |name: &str| info.get::<u64>(name).expect("a number");
-        // The replicas send these, with or without a client.
-        let acknowledgements = server.commandstats("replconf");
-        Self {
-            commands: field("total_commands_processed") - acknowledgements,
-            misses: field("keyspace_misses"),
-            changes: field("rdb_changes_since_last_save"),
-        }
+/// The cost of a running client's free lock with its release. It is the median of some, since a
+/// probe can fall into one.
+async fn one_lock(server: Server) -> Result<Cost, redquorum::Error> {
+    let redlock = Redlock::builder().node(server.url()).build().await?;
+    let mut costs = Vec::new();
+    for _ in 0..9 {
+        let before = Usage::so_far(&server);
+        redlock.acquire("k").await?.release().await?;
+        costs.push(cost(before.until_now(&server)));
     }
-
-    /// What was added to these counts.
-    fn until_now(self, server: &Server) -> Self {
-        let after = Self::so_far(server);
-        Self {
-            // Reading the counts takes two commands.
-            commands: (after.commands - self.commands).saturating_sub(2),
-            misses: after.misses - self.misses,
-            changes: after.changes - self.changes,
-        }
-    }
-
-    fn per_day(self, window: Duration) -> Self {
-        let [commands, misses, changes] = [self.commands, self.misses, self.changes]
-            .map(|count| count * 86_400 / window.as_secs());
-        Self { commands, misses, changes }
-    }
+    costs.sort_unstable();
+    Ok(costs[costs.len() / 2])
 }
 
 /// The costs of a start with one lock, of an idle day, and of a day with a renewed lock.
@@ -72,14 +53,14 @@ async fn measure(
     };
     // The first client loads the scripts, and waits for a group's first term.
     start().await?.close(SETTLE).await;
-    let before = Cost::so_far(server);
+    let before = Usage::so_far(server);
     start().await?.close(SETTLE).await;
-    let started = before.until_now(server);
+    let started = cost(before.until_now(server));
 
     let daily = async || {
-        let before = Cost::so_far(server);
+        let before = Usage::so_far(server);
         sleep(window).await;
-        before.until_now(server).per_day(window)
+        cost(before.until_now(server)).map(|count| count * 86_400 / window.as_secs())
     };
     let redlock = start().await?;
     sleep(settle).await;
@@ -95,13 +76,21 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let (plain, confirmed) =
         try_join(measure(&server, server.url(), settings), measure(&group[0], confirmed, settings))
             .await?;
+    let locks =
+        try_join3(one_lock(Server::start()), one_lock(cache_with_room()), one_lock(full_cache()));
+    let (on_plain, with_room, when_full) = locks.await?;
+
     let mut table = Table::new(["one client", "commands", "cache misses", "changes"]);
+    let mut push = |name: &str, cost: Cost| {
+        table.push([name.to_owned()].into_iter().chain(cost.map(|number| count(number as f64))));
+    };
+    push("takes and releases a free lock", on_plain);
+    push("the same on a cache with room", with_room);
+    push("the same on a full cache", when_full);
     let names = ["starts, and takes one lock", "idles for a day", "renews one lock for a day"];
-    let cells =
-        |cost: Cost| [cost.commands, cost.misses, cost.changes].map(|number| count(number as f64));
     for ((name, plain), confirmed) in names.into_iter().zip(plain).zip(confirmed) {
-        table.push([name.to_owned()].into_iter().chain(cells(plain)));
-        table.push(["the same with `confirm=1`".to_owned()].into_iter().chain(cells(confirmed)));
+        push(name, plain);
+        push("the same with `confirm=1`", confirmed);
     }
     Ok(publish("server-cost", &table)?)
 }

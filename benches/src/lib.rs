@@ -21,6 +21,7 @@ pub mod page;
 pub mod results;
 pub mod settings;
 pub mod table;
+pub mod usage;
 
 /// The exit code of these programs. If a run failed, the reason is on the standard error. A slow
 /// run has not failed.
