@@ -61,45 +61,71 @@ async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, Q
         .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
     let slots: Arc<[Key]> = slots.collect();
 
-    let is_quorum = |replies: &[Reply], test: fn(&Reply) -> bool| {
-        epoch.quorum.is_reached_by(nodes_where(replies, test))
+    let taken = match probe_slots(epoch, key, &slots).await? {
+        Some(taken) => taken,
+        None => read_each_slot(epoch, key, &slots).await?,
     };
-    let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
-    let probe = Broadcast::send(epoch, epoch.quorum.all(), key, Auxiliary::Probe(slots.clone()));
-    let probed = probe.until(is_probed).await;
-
-    let is_refused = probed.iter().any(|reply| {
-        !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
-    });
-
-    let mut taken = Vec::new();
-    // A probe misses a slot that only a ledger still has.
-    if is_probed(&probed) && !epoch.node_table.has_any_evicted() {
-        let shows = |reply: &Reply, slot: usize| {
-            matches!(
-                reply,
-                Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true)
-            )
-        };
-        taken
-            .extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
-    } else if is_probed(&probed) || is_refused {
-        // Slots are drawn at random, so every one has to be read.
-        let each = join_all(slots.iter().map(|slot| inspect::inspect(epoch, slot))).await;
-        for (slot, replies) in each.iter().enumerate() {
-            if replies.iter().any(|reply| value_in(reply).is_some()) {
-                taken.push(slot);
-            } else if !is_quorum(replies, |reply| matches!(reply, Reply::Found(_))) {
-                return Err(no_quorum(epoch, key, replies));
-            }
-        }
-    } else {
-        return Err(no_quorum(epoch, key, &probed));
-    }
 
     let keys: Vec<_> = taken.iter().map(|slot| slots[*slot].clone()).collect();
     let inspected = inspections(epoch, &keys).await;
     Ok(taken.into_iter().zip(inspected).filter(|(_, slot)| !slot.is_gone()).collect())
+}
+
+fn is_quorum(epoch: &Epoch, replies: &[Reply], test: fn(&Reply) -> bool) -> bool {
+    epoch.quorum.is_reached_by(nodes_where(replies, test))
+}
+
+/// The numbers of the slots that any node has, by one request. `None` if the nodes refuse that, or
+/// if it could miss a slot that only a ledger still has.
+async fn probe_slots(
+    epoch: &Epoch,
+    key: &Key,
+    slots: &Arc<[Key]>,
+) -> Result<Option<Vec<usize>>, QueryError> {
+    if epoch.node_table.has_any_evicted() {
+        return Ok(None);
+    }
+
+    let is_probed =
+        |replies: &[Reply]| is_quorum(epoch, replies, |it| matches!(it, Reply::Data(_)));
+    let probe = Broadcast::send(epoch, epoch.quorum.all(), key, Auxiliary::Probe(slots.clone()));
+    let probed = probe.until(is_probed).await;
+    if !is_probed(&probed) {
+        let is_refused = probed.iter().any(|reply| {
+            !matches!(
+                reply,
+                Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_))
+            )
+        });
+        return if is_refused { Ok(None) } else { Err(no_quorum(epoch, key, &probed)) };
+    }
+    // The client may have learnt of an eviction meanwhile.
+    if epoch.node_table.has_any_evicted() {
+        return Ok(None);
+    }
+
+    let shows = |reply: &Reply, slot: usize| {
+        matches!(
+            reply,
+            Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true)
+        )
+    };
+    let is_taken = |slot: &usize| probed.iter().any(|reply| shows(reply, *slot));
+    Ok(Some((0..slots.len()).filter(is_taken).collect()))
+}
+
+/// The same, by a request for each slot. Slots are drawn at random, so none can be left out.
+async fn read_each_slot(epoch: &Epoch, key: &Key, slots: &[Key]) -> Result<Vec<usize>, QueryError> {
+    let each = join_all(slots.iter().map(|slot| inspect::inspect(epoch, slot))).await;
+    let mut taken = Vec::new();
+    for (slot, replies) in each.iter().enumerate() {
+        if replies.iter().any(|reply| value_in(reply).is_some()) {
+            taken.push(slot);
+        } else if !is_quorum(epoch, replies, |reply| matches!(reply, Reply::Found(_))) {
+            return Err(no_quorum(epoch, key, replies));
+        }
+    }
+    Ok(taken)
 }
 
 /// Inspects a lock. One that is held takes a second round trip.

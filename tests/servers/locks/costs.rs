@@ -87,6 +87,21 @@ async fn a_refused_try_sends_one_set_per_node() {
     assert_eq!(cluster.iter().map(sets).collect::<Vec<_>>(), expected);
 }
 
+/// `redquorum status` does this for every name.
+#[tokio::test]
+async fn one_exists_shows_that_a_name_has_no_permits() {
+    let server = Server::start();
+    let redlock = connected(without_timeouts([server.url()])).await;
+    let before = server.commandstats("exists");
+
+    assert!(redlock.inspect_permits("k").await.expect("a reply").is_empty());
+    assert_eq!(server.commandstats("exists") - before, 1);
+
+    let permit = redlock.semaphore("k", 256).acquire().await.expect("free");
+    let permits = redlock.inspect_permits("k").await.expect("a reply");
+    assert_eq!(Vec::from_iter(permits.iter().map(|(slot, _)| *slot)), [permit.slot()]);
+}
+
 /// Tasks try for shared keys, and release or drop what they get.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_cycles_leave_no_key_and_a_frozen_node_takes_no_memory() {

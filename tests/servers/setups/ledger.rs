@@ -149,6 +149,20 @@ async fn a_flushed_script_fails_no_try() {
     assert_held(rival.try_acquire("k").await);
 }
 
+#[tokio::test]
+async fn permits_are_inspected_without_the_probe_that_would_miss_an_evicted_one() {
+    let (server, _, rival) = full_cache().await;
+    let holder = long_holder(server.url()).await;
+    let permit = holder.semaphore("s", 8).acquire().await.expect("free");
+    evict(&server);
+    let before = server.commandstats("exists");
+
+    let permits = rival.inspect_permits("s").await.expect("a reply");
+
+    assert_eq!(Vec::from_iter(permits.iter().map(|(slot, _)| *slot)), [permit.slot()]);
+    assert_eq!(server.commandstats("exists"), before);
+}
+
 /// A request sends the script's text after a failure, so a probe must not vouch for its digest.
 #[tokio::test]
 async fn a_client_that_loses_eval_goes_on_without_the_ledger() {
