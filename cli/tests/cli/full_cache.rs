@@ -120,7 +120,7 @@ fn a_holder_is_told_whether_an_eviction_or_a_flush_has_taken_its_ledger() {
 
         let text = err(&holder.end());
         assert!(text.contains(cause), "{text}");
-        assert_eq!(text.contains("evict"), policy == "allkeys-lru", "{text}");
+        assert_eq!(text.contains("probably evicted"), policy == "allkeys-lru", "{text}");
     }
 }
 
