@@ -17,7 +17,7 @@ use crate::config::InvalidRequest;
 ///
 /// match redlock.change_nodes(["redis://10.0.0.1"], ["redis://10.0.0.2"]).await {
 ///     Ok(()) => println!("all locks of this client depend on both lists"),
-///     Err(error @ ChangeError::StepSkipped { .. }) => eprintln!("fix the configuration: {error}"),
+///     Err(error @ ChangeError::StepSkipped { .. }) => eprintln!("fix the lists: {error:#}"),
 ///     Err(error) => eprintln!("check the new nodes, and try again: {error:#}"),
 /// }
 /// # }
@@ -59,11 +59,16 @@ pub enum ChangeError {
 impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::StepSkipped { present, given } => write!(
-                f,
-                "a step of the change of nodes is missing: the client has the nodes {present}, \
-                 and was given {given}. Give it both lists first, the present one and the next one"
-            ),
+            Self::StepSkipped { present, given } => {
+                f.write_str(
+                    "a step of the change of nodes is missing: give the client both lists first, \
+                     the present one and the next one",
+                )?;
+                if f.alternate() {
+                    write!(f, ". It has the nodes {present}, and was given {given}")?;
+                }
+                Ok(())
+            }
             Self::Unusable(error) => {
                 f.write_str("the client keeps its nodes, because the new ones cannot be used: ")?;
                 fmt::Display::fmt(error, f)
@@ -77,7 +82,11 @@ impl fmt::Display for ChangeError {
                 if f.alternate() { write!(f, ": {nodes}") } else { Ok(()) }
             }
             Self::ChangedAgain { present } => {
-                write!(f, "the nodes were changed again meanwhile: the client now has {present}")
+                f.write_str("the nodes were changed again meanwhile")?;
+                if f.alternate() {
+                    write!(f, ": the client now has {present}")?;
+                }
+                Ok(())
             }
             Self::Closed => f.write_str("the client is closed"),
             Self::RuntimeEnded => runtime_ended(f),

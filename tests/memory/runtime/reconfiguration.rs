@@ -65,10 +65,8 @@ async fn a_node_change_without_a_common_list_is_refused() {
     let skipped = redlock.change_nodes(fewer(&cluster), []).await.unwrap_err();
 
     assert!(matches!(skipped, ChangeError::StepSkipped { .. }), "{skipped}");
-    assert!(
-        skipped.to_string().contains("given memory-1 memory-2 memory-3. Give it both lists first"),
-        "{skipped}"
-    );
+    assert!(!format!("{skipped}").contains("memory-"), "{skipped}");
+    assert!(format!("{skipped:#}").ends_with("given memory-1 memory-2 memory-3"), "{skipped:#}");
     assert_eq!(redlock.nodes().len(), 5);
 }
 
