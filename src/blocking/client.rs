@@ -27,7 +27,7 @@ use crate::runtime::executor::Executor;
 ///
 /// let redlock = Redlock::builder()
 ///     .nodes(["redis://127.0.0.1:7101", "redis://127.0.0.1:7102", "redis://127.0.0.1:7103"])
-///     .prefix("billing:")
+///     .prefix("locks:billing:")
 ///     .build_blocking()?;
 ///
 /// # fn publish() -> std::io::Result<()> { Ok(()) }

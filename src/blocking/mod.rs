@@ -17,7 +17,7 @@
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let nodes = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
-//!     let redlock = Redlock::builder().nodes(nodes).prefix("billing:").build_blocking()?;
+//!     let redlock = Redlock::builder().nodes(nodes).prefix("locks:billing:").build_blocking()?;
 //!
 //!     redlock.lock("invoice:4711").run(|guard| {
 //!         println!("held for another {:?}", guard.remaining());

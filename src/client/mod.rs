@@ -74,7 +74,8 @@ pub use setup::builder::RedlockBuilder;
 /// # async fn pay_if_unpaid(_invoice: u32) -> std::io::Result<()> { Ok(()) }
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let nodes = "redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3";
-/// let redlock = redquorum::Redlock::builder().node_list(nodes).prefix("billing:").build().await?;
+/// let builder = redquorum::Redlock::builder().node_list(nodes).prefix("locks:billing:");
+/// let redlock = builder.build().await?;
 ///
 /// // Waits for the lock, renews it during the work, and releases it.
 /// let work = async |_guard| pay_if_unpaid(4711).await;

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use crate::Running;
 use crate::samples::{GUIDE, compile, first_program};
 
-const PREFIX: &str = "billing:";
-const KEY: &str = "billing:invoice:4711";
+const PREFIX: &str = "locks:billing:";
+const KEY: &str = "locks:billing:invoice:4711";
 const STARTED: &str = "paying invoice 4711";
 const FINISHED: &str = "paid invoice 4711";
 

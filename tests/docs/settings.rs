@@ -13,7 +13,10 @@ fn the_sample_of_settings_is_read_as_written() {
     let settings: Settings = serde_json::from_str(json).expect("valid settings");
 
     assert_eq!(settings.nodes.len(), 3);
-    assert_eq!((&*settings.prefix, settings.ttl), ("billing:", Some(Duration::from_secs(30))));
+    assert_eq!(
+        (&*settings.prefix, settings.ttl),
+        ("locks:billing:", Some(Duration::from_secs(30)))
+    );
 }
 
 #[tokio::test(start_paused = true)]

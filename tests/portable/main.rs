@@ -58,7 +58,7 @@ async fn the_program_of_the_readme_works_and_releases_its_lock() -> TestResult {
 
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains("paid"), "{output:?}");
-    Ok(next.lock("billing:invoice:4711").wait(BEFORE_EXPIRY).await?.release().await?)
+    Ok(next.lock("locks:billing:invoice:4711").wait(BEFORE_EXPIRY).await?.release().await?)
 }
 
 #[tokio::test]

@@ -344,7 +344,7 @@ fn the_documented_remote_job_is_not_started_again_after_max_hold() {
 fn job_history_matches_the_manual() {
     let home = Home::new();
     for (day, command) in [(30, "false"), (31, "false"), (31, "true")] {
-        let job = "--prefix billing: nightly-report";
+        let job = "--prefix locks:billing: nightly-report";
         home.shell(&format!("redquorum run --once 2026-01-{day} {job} -- {command}"));
     }
     let (call, printed) =
@@ -392,7 +392,8 @@ fn address_of_stage(stage: &str, server: &Server) -> String {
 fn job_at_stage(stage: &str, server: &Server) -> i32 {
     let nodes = [address_of_stage(stage, server)];
     let run = |flags: &[&str]| {
-        let arguments = [&["run", "--prefix", "billing:"], flags, &["k", "--", "true"]].concat();
+        let arguments =
+            [&["run", "--prefix", "locks:billing:"], flags, &["k", "--", "true"]].concat();
         run_to_end(cli_with(&nodes, &arguments))
     };
     let plain = run(&[]);
@@ -404,6 +405,12 @@ fn job_at_stage(stage: &str, server: &Server) -> i32 {
 fn each_stage_without_replicas_works_with_its_address() {
     assert_eq!(job_at_stage("A laptop", &ServerSet::just_started(1)[0]), 0);
     assert_eq!(job_at_stage("A server of your own", &durable_node()[0]), 0);
+    assert_eq!(job_at_stage("A hosted server", &durable_node()[0]), 0);
+
+    let cache = durable_node();
+    cache.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    cache.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    assert_eq!(job_at_stage("A cache without", &cache[0]), exit::CONFIG);
 }
 
 #[test]
