@@ -10,7 +10,8 @@ fn the_sample_of_settings_is_read_as_written() {
     let source = include_str!("../../src/client/setup/settings.rs");
     let (_, sample) = source.split_once(r##"r#"{ "locks": "##).expect("a sample");
     let (json, _) = sample.split_once(r##" }"#"##).expect("its end");
-    let settings: Settings = serde_json::from_str(json).expect("valid settings");
+    let settings: Settings =
+        serde_json::from_str(&json.replace("///", "")).expect("valid settings");
 
     assert_eq!(settings.nodes.len(), 3);
     assert_eq!(
