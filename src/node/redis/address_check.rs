@@ -27,7 +27,9 @@ use super::query::{Response, command, query_some, query_some_unproven};
 use super::settings::Settings;
 use crate::config::ConnectionOptions;
 use crate::protocol::lock::message::NodeFault;
-use crate::protocol::nodes::address_check::{CONNECTIONS, CheckResult, Pace, Sample, Servers};
+use crate::protocol::nodes::address_check::{
+    CONNECTIONS, CheckResult, FIRST_SAMPLES, Pace, Sample, Servers,
+};
 use crate::protocol::nodes::restart::Id;
 
 /// A new connection of a client's check may take this many round trips, or this long.
@@ -57,7 +59,7 @@ pub(super) async fn run(
     let first = timeout(settings.stall_timeout(), sampler.begin(established)).await;
     let Ok(Some((own, pace))) = first else { return CheckResult::Unclear };
     let mut others = Vec::new();
-    let _ = timeout(limit, sampler.on_new_connections(pace, &mut others)).await;
+    let _ = timeout(limit, sampler.on_new_connections(established, pace, &mut others)).await;
     let now = if own.compare(&others) == Servers::One { None } else { on_established().await };
     let verdict = own.judge(&others, now);
 
@@ -95,7 +97,7 @@ pub(crate) async fn diagnose_address(
     let (own, pace) =
         sampler.begin(established).await.filter(|(own, _)| own.identifies_server())?;
     let mut others = Vec::new();
-    sampler.on_new_connections(pace, &mut others).await;
+    sampler.on_new_connections(established, pace, &mut others).await;
     if others.is_empty() {
         return None;
     }
@@ -135,12 +137,44 @@ impl Sampler<'_> {
         Some((self.read([marker, info])?, Pace::for_free_connections(free)))
     }
 
+    /// Takes all samples of new connections. A small server gets the first ones more slowly.
+    async fn on_new_connections(
+        &self,
+        established: &MultiplexedConnection,
+        pace: Pace,
+        samples: &mut Vec<Sample>,
+    ) {
+        let mut targets = self.targets().await;
+        if pace == Pace::Concurrent {
+            return self.take(CONNECTIONS, pace, &mut targets, samples).await;
+        }
+
+        let before = self.load(established).await;
+        self.take(FIRST_SAMPLES, pace, &mut targets, samples).await;
+        let after = self.load(established).await;
+
+        let counts = before.accepted_connections.zip(after.accepted_connections);
+        let accepted = counts.map(|(before, after)| after.saturating_sub(before));
+        let pace = Pace::after_first_samples(after.free_connections(), accepted);
+        self.take(CONNECTIONS - FIRST_SAMPLES, pace, &mut targets, samples).await;
+    }
+
+    /// What the server tells of its connections.
+    async fn load(&self, established: &MultiplexedConnection) -> Info {
+        let sections = ["clients", "stats"].map(|section| Some(command!("INFO", section)));
+        let responses = query_some(established, sections).await.unwrap_or_default();
+        Info::of(responses.iter().flatten().flatten(), self.login)
+    }
+
     /// Connects to each of the host's IP addresses in turn. If they raced, as for a regular
     /// connection, the same one could win each time.
-    async fn on_new_connections(&self, mut pace: Pace, samples: &mut Vec<Sample>) {
-        let mut targets = self.targets().await;
-        let mut left = CONNECTIONS;
-
+    async fn take(
+        &self,
+        mut left: usize,
+        mut pace: Pace,
+        targets: &mut Vec<Option<SocketAddr>>,
+        samples: &mut Vec<Sample>,
+    ) {
         while left > 0 && !targets.is_empty() {
             let count = left.min(pace.connections_at_once());
             let round: Vec<_> = targets.iter().copied().cycle().take(count).collect();
@@ -148,15 +182,15 @@ impl Sampler<'_> {
             targets.rotate_left(next);
             left -= round.len();
 
-            let slower = pace.after_full_server();
             let results =
                 join_all(round.iter().map(|target| self.on_new_connection(*target, pace))).await;
             for (target, result) in round.iter().zip(results) {
                 match result {
                     Ok(sample) => samples.push(sample),
-                    Err(NoSample::ServerFull) if let Some(slower) = slower => pace = slower,
+                    // The check goes on, since a balancer's other servers may have room.
+                    Err(NoSample::ServerFull) => pace = Pace::SERIAL,
                     // A balancer may give the next connection to a server that works.
-                    Err(NoSample::Failed) if targets == [*target] => {}
+                    Err(NoSample::Failed) if **targets == [*target] => {}
                     // Leave the tries to the other addresses. One without a route would take as
                     // long each time.
                     Err(_) => {
@@ -200,7 +234,7 @@ impl Sampler<'_> {
         let mut brief = open_brief(self.options, self.login, target.as_slice()).await?;
 
         // If the client closed the connection, the server could see the next one first.
-        let quit = (pace == Pace::Serial).then(|| command!("QUIT"));
+        let quit = (pace != Pace::Concurrent).then(|| command!("QUIT"));
         let [marker, info] = self.commands();
         let query = query_some_unproven(&brief.connection, [marker, info, quit]);
         let responses = brief.io.run(query).await;

@@ -24,6 +24,13 @@ const CONNECTIONS_AT_ONCE: usize = 4;
 /// server.
 const AMPLE_CONNECTIONS: u64 = 64;
 
+/// On a small server, so many samples come first, one at a time. They show whether the server is
+/// quiet.
+pub const FIRST_SAMPLES: usize = 4;
+
+/// A server is quiet if it accepts at most so many other connections during those samples.
+const QUIET_CONNECTIONS: u64 = 2;
+
 /// How long a passed check, which the server stores, spares new clients theirs.
 pub const PASS_VALIDITY: Duration = Duration::from_secs(3_600);
 
@@ -32,33 +39,41 @@ pub const PASS_VALIDITY: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
     Concurrent,
-    /// Each only after the server has closed the one before.
-    Serial,
+    /// So many at once, and only after the server has closed the ones before.
+    Sparing(usize),
 }
 
 impl Pace {
-    /// The pace for a server with so many free connections, if it tells them.
+    pub const SERIAL: Self = Self::Sparing(1);
+
+    /// The pace with which to begin on a server with so many free connections, if it tells them.
     pub fn for_free_connections(free: Option<u64>) -> Self {
         if free.is_some_and(|free| free < AMPLE_CONNECTIONS) {
-            Self::Serial
+            Self::SERIAL
         } else {
             Self::Concurrent
         }
     }
 
+    /// The pace after the [`FIRST_SAMPLES`], during which the server has `accepted` so many
+    /// connections, those included.
+    ///
+    /// A balancer that prefers the server with the fewest connections gives every lone sample to
+    /// the same one. So samples must overlap, unless other clients are connecting too. Those may be
+    /// checks that together would fill the server, and they tip the balancer themselves.
+    pub fn after_first_samples(free: Option<u64>, accepted: Option<u64>) -> Self {
+        if accepted.is_some_and(|accepted| accepted > FIRST_SAMPLES as u64 + QUIET_CONNECTIONS) {
+            return Self::SERIAL;
+        }
+        // The application keeps half of the free connections.
+        let share = free.map_or(CONNECTIONS_AT_ONCE, |free| (free / 2) as usize);
+        Self::Sparing(share.clamp(1, CONNECTIONS_AT_ONCE))
+    }
+
     pub fn connections_at_once(self) -> usize {
         match self {
             Self::Concurrent => CONNECTIONS_AT_ONCE,
-            Self::Serial => 1,
-        }
-    }
-
-    /// The pace after a full server has turned a connection away. `None` if its IP address must get
-    /// no more, since each would take the place that the application is waiting for.
-    pub fn after_full_server(self) -> Option<Self> {
-        match self {
-            Self::Concurrent => Some(Self::Serial),
-            Self::Serial => None,
+            Self::Sparing(count) => count,
         }
     }
 }
@@ -172,12 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn a_check_slows_down_where_connections_are_scarce_and_ends_where_there_are_none() {
+    fn a_check_slows_down_where_connections_are_scarce_and_others_connect_too() {
         let paces = [None, Some(64), Some(63), Some(0)].map(Pace::for_free_connections);
         assert_eq!(paces.map(Pace::connections_at_once), [4, 4, 1, 1]);
 
-        assert_eq!(Pace::Concurrent.after_full_server(), Some(Pace::Serial));
-        assert_eq!(Pace::Serial.after_full_server(), None);
+        let later =
+            |free, accepted| Pace::after_first_samples(free, accepted).connections_at_once();
+        assert_eq!([Some(6), Some(7), None].map(|accepted| later(Some(28), accepted)), [4, 1, 4]);
+        assert_eq!([Some(5), Some(0), None].map(|free| later(free, Some(4))), [2, 1, 4]);
     }
 
     #[test]

@@ -115,6 +115,14 @@ impl Proxy {
         proxy
     }
 
+    /// Starts a load balancer that goes by the number of connections: a new one reaches `second`
+    /// only if it makes more than `most` that are open.
+    pub fn overflowing(first: &Server, most: u64, second: &Server) -> Self {
+        let proxy = Self::start(first);
+        *proxy.shared.overflow.lock().expect("no panic") = Some((most, second.port()));
+        proxy
+    }
+
     fn between(server: u16, url: impl FnOnce(u16) -> String) -> Self {
         let reserved = Port::reserve().expect("reserve a port for a proxy");
         let (modes, modes_seen) = watch::channel(Modes::default());
@@ -344,6 +352,8 @@ struct Shared {
     former_connections: AtomicU64,
     /// The ports that replace `upstream` in turn, if any.
     balanced: Mutex<Vec<u16>>,
+    /// Above how many open connections this port replaces `upstream`.
+    overflow: Mutex<Option<(u64, u16)>>,
     held_requests: AtomicU64,
     accepted: AtomicU64,
     open: AtomicU64,
@@ -469,6 +479,11 @@ impl Connection {
         let balanced = self.shared.balanced.lock().expect("no panic");
         if !balanced.is_empty() {
             return balanced[self.number as usize % balanced.len()];
+        }
+        if let Some((most, port)) = *self.shared.overflow.lock().expect("no panic")
+            && self.shared.open.load(Relaxed) > most
+        {
+            return port;
         }
 
         let Shared { upstream, former_upstream, former_connections, .. } = &*self.shared;

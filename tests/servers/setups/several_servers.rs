@@ -237,13 +237,35 @@ async fn twelve_starts_at_once_leave_room_for_the_application_on_a_plan_of_30_co
 }
 
 #[tokio::test]
-async fn a_check_ends_at_the_first_connection_for_which_the_server_has_no_room() {
+async fn a_server_without_room_for_a_sample_passes() {
     // The harness has a connection too.
     let server = with_max_clients(2);
 
     assert_serves(&client([server.url()]).await).await;
 
-    assert_eq!(rejected(&server), 1);
+    assert!((1..=16).contains(&rejected(&server)), "{}", rejected(&server));
+}
+
+#[tokio::test]
+async fn a_balancer_by_least_connections_is_refused_also_before_small_servers() {
+    let (first, second) = (with_max_clients(30), with_max_clients(30));
+    let balancer = Proxy::overflowing(&first, 4, &second);
+    // At a distance, the samples of one round overlap.
+    balancer.replies(Mode::Delay(ms(20)));
+
+    let error = builder([balancer.url()]).build().await.expect_err("two servers");
+
+    assert!(format!("{error:#}").contains("several independent servers"), "{error:#}");
+}
+
+#[tokio::test]
+async fn a_full_server_behind_a_balancer_hides_no_other() {
+    let (first, full, second) = (with_max_clients(30), with_max_clients(1), with_max_clients(30));
+    let balancer = Proxy::balancer(&[&first, &full, &second]);
+
+    let error = builder([balancer.url()]).build().await.expect_err("two servers");
+
+    assert!(format!("{error:#}").contains("several independent servers"), "{error:#}");
 }
 
 #[tokio::test]

@@ -65,6 +65,7 @@ pub struct Info {
     partial_syncs: Option<u64>,
     connections: Option<u64>,
     max_connections: Option<u64>,
+    pub(crate) accepted_connections: Option<u64>,
 }
 
 impl Info {
@@ -136,6 +137,7 @@ impl Info {
                 "maxmemory_policy" => self.eviction = Some(word(value)),
                 "unexpected_error_replies" => self.replay_errors = value.parse().ok(),
                 "connected_clients" => self.connections = value.parse().ok(),
+                "total_connections_received" => self.accepted_connections = value.parse().ok(),
                 "maxclients" => self.max_connections = value.parse().ok(),
                 "sync_full" => self.full_syncs = value.parse().ok(),
                 "sync_partial_ok" => self.partial_syncs = value.parse().ok(),
