@@ -156,6 +156,13 @@ pub struct StoredKey {
     pub during: Range<Time>,
 }
 
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Tombstone {
+    pub key: String,
+    pub node: usize,
+    pub during: Range<Time>,
+}
+
 /// A node has executed a client's poll of a queue. A call's first poll makes its entry there.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Poll {
@@ -211,6 +218,8 @@ pub struct History {
     pub closes: Vec<Close>,
     pub inspections: Vec<Inspection>,
     pub keys: Vec<StoredKey>,
+    /// Those that holders have written for their lost locks.
+    pub tombstones: Vec<Tombstone>,
     /// In the order of their execution.
     pub polls: Vec<Poll>,
     /// What all nodes together have executed.

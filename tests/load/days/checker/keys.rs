@@ -116,7 +116,12 @@ pub(super) fn check_inspections(history: &History, verdicts: &mut Verdicts) {
         let span = &inspection.during;
         let stored =
             history.keys.iter().filter(|it| overlap(&it.during, span) && it.key == inspection.key);
-        let nodes = stored.map(|it| it.node).collect::<BTreeSet<_>>().len();
+        let tombstones = history
+            .tombstones
+            .iter()
+            .filter(|it| overlap(&it.during, span) && it.key == inspection.key);
+        let nodes = stored.map(|it| it.node).chain(tombstones.map(|it| it.node));
+        let nodes = nodes.collect::<BTreeSet<_>>().len();
         let holds_throughout = |call: &Call| {
             call.work().is_some_and(|work| work.start < span.start && span.end < work.end)
                 && call.target.names().contains(&inspection.key)

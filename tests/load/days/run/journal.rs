@@ -4,11 +4,12 @@ use std::collections::HashMap;
 
 use redquorum::protocol::lock::message::{Holder, HolderValue, Key, Operation, Owner};
 
-use crate::history::{NEVER, Poll, StoredKey, Time};
+use crate::history::{NEVER, Poll, StoredKey, Time, Tombstone};
 
 #[derive(Default)]
 pub struct Journal {
     pub keys: Vec<StoredKey>,
+    pub tombstones: Vec<Tombstone>,
     pub polls: Vec<Poll>,
     pub commands: u64,
     clients: HashMap<Owner, usize>,
@@ -33,6 +34,9 @@ impl Journal {
         now: Time,
     ) {
         self.commands += 1;
+        if operation.tombstone_owner().is_some() {
+            return self.record_tombstone(node, text(operation.key()), holder, now);
+        }
         let Some(owner) = operation.owner() else { return };
         self.record_owner(client, owner, operation, now);
         if let Operation::Queue { key, .. } = operation {
@@ -45,6 +49,16 @@ impl Journal {
         }
         if let Some(holder) = holder {
             self.add_key(node, operation, holder, now);
+        }
+    }
+
+    /// Ends the key's earlier tombstone, and begins the one that it has now, if any.
+    fn record_tombstone(&mut self, node: usize, key: String, holder: Option<Holder>, now: Time) {
+        for earlier in self.tombstones.iter_mut().filter(|it| it.node == node && it.key == key) {
+            earlier.during.end = earlier.during.end.min(now);
+        }
+        if let Some(holder) = holder.filter(|holder| holder.value.revoked().is_some()) {
+            self.tombstones.push(Tombstone { key, node, during: now..expiry(&holder, now) });
         }
     }
 

@@ -158,6 +158,7 @@ async fn play(plan: Plan) -> History {
     let journal = day.journal.lock().unwrap();
     History {
         keys: journal.keys.clone(),
+        tombstones: journal.tombstones.clone(),
         polls: journal.polls.clone(),
         commands: journal.commands,
         ..std::mem::take(&mut day.history())
