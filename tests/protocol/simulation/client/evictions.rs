@@ -61,7 +61,7 @@ impl World {
 
     /// The server executes the readings that follow a call, and the ledger's script.
     pub fn read_back(&mut self, call: usize) {
-        if !self.plan.evictions {
+        if !self.plan.evictions || self.calls[call].readings.is_some() {
             return;
         }
         let Connection { client, node, server, .. } = self.connections[self.calls[call].connection];

@@ -365,6 +365,10 @@ impl World {
     /// the key and then checks for waiters; an injected bug reverses that. A fenced set sets the
     /// key and then raises its counter.
     fn first_command(&mut self, server: usize, call: usize) {
+        // The removal of its entry precedes a release.
+        if self.calls[call].operation.releases() {
+            self.read_back(call);
+        }
         let reply = match self.calls[call].operation.clone() {
             Operation::SetFenced { key, owner, ttl, .. } => {
                 self.execute_instead(server, call, Operation::Set { key, owner, ttl })

@@ -236,7 +236,11 @@ impl World {
         Owner::from_bytes(u128::from(self.new_number()).to_le_bytes())
     }
 
+    /// A step that repeats one of the last few would push the cause out of the story.
     pub fn note(&mut self, step: String) {
+        if self.story.iter().rev().take(3).any(|earlier| earlier.ends_with(&step)) {
+            return;
+        }
         self.story.push(format!("{:>9} ms  {step}", self.now.as_nanos() / 1_000_000 - 86_400_000));
     }
 
