@@ -1,8 +1,7 @@
 //! The state that a client's clones, guards and tasks share during one epoch.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +17,7 @@ use crate::node::{Address, Node, Outgoing, State};
 use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::message::{ConnectionId, NotSent};
-use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
+use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::protocol::primitives::once::KnownRecords;
 use crate::protocol::request::NodeStates;
@@ -57,8 +56,6 @@ pub(crate) struct Epoch {
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
     pub(crate) leftovers: Leftovers,
-    /// See [`Epoch::arrival`].
-    pub(crate) arrivals: AtomicU64,
     /// `None` if the client writes no records back.
     pub(crate) known_records: Option<Arc<Mutex<KnownRecords>>>,
     pub(crate) verdicts: Mutex<Verdicts>,
@@ -68,15 +65,6 @@ pub(crate) struct Epoch {
 }
 
 impl Epoch {
-    /// A time by which to order a request that has begun at `started`. A test's clock stands still,
-    /// so there each request counts as a nanosecond later than the one before.
-    pub(crate) fn arrival(&self, started: Instant) -> Instant {
-        if matches!(self.clock, Clock::System(_)) {
-            return started;
-        }
-        started.after(Duration::from_nanos(self.arrivals.fetch_add(1, Ordering::Relaxed)))
-    }
-
     /// Whether the node tasks have ended, after `close` or with their runtime, or are missing after
     /// a `fork`.
     pub(crate) fn has_ended(&self) -> bool {

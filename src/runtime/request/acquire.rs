@@ -44,7 +44,7 @@ pub(crate) fn acquire(
             }
             comes_from_places = false;
 
-            let Running { request, host, .. } = &mut *running;
+            let Running { request, host } = &mut *running;
             match request.poll_outcome() {
                 Some(Outcome::Acquired) => return Ok(host.take_leases()),
                 Some(Outcome::Failed { index, end }) => {
@@ -54,7 +54,7 @@ pub(crate) fn acquire(
             }
 
             let timer = running.prepare_to_wait(metadata);
-            let Running { request, host, .. } = &mut *running;
+            let Running { request, host } = &mut *running;
             tokio::select! {
                 biased;
                 () = epoch.stop_waiting.cancelled(), if request.is_waiting() => host.interrupt(),

@@ -132,7 +132,7 @@ impl SharedPlaces {
             // Read first, so that a wait which is over by this time has had its restart delay
             // added.
             let now = epoch.clock.now();
-            let Running { request, host, .. } = &mut *place.running;
+            let Running { request, host } = &mut *place.running;
             request.allow_for_delay(host);
             let had_won = request.has_won();
             let wait_end = request.wait_end();
@@ -176,13 +176,13 @@ impl SharedPlaces {
 
     fn join(&self, running: Box<Running>) -> Caller<'_> {
         let key = Arc::new(GroupKey::of(&running));
-        let arrival = running.arrival;
+        let (_, started) = running.request.wait();
         let mut groups = self.groups.lock();
         let new_group = || Arc::new(Group { key: key.clone(), state: Mutex::default() });
         let group = groups.entry(key.clone()).or_insert_with(new_group).clone();
         self.count.store(groups.len(), Ordering::Relaxed);
         let mut state = group.state.lock();
-        let id = state.places.join(None, arrival, |id| Place {
+        let id = state.places.join(None, started, |id| Place {
             running: Some(running),
             caller: id,
             has_news: false,
@@ -200,7 +200,7 @@ impl Borrowed {
     /// Feeds the request what has arrived, and then its timeouts if they are due. Returns whether
     /// it still has its place.
     fn step(&mut self, mut is_due: bool) -> bool {
-        let Running { request, host, .. } = &mut *self.running;
+        let Running { request, host } = &mut *self.running;
         while request.has_place() && host.stopped.is_none() {
             if host.poll_input(request, &mut Context::from_waker(&self.waker)).is_ready() {
                 continue;

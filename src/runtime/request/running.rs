@@ -14,8 +14,6 @@ use crate::runtime::epoch::timer::Timer;
 pub(super) struct Running {
     pub(super) request: Request,
     pub(super) host: RequestHost,
-    /// Orders the callers of one client, and is no time to wait by.
-    pub(super) arrival: Instant,
 }
 
 impl Running {
@@ -27,8 +25,7 @@ impl Running {
         started: Instant,
     ) -> Box<Self> {
         let mut host = RequestHost::new(epoch, metrics_kind);
-        let request = Request::start(admission, spec, started, &mut host);
-        Box::new(Self { request, host, arrival: epoch.arrival(started) })
+        Box::new(Self { request: Request::start(admission, spec, started, &mut host), host })
     }
 
     /// Repeats the checks of a grant, for a request that may have won some time ago.

@@ -263,7 +263,6 @@ pub(crate) fn start(
         node_table,
         lists_in_use,
         leftovers,
-        arrivals: Default::default(),
         known_records,
         verdicts: Default::default(),
         executor: settings.executor.clone(),

@@ -193,22 +193,3 @@ async fn a_ceded_lock_reaches_one_caller_in_every_order_of_polls_drops_and_pause
         }
     }
 }
-
-/// The first requests try the key directly, and so enter the queue after the later ones.
-#[tokio::test(start_paused = true)]
-async fn requests_that_begin_together_keep_their_order_while_the_clock_stands_still() {
-    for nodes in [1, 5] {
-        let redlock = MemoryCluster::new(nodes).builder().build().await.unwrap();
-        let order = std::sync::Mutex::new(Vec::new());
-        let take_turn = async |number| {
-            let guard = redlock.acquire(KEY).await.unwrap();
-            order.lock().unwrap().push(number);
-            sleep(MOMENT).await;
-            guard.release().await.unwrap();
-        };
-
-        futures::future::join_all((0..40).map(take_turn)).await;
-
-        assert_eq!(order.into_inner().unwrap(), (0..40).collect::<Vec<_>>(), "{nodes} nodes");
-    }
-}
