@@ -29,6 +29,7 @@ impl World {
             let now = place.clock.at(self.now);
             let Some(holder) = place.store.holder(&self.keys[key], now) else { continue };
 
+            let readers = place.store.readers(&self.keys[key], now);
             place.store.remove(&self.keys[key]);
             place.evicted_keys += 1;
             place.evicted_at.insert(key, self.now);
@@ -38,7 +39,13 @@ impl World {
             }
 
             // A live entry stands for the key, however young the ledger is.
-            if place.store.entries_of(&self.keys[key], now).holder != Some(holder.value) {
+            let entries = place.store.entries_of(&self.keys[key], now);
+            let is_recorded = if holder.value.is_shared() {
+                readers.iter().all(|reader| entries.readers.contains(reader))
+            } else {
+                entries.holder == Some(holder.value)
+            };
+            if !is_recorded {
                 let birth = place.store.birth(place.run, now);
                 let covered_for = birth.map_or(0, |birth| birth.age.as_nanos() as u64);
                 place.unrecorded_at.insert(key, self.now.saturating_sub(covered_for));
