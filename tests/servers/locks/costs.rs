@@ -89,13 +89,22 @@ async fn a_refused_try_sends_one_set_per_node() {
 
 /// `redquorum status` does this for every name.
 #[tokio::test]
-async fn one_exists_shows_that_a_name_has_no_permits() {
+async fn few_commands_show_that_a_name_has_no_permits() {
     let server = Server::start();
     let redlock = connected(without_timeouts([server.url()])).await;
     let before = server.commandstats("exists");
 
     assert!(redlock.inspect_permits("k").await.expect("a reply").is_empty());
-    assert_eq!(server.commandstats("exists") - before, 1);
+    assert_eq!(server.commandstats("exists") - before, 17);
+
+    let misses = || -> u64 {
+        server.info("stats", "keyspace_misses").expect("reported").parse().expect("a number")
+    };
+    let small = redlock.semaphore("small", 4).acquire().await.expect("free");
+    let before = misses();
+    assert_eq!(redlock.inspect_permits("small").await.expect("a reply").len(), 1);
+    assert!(misses() - before < 300, "each slot is read once: {}", misses() - before);
+    drop(small);
 
     let permit = redlock.semaphore("k", 256).acquire().await.expect("free");
     let permits = redlock.inspect_permits("k").await.expect("a reply");
