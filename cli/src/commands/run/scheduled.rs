@@ -166,17 +166,18 @@ impl Job<'_> {
             .filter(|limit| attempt <= *limit)
             .map_or_else(String::new, |limit| format!(" of {limit}"));
         let is_last = self.is_period_closed.get() || limit.is_some_and(|limit| attempt >= limit);
-        let next = match (self.args.again, is_last, self.has_lost_lock.get()) {
-            (true, _, false) => "if the period had succeeded before, it remains done",
-            (true, _, true) => {
-                "if the period had succeeded before, it remains done, unless the nodes have lost \
-                 that record"
-            }
-            (false, true, false) => "no attempt is left, so it runs again only with --again",
-            (false, true, true) => {
-                "no attempt is left, but the job can run again if the nodes have lost that count"
-            }
-            (false, false, _) => "a waiting host, or the next start in this period, tries again",
+        let may_have_lost_records = self.has_lost_lock.get();
+        let next = if self.args.again && may_have_lost_records {
+            "if the period had succeeded before, it remains done, unless the nodes have lost that \
+             record"
+        } else if self.args.again {
+            "if the period had succeeded before, it remains done"
+        } else if !is_last {
+            "a waiting host, or the next start in this period, tries again"
+        } else if may_have_lost_records {
+            "no attempt is left, but the job can run again if the nodes have lost that count"
+        } else {
+            "no attempt is left, so it runs again only with --again"
         };
         let text = format!(
             "job \"{}\" failed in attempt {attempt}{of_limit} for \"{id}\"; {next}",
