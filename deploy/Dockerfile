@@ -1,4 +1,4 @@
-# From the top of the repository: docker build -t redquorum:0.3.0 -f deploy/Dockerfile .
+# From the top of the repository: docker build -t redquorum:0.4.0 -f deploy/Dockerfile .
 
 FROM rust:1-bookworm AS build
 WORKDIR /src
