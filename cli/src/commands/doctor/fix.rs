@@ -3,7 +3,7 @@
 use super::change::{Change, Setting};
 use super::server::{ServerInfo, is_unknown};
 use crate::config::endpoint::Endpoint;
-use crate::output::advice::{CHANGE_NODES, RAISE_TTL, RESTART};
+use crate::output::advice::RESTART;
 
 /// Advice that many findings share. The text output prints each once, below all findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,8 +13,6 @@ pub enum Note {
     /// longer starts (redis/redis#14178).
     Persist,
     Restart,
-    ChangeNodes,
-    RaiseTtl,
 }
 
 impl Note {
@@ -27,8 +25,6 @@ impl Note {
                     .to_owned()
             }
             Self::Restart => capitalise(RESTART),
-            Self::ChangeNodes => capitalise(CHANGE_NODES),
-            Self::RaiseTtl => capitalise(RAISE_TTL),
         }
     }
 }

@@ -9,7 +9,7 @@ use redquorum::{can_evict, with_hash_tag};
 use super::each::{each_node, each_server};
 use super::jobs;
 use crate::commands::doctor::change::Setting;
-use crate::commands::doctor::fix::{Fix, Note};
+use crate::commands::doctor::fix::Fix;
 use crate::commands::doctor::model::Finding;
 use crate::commands::doctor::server::{ServerInfo, stops_writes};
 use crate::commands::doctor::survey::Survey;
@@ -83,7 +83,6 @@ fn full_cache_fix() -> Fix {
          not set that here while this server is so full: the writes of every application on it \
          would fail",
     )
-    .note(Note::ChangeNodes)
 }
 
 fn describe_cache(server: &ServerInfo, policy: &str) -> String {
@@ -102,7 +101,7 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
         }
 
         let risk = eviction_risk(server, policy)?;
-        let fix = Fix::advise(risk.cure()).note(Note::ChangeNodes);
+        let fix = Fix::advise(risk.cure());
         Some(Finding::new(what, fix).because(risk.consequence()))
     });
     jobs::note_refusal(survey, findings, |node| node.can_evict)
@@ -129,8 +128,7 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
             "if this server is to become a cache, move the locks to a server of their own. \
              Otherwise turn eviction off",
         )
-        .configure(endpoint, server, Setting::NoEviction)
-        .note(Note::ChangeNodes);
+        .configure(endpoint, server, Setting::NoEviction);
         Some(Finding::new(format!("has maxmemory-policy {policy}, but no maxmemory"), fix))
     })
 }
@@ -190,7 +188,6 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
             )
         } else {
             Fix::advise("delete data that you do not need, or use a machine with more memory")
-                .note(Note::ChangeNodes)
         };
         Some(Finding::new(usage, with_counters(fix, server)))
     });

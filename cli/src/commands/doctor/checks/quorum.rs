@@ -19,7 +19,7 @@ pub fn same_server(survey: &Survey) -> Vec<Finding> {
         let first = survey.duplicate_of(index)?;
         let fix = Fix::advise("replace this address by an independent server's, or remove it");
         let what = format!("is the same server as n{}", first + 1);
-        Some(Finding::new(what, fix.note(Note::ChangeNodes)).on(index))
+        Some(Finding::new(what, fix).on(index))
     });
     duplicates.collect()
 }
@@ -68,7 +68,7 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
         "use nearer nodes, or a TTL of {:?} or more",
         quorum_latency.max(Duration::from_millis(1)) * 10
     );
-    vec![Finding::new(what, Fix::advise(advice).note(Note::ChangeNodes).note(Note::RaiseTtl))]
+    vec![Finding::new(what, Fix::advise(advice))]
 }
 
 /// Reports nodes that refuse locks, except those in `named`, for which another check gives the
@@ -95,7 +95,6 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
         let fix = match node.fault.unwrap_or(NodeFault::Other) {
             NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::HandshakeTimeout => {
                 Fix::advise("set a longer --connect-timeout, or use a nearer node")
-                    .note(Note::ChangeNodes)
             }
             fault => Fix::advise(advice_on_refusal(fault)),
         };
@@ -181,7 +180,7 @@ pub fn even(survey: &Survey) -> Vec<Finding> {
 
     let what = format!("there are {nodes} nodes, and a lock needs {} of them", majority(nodes));
     let fix = Fix::advise(format!("use {} nodes, or {}", nodes + 1, count(nodes - 1, "node")));
-    vec![Finding::new(what, fix.note(Note::ChangeNodes))]
+    vec![Finding::new(what, fix)]
 }
 
 pub fn one_node(survey: &Survey) -> Vec<Finding> {
@@ -194,5 +193,5 @@ pub fn one_node(survey: &Survey) -> Vec<Finding> {
         "if you can accept that, pass --ignore one-node. Otherwise use three or five independent \
          servers",
     );
-    vec![Finding::new("there is only one node", fix.note(Note::ChangeNodes))]
+    vec![Finding::new("there is only one node", fix)]
 }

@@ -60,7 +60,7 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
                 listed + 1
             );
             let fix = Fix::advise(advice).run(endpoint, server, &changes);
-            return Some(Finding::new(what, fix.note(Note::Persist).note(Note::ChangeNodes)));
+            return Some(Finding::new(what, fix.note(Note::Persist)));
         }
 
         let primary = primary.as_deref().unwrap_or("HOST:PORT");
@@ -77,9 +77,6 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
             fix = fix.and("if this address follows failovers by itself, wait until it has");
         } else {
             fix = fix.and(MORE_REPLICAS);
-        }
-        if survey.endpoints.len() > 1 {
-            fix = fix.note(Note::ChangeNodes);
         }
         Some(Finding::new(what, fix))
     })
@@ -146,7 +143,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
                 endpoint.set_confirm(0)
             ));
             let what = "hides in INFO whether it has replicas";
-            return Some(Finding::new(what, fix.note(Note::ChangeNodes)));
+            return Some(Finding::new(what, fix));
         };
 
         let tools = info.replicas().iter().filter(|it| it.is_tool()).count();
@@ -170,7 +167,6 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
                 "the address option confirm would prevent that, but this server lacks WAIT or \
                  INFO's replication fields. So {without_confirm}"
             ))
-            .note(Note::ChangeNodes)
         };
         let what = format!("has {}, and its address has no confirm", count(all, "replica"));
         Some(Finding::new(what, fix))
