@@ -27,7 +27,7 @@ spec:
               image: redquorum:0.4.0
               # The schedule and the zone must match those above. A duplicate waits, and takes over if the first run fails.
               # The prefix keeps the job apart from one of the same name in another environment.
-              args: [run, --prefix, "prod:", --schedule, "0 3 * * *", --zone, UTC, --wait, 1h, nightly-report, --, echo, report written]
+              args: [run, --prefix, "locks:billing:", --schedule, "0 3 * * *", --zone, UTC, --wait, 1h, nightly-report, --, echo, report written]
               env:
                 # A file, because the job inherits the environment.
                 - name: REDQUORUM_PASSWORD_FILE

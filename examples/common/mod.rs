@@ -11,7 +11,7 @@ use redquorum::{Redlock, RedlockBuilder};
 /// no server. On real servers, a prefix keeps the locks apart from other data.
 pub fn builder() -> RedlockBuilder {
     let nodes = std::env::var("NODES").unwrap_or_default();
-    let real = Redlock::builder().prefix("example:").without_restart_delay();
+    let real = Redlock::builder().prefix("locks:example:").without_restart_delay();
     match nodes.trim() {
         "" => MemoryCluster::new(5).builder(),
         "compose" => real.nodes((7101..=7105).map(|port| format!("redis://127.0.0.1:{port}"))),

@@ -28,7 +28,7 @@ use crate::output::file::{AtomicFile, MODE_PRIVATE};
 #[command(after_help = "\
 Example:
   parts=$(mktemp)
-  redquorum acquire --prefix app: deploy --ttl 1m --parts \"$parts\"
+  redquorum acquire --prefix locks:billing: deploy --ttl 1m --parts \"$parts\"
   redquorum extend --parts \"$parts\"
   redquorum release --parts \"$parts\"
 

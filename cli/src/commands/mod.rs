@@ -49,7 +49,8 @@ pub struct Cli {
 
 const EXAMPLES: &str = "\
 Examples:
-  export REDQUORUM_NODES=redis://a,redis://b,redis://c REDQUORUM_PREFIX=prod:
+  export REDQUORUM_NODES=redis://a,redis://b,redis://c
+  export REDQUORUM_PREFIX=locks:billing:
   redquorum run nightly-report -- ./report.sh
   redquorum status nightly-report
   redquorum doctor
@@ -58,7 +59,8 @@ Examples:
 
 const MORE_EXAMPLES: &str = "\
 Examples:
-  export REDQUORUM_NODES=redis://a,redis://b,redis://c REDQUORUM_PREFIX=prod:
+  export REDQUORUM_NODES=redis://a,redis://b,redis://c
+  export REDQUORUM_PREFIX=locks:billing:
   redquorum run report -- ./report.sh    wait for the lock, then run the script
   redquorum run --wait 0 job -- ./job    do not wait
   redquorum status report                who has the lock, and who waits

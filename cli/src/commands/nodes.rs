@@ -59,12 +59,12 @@ The nodes are looked for in this order; the first place that names any is used:
 
 A primary with replicas is one node, which survives a failover with these addresses:
   redis+sentinel://s1:26379,s2:26379,s3:26379/mymaster
-  redis+cluster://n1:6379,n2:6379,n3:6379?confirm=1   (with a prefix such as {locks}:)
+  redis+cluster://n1:6379,n2:6379,n3:6379?confirm=1   (with a prefix such as locks:{billing}:)
   redis://primary:6379?confirm=1
 
 An example file:
   nodes = [\"redis://a\", \"redis://:password@b\", \"redis://c\"]
-  prefix = \"app:\"
+  prefix = \"locks:billing:\"
 
 Add other keys only where you need them:
   ttl, password-file, tls-roots, tls-cert, tls-key, probe-interval, no-address-check,

@@ -98,7 +98,7 @@ fn no_command_changes_an_applications_key() {
 
 /// A user with the ACL of the manual, changed by `more` rules. Returns its address.
 fn documented_user(server: &Server, more: &[&str]) -> Vec<String> {
-    let manual = include_str!("../../../docs/acl.md");
+    let manual = include_str!("../../../docs/acl.md").replace("locks:billing:", "app:");
     let rules =
         manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
     server.command(

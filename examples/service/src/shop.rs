@@ -53,7 +53,7 @@ impl Shop {
         let provider =
             Provider::new(&required("PROVIDER_URL")?).context("PROVIDER_URL is invalid")?;
         let nodes = required("REDQUORUM_NODES")?;
-        let builder = Redlock::builder().node_list(nodes).prefix("shop:").ttl(TTL);
+        let builder = Redlock::builder().node_list(nodes).prefix("locks:shop:").ttl(TTL);
         let redlock = builder.holder_name(this_process()).build().await?;
         // Otherwise servers that cannot keep the job's records would first fail at night.
         redlock.check_job("billing").await?;

@@ -11,6 +11,7 @@ use redquorum::{AcquireError, ListError, Once, Redlock, RevokeError};
 /// A client with the prefix `app:` and the ACL of the manual, changed by `more` rules.
 async fn restricted(cluster: &ServerSet, more: &[&str]) -> Redlock {
     let manual = std::fs::read_to_string(harness::top().join("docs/acl.md")).unwrap();
+    let manual = manual.replace("locks:billing:", "app:");
     let rules =
         manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
     let command: Vec<_> = ["ACL", "SETUSER", "app", "reset"]

@@ -1,12 +1,12 @@
 //! The text below the flags of `run`. In the man page, each block of it becomes a section.
 
 pub const MORE: &str = "\
-Example: redquorum run --prefix app: --schedule @daily bill -- ./bill.sh
+Example: redquorum run --prefix locks:billing: --schedule @daily bill -- ./bill
 --help has the rest: semaphores, readers, signals, TLS and exit codes.";
 
 pub const TRAILER: &str = "\
 Examples:
-  export REDQUORUM_PREFIX=app:
+  export REDQUORUM_PREFIX=locks:billing:
   redquorum run backup -- tar czf /backup/data.tgz /data
   redquorum run --wait 0 billing -- ./billing.sh          # not twice at a time
   redquorum run --wait forever leader -- ./serve.sh       # stand by

@@ -33,7 +33,7 @@ impl Fleet {
     /// An empty database, no instance, and no job that is due.
     pub async fn new() -> Self {
         let nodes = ServerSet::durable(5);
-        nodes.iter().for_each(|node| node.set_old_marker("shop:"));
+        nodes.iter().for_each(|node| node.set_old_marker("locks:shop:"));
         Self {
             instances: Vec::new(),
             nodes,

@@ -14,7 +14,7 @@ use crate::process::Process;
 #[tokio::test]
 async fn the_service_adds_no_start_up_parameter() {
     let nodes = ServerSet::durable(1);
-    nodes[0].set_old_marker("shop:");
+    nodes[0].set_old_marker("locks:shop:");
     let pooler = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = pooler.local_addr().expect("an address");
     let mut command = Command::new(env!("CARGO_BIN_EXE_redquorum-service"));
