@@ -288,6 +288,16 @@ impl Redlock {
     /// The result is also `false` while a lock is left to expire because a runtime has dropped
     /// the work of `run_to_completion`.
     ///
+    /// Without this call, an exiting program waits at most 1 s for the releases of its dropped
+    /// guards. That wait is missing or too short in these cases, so its locks stay until their TTL
+    /// ends:
+    ///
+    /// - The program ends by `exec`, by a signal or by `process::exit`.
+    /// - It uses `on_current_runtime`.
+    /// - It releases thousands of locks as it exits.
+    /// - It keeps a client, a guard or a Tokio runtime in a `static`. Rust never drops those, so
+    ///   the wait depends on the platform and on the threads that used them.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # use std::time::Duration;

@@ -32,6 +32,12 @@ use crate::runtime::epoch::Epoch;
 /// - Do not cancel the resume. Dropping its future releases the lock, and the parts cannot be
 ///   resumed again.
 /// - If the key was on just a majority, one node that fails before the resume ends the lock.
+/// - Use the same TTL in both processes. If a server's ACL forbids scripts, each renewal overwrites
+///   the key's expiry. The first process's last renewal could then arrive late, and shorten the
+///   second one's lock.
+///
+/// So a resume can fail, and you must be ready to ask for the lock again. Do not transfer a lock by
+/// `fork`, or by cloning a VM: both copies would hold it. Build a new client in the child.
 ///
 /// With the `serde` feature the parts are serializable. They contain no password, but whoever has
 /// them can hold or release the lock.

@@ -21,11 +21,47 @@
 //! # }
 //! ```
 //!
-//! [The manual](crate::docs::service_tests) says why these nodes must not serve in production. As a
-//! template, `tests/memory/users_service.rs` in the repository has a small service with all its
-//! tests.
+//! In `[dev-dependencies]`, enable the feature `testing`, and Tokio's `test-util`. As a template,
+//! `tests/memory/users_service.rs` in the repository has a small service with all its tests. The
+//! manual covers [tests against real servers](crate::docs::service_tests).
+//!
+//! # Only for tests
+//!
+//! Do not use [`MemoryCluster`] in production, even for a single instance:
+//!
+//! - Its locks exclude nobody in another process, such as the old instance during a deploy.
+//! - A restart forgets which jobs have run. It also starts the fencing tokens again near zero, so
+//!   your database would refuse them.
+//! - It frees an expired key only when that key is used again, so its memory grows with new lock
+//!   names and periods.
+//!
+//! Within one process, use a `tokio::sync::Mutex`. If you want the same code for one instance and
+//! for many, run one Redis server.
 //!
 //! # Faults
+//!
+//! This program makes a majority of the nodes hang, and checks that `run` reports a lost lock. It
+//! pauses Tokio's clock, so it takes no real time. In a test, do the same with
+//! `#[tokio::test(start_paused = true)]`.
+//!
+//! ```
+//! use redquorum::Error;
+//! use redquorum::testing::{MemoryCluster, MemoryNode};
+//!
+//! #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! async fn main() {
+//!     let cluster = MemoryCluster::new(3);
+//!     let redlock = cluster.builder().build().await.unwrap();
+//!
+//!     let outcome = redlock.lock("order:1").run(async |_guard| {
+//!         cluster.majority().iter().for_each(MemoryNode::hang);
+//!         tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
+//!         Ok(())
+//!     });
+//!
+//!     assert!(matches!(outcome.await, Err(Error::Lost { .. })));
+//! }
+//! ```
 //!
 //! Select nodes with the cluster's `node(i)`, `minority()` or `majority()`. [`MemoryNode`] has more
 //! faults than these:
@@ -53,6 +89,10 @@
 //! - Your own timeouts fire early, because Tokio's clock jumps ahead whenever the test awaits a
 //!   server.
 //! - A client built with `on_current_runtime()` can fail, because its timeouts fire early too.
+//!
+//! A client orders its requests for a lock by their start. On a paused clock they can all have the
+//! same, and then get the lock in another order. So if your test checks that order, sleep for 1 ms
+//! between its requests.
 
 #[doc(hidden)]
 pub mod hooks;

@@ -1,4 +1,4 @@
-//! The Rust samples of the README, the guide and the page on time limits, as a reader would copy
+//! The Rust samples of the README, the guide and the page on primitives, as a reader would copy
 //! them.
 //!
 //! They are compiled against the libraries that cargo has already built, so each takes only a
@@ -14,7 +14,7 @@ use crate::stdout;
 
 pub const README: &str = include_str!("../../README.md");
 pub const GUIDE: &str = include_str!("../../docs/guide.md");
-const TIME_LIMITS: &str = include_str!("../../docs/time-limits.md");
+const PRIMITIVES: &str = include_str!("../../docs/primitives.md");
 
 /// A page's Rust blocks, without the excerpts from the example service, which `make lint` checks in
 /// their own files.
@@ -62,7 +62,7 @@ fn every_whole_sample_passes_clippy() {
         return harness::skip("needs clippy");
     }
     let libraries = libraries();
-    for page in [README, GUIDE, TIME_LIMITS] {
+    for page in [README, GUIDE, PRIMITIVES] {
         let samples = whole_samples(page);
         assert!(!samples.is_empty(), "a page has no sample");
         for sample in samples {

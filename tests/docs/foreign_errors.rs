@@ -27,7 +27,7 @@ async fn pay_invoice(redlock: &Redlock, id: u64) -> Result<(), StatusCode> {
     Ok(redlock.lock(format!("invoice:{id}")).run_to_completion(work).await?)
 }
 
-// The code above is the sample of `docs/errors.md`, without its stand-in for the work.
+// The code above is the sample in the rustdoc of `Error`, without its stand-in for the work.
 
 use std::time::Duration;
 
@@ -44,9 +44,10 @@ async fn pay_if_unpaid(id: u64) -> Result<(), StatusCode> {
 }
 
 #[test]
-fn the_page_shows_this_sample() {
+fn the_rustdoc_shows_this_sample() {
     let (sample, _) = include_str!("foreign_errors.rs").split_once("\n//").expect("the comment");
-    assert!(include_str!("../../docs/errors.md").contains(sample));
+    let source = include_str!("../../src/client/error/any.rs");
+    assert!(source.replace("/// ", "").replace("///", "").contains(sample));
 }
 
 #[tokio::test(start_paused = true)]

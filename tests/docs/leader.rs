@@ -33,7 +33,7 @@ async fn lead(leadership: &Leadership, shutdown: &CancellationToken) -> anyhow::
     Ok(())
 }
 
-// The code above is the sample of `docs/guide.md`, without its stand-in for the work.
+// The code above is the sample of `docs/primitives.md`, without its stand-in for the work.
 
 async fn relay_next_message() -> anyhow::Result<()> {
     sleep(Duration::from_secs(1)).await;
@@ -44,7 +44,7 @@ async fn relay_next_message() -> anyhow::Result<()> {
 #[test]
 fn the_page_shows_this_sample() {
     let (sample, _) = include_str!("leader.rs").split_once("\n//").expect("the comment");
-    assert!(include_str!("../../docs/guide.md").contains(sample));
+    assert!(include_str!("../../docs/primitives.md").contains(sample));
 }
 
 /// Waits until this host leads, and returns its term.

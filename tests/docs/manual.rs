@@ -53,7 +53,7 @@ fn the_path_to_production_stays_short() {
     let definition = regex(r"(?m)^\[[^\]]+\]: .*");
     let words = definition.replace_all(&path.concat(), "").split_whitespace().count();
 
-    assert!(words <= 5_600, "{words} words");
+    assert!(words <= 5_000, "{words} words");
 }
 
 #[test]

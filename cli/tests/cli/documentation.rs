@@ -124,13 +124,16 @@ impl Home {
 
     /// Holds the page's lock until the result is dropped.
     fn held(&self) -> Running {
-        let arguments = ["run", "--prefix", "app:", "report", "--", "sleep", "600"];
+        let arguments = ["run", "--prefix", "locks:billing:", "report", "--", "sleep", "600"];
         let holder = spawn(cli(&self.cluster, &arguments));
         eventually("the lock is held", || {
-            self.cluster.iter().all(|node| node.exists("app:report"))
+            self.cluster.iter().all(|node| node.exists("locks:billing:report"))
         });
-        let record =
-            || self.cluster[0].get("app:{app:report}:redquorum:holder").unwrap_or_default();
+        let record = || {
+            self.cluster[0]
+                .get("locks:billing:{locks:billing:report}:redquorum:holder")
+                .unwrap_or_default()
+        };
         eventually("the holder is published", || {
             record().contains(&format!("pid {} ", holder.pid()))
         });
@@ -142,12 +145,12 @@ impl Home {
 /// that.
 #[test]
 fn run_output_matches_the_manual() {
-    let home = Home::with(ServerSet::with_prefix(5, "app:"));
+    let home = Home::with(ServerSet::with_prefix(5, "locks:billing:"));
     let (calls, printed) = console("redquorum run");
     let (first, second) = calls.split_once('\n').expect("two calls");
-    let fenced = home.shell(&format!("REDQUORUM_PREFIX=app: {first}"));
+    let fenced = home.shell(&format!("REDQUORUM_PREFIX=locks:billing: {first}"));
     let holder = home.held();
-    let refused = home.shell(&format!("REDQUORUM_PREFIX=app: {second}"));
+    let refused = home.shell(&format!("REDQUORUM_PREFIX=locks:billing: {second}"));
     assert_alike(&(out(&fenced) + &out(&refused)), &printed);
     holder.signal(Signal::SIGTERM);
 }
@@ -291,7 +294,10 @@ fn the_documented_pipe_fails_with_its_first_program_and_keeps_the_last_backup() 
 #[test]
 fn the_documented_rsync_job_accepts_only_vanished_files() {
     let home = Home::with(durable_node());
-    let command = block(JOBS_IN_DETAIL, "sh\n", "rsync").lines().last().expect("a command");
+    let help = out(&home.shell("redquorum run --help"));
+    let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    let command = Regex::new("-- sh -c 'rsync[^']*'").unwrap().find(&help).expect("a command");
+    let command = command.as_str();
     let call = format!("redquorum run mirror {command}");
     for (status, expected) in [(0, 0), (24, 0), (23, 23)] {
         home.write("rsync", &format!("#!/bin/sh\nexit {status}\n"));

@@ -18,11 +18,72 @@ use crate::runtime::epoch::watched::Lost;
 ///
 /// ```no_run
 /// async fn report(nodes: &str) -> Result<(), redquorum::Error> {
-///     let redlock = redquorum::Redlock::builder().node_list(nodes).prefix("app:").build().await?;
+///     let builder = redquorum::Redlock::builder().node_list(nodes);
+///     let redlock = builder.prefix("locks:billing:").build().await?;
 ///     redlock.acquire("report").await?.release().await?;
 ///     Ok(())
 /// }
 /// ```
+///
+/// Each operation has its own error type, such as [`AcquireError`], which explains how to respond
+/// to each variant. The [guide](crate::docs::guide#errors) shows a service that does so.
+///
+/// # Formats
+///
+/// | Format | Content |
+/// | --- | --- |
+/// | `{error}` | What has failed and why, without addresses, hosts or advice. An error of the nodes names the lock, with its prefix. An invalid setting says what to change |
+/// | `{error:#}` | That text, each node's reply, and advice. Reporters such as `anyhow` get the replies and the advice through `source()` |
+/// | `{error:?}` | The raw struct, which Rust prints if `main` returns the error |
+///
+/// # Another crate's error type
+///
+/// The work's error type must convert from this one. You cannot add that conversion to axum's
+/// `StatusCode` or tonic's `Status`. So put such an error into a type of your own, and convert it
+/// back after the call:
+///
+/// ```no_run
+/// use axum::http::StatusCode;
+/// use redquorum::Redlock;
+///
+/// #[derive(Debug, thiserror::Error)]
+/// enum WorkError {
+///     #[error(transparent)]
+///     Lock(#[from] redquorum::Error),
+///     #[error("the work failed: {0}")]
+///     Work(StatusCode),
+/// }
+///
+/// impl From<WorkError> for StatusCode {
+///     fn from(error: WorkError) -> Self {
+///         eprintln!("{error:#}");
+///         match error {
+///             WorkError::Work(status) => status,
+///             // The work did not start.
+///             WorkError::Lock(redquorum::Error::Acquire(_)) => Self::SERVICE_UNAVAILABLE,
+///             // The work may be half done.
+///             WorkError::Lock(_) => Self::INTERNAL_SERVER_ERROR,
+///         }
+///     }
+/// }
+///
+/// async fn pay_invoice(redlock: &Redlock, id: u64) -> Result<(), StatusCode> {
+///     let work = async move |_guard| pay_if_unpaid(id).await.map_err(WorkError::Work);
+///     Ok(redlock.lock(format!("invoice:{id}")).run_to_completion(work).await?)
+/// }
+///
+/// async fn pay_if_unpaid(_id: u64) -> Result<(), StatusCode> {
+///     Ok(()) // your work
+/// }
+/// ```
+///
+/// **Never wrap the work's `Result` in `Ok`,** although that compiles too. The client then sees a
+/// success. A [scheduled job](crate::docs::jobs) that has failed is recorded as done, and is not
+/// retried. If the work fails after its HTTP caller has hung up, nothing is logged.
+///
+/// actix-web's `Error` and `HttpResponse` are not `Send`, so work under `run_to_completion` cannot
+/// return them. Let the work return plain data, and build the response after the call. For errors,
+/// implement `ResponseError` for your own type.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -51,7 +51,7 @@ impl<G: Guard> LockRequest<G> {
     /// `self`. It does not see the caller's task-local values, and cannot call `spawn_local`.
     ///
     /// If the work returns another crate's error, such as axum's `StatusCode`,
-    /// [put it into a type of your own](crate::docs::errors#another-crates-error-type).
+    /// [put it into a type of your own](crate::Error#another-crates-error-type).
     ///
     /// If you limit your open requests with a [`tokio::sync::Semaphore`], move the permit into the
     /// work. It is then kept until the work ends, even if the caller hangs up.
@@ -70,13 +70,27 @@ impl<G: Guard> LockRequest<G> {
     /// [`remaining`](Guard::remaining) exceeds its length. A healthy lock has about two thirds of
     /// its TTL left at least, so choose a TTL of twice your longest step.
     ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> anyhow::Result<()> {
+    /// let longest_step = std::time::Duration::from_secs(5);
+    /// let work = async move |guard: std::sync::Arc<redquorum::LockGuard>| {
+    ///     for batch in 1..=100 {
+    ///         anyhow::ensure!(guard.remaining() > longest_step, "the lock is running out");
+    ///         println!("importing batch {batch}");
+    ///     }
+    ///     Ok(())
+    /// };
+    /// redlock.lock("import").run_to_completion(work).await
+    /// # }
+    /// ```
+    ///
     /// Tasks and threads that the work has spawned go on, and so does a statement that it has
     /// sent. Use a [fencing token](Self::fenced) if such a late write would do harm.
     ///
     /// If the work should outlast its lock, [await the request](LockGuard) in a task of your own,
     /// and keep the guard there.
     ///
-    /// The call then returns the loss, and discards the work's result. So record a receipt, such
+    /// The call then returns the loss, and discards the work's result. So store that result, such
     /// as a payment's ID, inside the work.
     ///
     /// # Inside other work
@@ -144,7 +158,7 @@ impl<G: Guard> LockRequest<G> {
     /// # Panics
     ///
     /// If the work panics. The client then releases the lock. The panic ends a loop around this
-    /// call, unless you [catch it](crate::docs::guide#keep-one-instance-active).
+    /// call, unless you [catch it](crate::docs::primitives#leader-election).
     ///
     /// # Cancellation safety
     ///

@@ -75,9 +75,25 @@ impl Redlock {
 ///
 /// # Time limits
 ///
-/// [`wait`](Self::wait) limits only the wait for the lock. Work that hangs keeps its lock for ever,
-/// so give it a limit too: **stop the work where it runs,** or let the receiver refuse its late
-/// writes. For example, let the database cancel a slow statement:
+/// [`wait`](Self::wait) limits only the wait for the lock. The client cannot tell whether your work
+/// makes progress, and renews the lock of hung work for ever. So give the work a limit too.
+///
+/// **A time limit must not free the lock while a write can still arrive.** Suppose that work adds a
+/// product to a cart, and its commit stalls. A Tokio timeout drops the work and frees the lock, but
+/// the database goes on with the commit. The next holder reads the old cart, adds another product,
+/// and overwrites the first change. So the right limit depends on what the work does.
+///
+/// ## Work that only reads
+///
+/// A read that goes on after the release does no harm. So put `tokio::time::timeout` inside the
+/// work, or add [`max_hold`](Self::max_hold) to the request. Unlike a timeout, `max_hold` frees the
+/// lock even if your whole program is stuck. Such a program may wake up later, so
+/// [fence](crate::docs::fencing) any writes that it makes. For a leader that is stuck, see
+/// [`Election::campaign`](crate::Election::campaign).
+///
+/// ## Work that writes to a database
+///
+/// Let the database cancel a slow statement:
 ///
 /// ```no_run
 /// # use std::io::Result;
@@ -108,18 +124,51 @@ impl Redlock {
 /// ```
 ///
 /// The first limit applies to each statement. A commit that stalls can take longer, and keeps the
-/// lock meanwhile. If its connection breaks, it can even finish after the release. And a process
-/// that pauses before it has set the limits goes on without its lock. Only
-/// [fencing](crate::docs::fencing) makes those two cases safe.
+/// lock meanwhile. The work can also hang while it waits for a connection, so give your pool a
+/// timeout too. The database's timeouts miss two cases, which only [fencing](crate::docs::fencing)
+/// makes safe:
 ///
-/// **`tokio::time::timeout` inside the work can lose an update, and so can
-/// [`max_hold`](Self::max_hold).** Both free the lock while a statement, an HTTP call or a thread
-/// goes on. Use them only if the work just reads, or if its writes are [`fenced`](Self::fenced).
-/// Fenced work that reads and then writes must
-/// [store its token as it reads](crate::docs::fencing#read-then-write).
+/// - **Your process pauses before it has set them.** Its lock expires, and it writes late when it
+///   wakes.
+/// - **The database's host dies, or the connection breaks.** The work can hang with its lock until
+///   TCP gives up, which can take hours. You can shorten the TCP timeout, but the commit may then
+///   arrive after the lock is free.
 ///
-/// A timeout *around* `run_to_completion` is safe, but only limits how long your caller waits. The
-/// [manual](crate::docs::time_limits) also covers threads and child processes.
+/// ## Work that calls another service
+///
+/// You cannot stop a call that another service has received. So make the receiver refuse a late
+/// write, by a token of a [`fenced`](Self::fenced) request. Work that reads and then writes must
+/// [store its token as it reads](crate::docs::fencing#read-then-write). You need no token if a late
+/// write could only be a duplicate, which a unique constraint or an idempotency key refuses.
+///
+/// **Only then may work that writes use a Tokio timeout, or `max_hold`.**
+///
+/// ## Threads and child processes
+///
+/// A timeout does not stop a thread, such as one from `spawn_blocking`. Give the thread a deadline,
+/// and let it check that between steps. Move the guard into the thread, as [`run`](Self::run)
+/// shows, so that the lock lasts until the thread ends.
+///
+/// To stop a child process, kill it at the deadline. Then let the work wait for its exit, so that
+/// the lock is not released before.
+///
+/// ## Limit only your caller's time
+///
+/// A timeout *around* `run_to_completion` is always safe, because it does not free the lock:
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # async fn pay_if_unpaid() -> std::io::Result<()> { Ok(()) }
+/// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
+/// let work = async move |_guard| pay_if_unpaid().await;
+/// let paying = redlock.lock("invoice:4711").run_to_completion(work);
+/// tokio::time::timeout(Duration::from_secs(3), paying).await?
+/// # }
+/// ```
+///
+/// If the request is still waiting after 3 s, the work never starts. If the work has started, it
+/// goes on under its lock, and your caller does not learn the result. So the work still needs a
+/// limit of its own.
 ///
 /// # Errors
 ///
@@ -157,7 +206,7 @@ impl Redlock {
 /// The work's error type must implement `From<redquorum::Error>`. Some calls return a more specific
 /// error, such as the `ReleaseError` of `release`. To use `?` on those too, add
 /// [`impl_from_errors!`](crate::impl_from_errors). If you cannot change the type, as with axum's
-/// `StatusCode`, [put it into one of your own](crate::docs::errors#another-crates-error-type).
+/// `StatusCode`, [put it into one of your own](crate::Error#another-crates-error-type).
 ///
 /// The following errors usually appear where a task is spawned, or an axum handler is registered.
 ///
@@ -214,7 +263,7 @@ impl<G> LockRequest<G> {
     /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the
     /// limit and may end after it: by the quorum timeout of 2 s if a majority hangs, and for
     /// `lock_all` by up to one TTL. For a hard deadline, also
-    /// [limit your caller's time](crate::docs::time_limits#limit-only-your-callers-time).
+    /// [limit your caller's time](Self#limit-only-your-callers-time).
     pub fn wait(mut self, limit: Duration) -> Self {
         self.target.options.wait = Some(Wait::AtMost(limit));
         self
@@ -288,7 +337,8 @@ impl<G> LockRequest<G> {
     /// [Renews](Self#renewal) the lock for at most this long, counted from the start of the
     /// successful attempt. Then the lock is released, and the guard reports
     /// [`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached). If you have set the client's
-    /// [`min_validity`](crate::RedlockBuilder::min_validity), the limit must exceed it.
+    /// [`min_validity`](crate::RedlockBuilder::min_validity), the limit must exceed it. It can be
+    /// shorter or longer than the TTL.
     ///
     /// At the limit, [`run`](Self::run) and [`run_to_completion`](Self::run_to_completion) drop
     /// their work. A statement or thread that the work has started goes on without the lock: see
@@ -420,6 +470,10 @@ impl<G> LockRequest<G> {
     ///
     /// It costs one more background command per node after the acquire and after each extension. It
     /// has no effect on who holds the lock, and is not included in [`LockParts`](crate::LockParts).
+    ///
+    /// Unlike the client's [`holder_name`](crate::RedlockBuilder::holder_name), it describes the
+    /// lock from its grant on, although it can be missing for a moment. Anyone who can read the
+    /// nodes can see it, so put no secret there.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.target.metadata = Some(metadata.into().into());
         self

@@ -22,7 +22,7 @@ impl<G: Guard> LockRequest<G> {
     /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`,
     /// `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. Put another
     /// crate's error, such as axum's `StatusCode`,
-    /// [into a type of your own](crate::docs::errors#another-crates-error-type). If the closure
+    /// [into a type of your own](crate::Error#another-crates-error-type). If the closure
     /// uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type between two
     /// `?`.
     ///

@@ -71,7 +71,7 @@ impl Election {
     /// client's `max_hold`. A crashed leader is replaced after the TTL.
     ///
     /// Campaign again after an error or a panic, as the
-    /// [guide's loop](crate::docs::guide#keep-one-instance-active) does. Otherwise a fault that
+    /// [manual's loop](crate::docs::primitives#leader-election) does. Otherwise a fault that
     /// hits each leader in turn leaves no candidate.
     ///
     /// # A leader whose thread is stuck

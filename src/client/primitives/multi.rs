@@ -21,6 +21,10 @@ impl Redlock {
     /// The wait for a later key takes at most a tenth of `max_hold` from your work. That wait has a
     /// `max_hold` of its own: after that time, the request releases its keys and starts over.
     ///
+    /// So a key can be held for up to twice `max_hold`, and a waiting request delays others for its
+    /// earlier keys, even if they do not need the key that it waits for. If a key can be held for
+    /// long, give the request a short `wait`, and repeat it in a loop.
+    ///
     /// A request that does not wait takes two round trips, because it asks for its first key in
     /// sorted order alone. So one of several simultaneous tries wins, if their first keys are the
     /// same.

@@ -49,7 +49,7 @@ impl RwLock {
     /// A request for shared access. See
     /// [which call to use](crate#which-call).
     ///
-    /// It needs Lua scripts, and takes neither `fenced` nor `metadata`.
+    /// It needs Lua scripts that may call `TIME`, and takes neither `fenced` nor `metadata`.
     pub fn read(&self) -> LockRequest<ReadGuard> {
         LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Read, |acquired| ReadGuard {
             locks: acquired.into_locks(),
@@ -82,7 +82,7 @@ impl RwLock {
 /// Shared access to a [`RwLock`]: while it is valid, there is no writer.
 ///
 /// Readers have no fencing token, and a paused reader may see a later write. Check `is_valid`
-/// *after* reading.
+/// *after* reading, as `run` does.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock at once"]
 pub struct ReadGuard {

@@ -29,6 +29,8 @@ impl Redlock {
 /// The permits are the ordinary locks `<name>:slot:0`, `<name>:slot:1` and so on. If clients
 /// disagree on their number, the largest applies.
 ///
+/// A waiting request sends about 80 bytes for each permit, so prefer few on a slow link.
+///
 /// # Fairness
 ///
 /// Waiters share one queue and are served in the order of arrival, as for a lock. A released permit

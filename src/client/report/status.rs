@@ -58,8 +58,8 @@ pub struct NodeStatus {
     pub time: Option<SystemTime>,
     /// The server's persistence mode.
     pub persistence: Option<Persistence>,
-    /// The server's `maxmemory-policy`. Anything but `noeviction` may evict a held lock or a job's
-    /// records.
+    /// The server's `maxmemory-policy`. Anything but `noeviction` makes the server a
+    /// [cache](crate::docs::production#a-shared-cache), which may evict a job's records.
     pub eviction_policy: Option<Arc<str>>,
     /// Whether this client may run Lua scripts on the node.
     pub scripts: Option<Scripts>,

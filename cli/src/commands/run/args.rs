@@ -45,6 +45,9 @@ use crate::exit::Failure;
 /// with --fenced the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so
 /// that the resource can store it and refuse older ones. If the command reads before it writes, the
 /// resource must store the token at that read too.
+///
+/// If a waiting `run` has no quorum for 10s, or for one TTL if that is shorter, it warns once and
+/// names each failed node with the cause, except with -q.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = MORE,
@@ -54,6 +57,8 @@ use crate::exit::Failure;
 pub struct Args {
     /// How long the lock stays held after a crash. Every client of this lock needs a
     /// --restart-delay of at least this time [default: 10s]
+    ///
+    /// It must be at least 100ms.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 
@@ -181,6 +186,13 @@ pub struct Args {
     /// Lets the command succeed only once for each time in this crontab schedule, such as
     /// '30 20 * * *' or @daily; further calls exit with 0. It starts nothing itself: give the
     /// schedule of the cron job or timer that calls it. Each job needs its own KEY
+    ///
+    /// It takes the five fields of crontab(5). If your scheduler has another syntax, use --every.
+    /// Kubernetes reads a schedule with both a weekday and a step for the day of the month
+    /// differently, such as '0 3 */2 * 1', so write that step as 1-31/2.
+    ///
+    /// A host's clock may be a little off, so a start just before a scheduled time counts for that
+    /// time. The margin is 30s, or a tenth of a period that is under five minutes.
     #[arg(
         long,
         value_name = "CRON",
@@ -191,6 +203,8 @@ pub struct Args {
     pub schedule: Option<Crontab>,
 
     /// Like --schedule, with the current hour, day, week or month as the period
+    ///
+    /// With `day`, a run that is delayed past midnight counts for the next day.
     #[arg(
         long,
         value_name = "UNIT",
@@ -202,6 +216,16 @@ pub struct Args {
 
     /// Like --schedule, with a period that you name, such as a date. The command finds the period
     /// in REDQUORUM_PERIOD
+    ///
+    /// It names a single period, so an interval such as 24h or daily is refused. So are surrounding
+    /// space and invisible characters, such as a Windows line ending, since a host without them
+    /// would run the job again.
+    ///
+    /// An ID that recurs would be skipped as done the next time, so use --every instead. Without
+    /// --retention, a bare day of the year, time, weekday, week, month or quarter is refused, such
+    /// as 01-31, 20:30, Mon, W04 or Q1. So is a weekday's full name, a week or a quarter in an ID
+    /// without other digits, such as backup-Monday or report-Q1. The last, this and the next year
+    /// count as years, so in 2027, 27-01 is a month.
     #[arg(
         long,
         value_name = "PERIOD-ID",
@@ -246,8 +270,14 @@ pub struct Args {
     /// How long a period is remembered [default: three times the longest period, and at least 7d]
     ///
     /// A value that is too short for the schedule is refused. With --once, the default is guessed
-    /// from the period's ID: 7d for a number or a day, and 3 years for a name such as release-42.
-    /// An ID that recurs, such as backup-Monday, W04 or 01-31, has no default.
+    /// from the period's ID. Set this flag if the guess is too short, or if a job that runs every
+    /// few minutes would fill the nodes.
+    ///
+    /// A week or a month, such as 2027-W04 or 2027-01, is kept for three of them. A day, a local
+    /// time or a number, such as 2027-01-31, 2027-01-31_20 or 4711, is kept for 7d. A timestamp
+    /// such as 2027-01-31T20:30:00Z is kept for 3 years in the first ten runs, and then for 100
+    /// times the interval between them, but from 7d to 3 years. Any other ID, such as release-42,
+    /// 2027 or 2027-Q1, is kept for 3 years.
     #[arg(
         long,
         value_name = "TIME",

@@ -40,8 +40,15 @@ use crate::runtime::lease::release::follow_up;
 ///
 /// The client [renews](crate::LockRequest#renewal) the lock for as long as the guard exists.
 ///
-/// The guard cannot stop your code when the lock ends. Check [`LockGuard::is_valid`] before each
-/// step that matters, or race the work against [`LockGuard::lost`].
+/// - **Keep the guard in a variable.** `let _ = …` drops it at once.
+/// - **Do not cancel the function that has it,** as `timeout`, `select!` or an HTTP caller's
+///   hang-up would. That drops the guard in the middle of a step.
+/// - **Check [`LockGuard::is_valid`] before each step,** or race the work against
+///   [`LockGuard::lost`]. The guard cannot stop your code when the lock ends.
+/// - **Make the steps safe to repeat.** After a crash or a lost lock, the next holder repeats the
+///   unfinished step.
+/// - **Use [`wait_forever`](crate::LockRequest::wait_forever) for long work,** such as a migration,
+///   since another instance's turn may outlast the default wait.
 ///
 /// Dropping the guard releases the lock in the background, from any thread and also while
 /// unwinding. [`LockGuard::release`] does the same and reports the outcome. After

@@ -76,8 +76,9 @@ pub enum OnceStart {
 impl LockRequest {
     /// A request to run a job under this lock until it has succeeded once in `period`.
     ///
-    /// Name `period` (1 to 128 bytes) by what the job processes, such as its business day, so that
-    /// a late start or a changed schedule makes no new period. The nodes remember it for
+    /// Name `period` (1 to 128 bytes), and any idempotency key, by what the job processes, such as
+    /// its business day. If the period is the scheduled time, moving the job from 03:00 to 03:15
+    /// makes a new period, and everybody is billed again. The nodes remember a period for
     /// `retention`, whatever the TTL.
     ///
     /// The library has no timer. Run this daily job on every instance, at start-up and whenever
@@ -120,15 +121,20 @@ impl LockRequest {
     /// ```
     ///
     /// One instance bills the day while the others wait. If it fails or crashes, the next starts
-    /// from the beginning, so **make the work safe to repeat.** An instance that was paused can
-    /// even overlap with the next. So check the guard between steps, and let the receiver ignore
-    /// duplicates.
+    /// from the beginning, so **make the work safe to repeat.** An attempt can stop after it has
+    /// sent an invoice, but before it has marked that invoice as sent. An instance that was paused
+    /// can even overlap with the next. So check the guard between steps, and let the receiver
+    /// ignore duplicates.
     ///
     /// A failure passes to each instance in turn, so your timer must
     /// [outlive an error or a panic](crate::docs::reference::jobs#every-n-minutes).
     ///
     /// Work that may stop at any `await` can use [`run`](OnceRequest::run) instead of
-    /// [`begin`](OnceRequest::begin). [Scheduled jobs](crate::docs::jobs#from-rust) has more.
+    /// [`begin`](OnceRequest::begin). A job has no `run_to_completion`, so start it from a timer's
+    /// task, which no HTTP caller can cancel.
+    ///
+    /// [Scheduled jobs](crate::docs::jobs#from-rust) has more. `examples/service/src/invoices.rs`
+    /// in the repository is a whole job, with its queries and its shutdown.
     pub fn once_per(self, period: impl AsRef<[u8]>, retention: Duration) -> OnceRequest {
         let period = period.as_ref().into();
         OnceRequest {
@@ -187,6 +193,10 @@ impl OnceRequest {
     ///
     /// A quorum records each start before the work begins, so 1 means at most once. An attempt
     /// counts even if its process dies in between. The nodes must allow scripts.
+    ///
+    /// Use it also to give up on a period that keeps failing. That period then fails with
+    /// [`AcquireError::AttemptsExhausted`], so report the error and go on to the next. For that,
+    /// choose more attempts than you have instances, since each run that a deploy stops uses one.
     ///
     /// ```no_run
     /// # async fn example(
@@ -294,7 +304,7 @@ impl OnceRequest {
     ///
     /// **Never wrap the work's `Result` in `Ok`:** a job that has failed would count as done. Put
     /// another crate's error
-    /// [into a type of your own](crate::docs::errors#another-crates-error-type).
+    /// [into a type of your own](crate::Error#another-crates-error-type).
     ///
     /// After an `Err`, the history names only the error's type, unless the work called
     /// [`OnceGuard::mark_failed`]. [`run_reporting`](Self::run_reporting) stores the message.
