@@ -85,6 +85,16 @@ impl Fix {
         self
     }
 
+    /// For advice that offers other nodes. Clients with different lists can hold the same lock.
+    pub fn changes_nodes(self) -> Self {
+        self.and("running clients need --next-nodes to change nodes safely")
+    }
+
+    /// For advice that offers a longer TTL, which the other clients' restart delay does not cover.
+    pub fn raises_ttl(self) -> Self {
+        self.and("before you raise a TTL, set it as --restart-delay on all running clients")
+    }
+
     pub fn note(mut self, note: Note) -> Self {
         self.notes.push(note);
         self

@@ -91,7 +91,7 @@ pub fn several_servers(survey: &Survey) -> Vec<Finding> {
         let advice = "replace this address by one address for each independent server, or by one \
                       that always leads to the primary";
         let what = "leads to several servers, as behind a load balancer";
-        Some(Finding::new(what, Fix::advise(advice)))
+        Some(Finding::new(what, Fix::advise(advice).changes_nodes()))
     })
 }
 
@@ -111,7 +111,7 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
             "use a nearer node. Or set --reply-timeout {wanted:?}, with a TTL of {:?} or more",
             wanted * 10
         );
-        Some(Finding::new(what, Fix::advise(advice)))
+        Some(Finding::new(what, Fix::advise(advice).changes_nodes().raises_ttl()))
     })
 }
 

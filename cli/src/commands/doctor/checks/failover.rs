@@ -132,7 +132,7 @@ fn known_outage(outage: &Outage, ttl: Duration, needed_ttl: f64) -> Finding {
         outage.settings.join(" and "),
         needed_ttl.max(ADVISED_TTL_SECS)
     );
-    Finding::new(what, Fix::advise(advice))
+    Finding::new(what, Fix::advise(advice).raises_ttl())
 }
 
 /// Gives the formula for the TTL. The rest of the outage needs `needed_ttl` seconds of it.
@@ -146,7 +146,7 @@ fn unknown_detection(factor: f64, needed_ttl: f64) -> Finding {
          server, ask your provider. Held locks need a TTL of {factor} × T + {base} s: for example, \
          {example} s if T is {ADVISED_DETECTION_SECS} s"
     );
-    Finding::new(what, Fix::advise(advice))
+    Finding::new(what, Fix::advise(advice).raises_ttl())
 }
 
 /// How long it takes to detect a crash of the primary, and the setting responsible.

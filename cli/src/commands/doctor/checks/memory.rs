@@ -83,6 +83,7 @@ fn full_cache_fix() -> Fix {
          not set that here while this server is so full: the writes of every application on it \
          would fail",
     )
+    .changes_nodes()
 }
 
 fn describe_cache(server: &ServerInfo, policy: &str) -> String {
@@ -101,7 +102,7 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
         }
 
         let risk = eviction_risk(server, policy)?;
-        let fix = Fix::advise(risk.cure());
+        let fix = Fix::advise(risk.cure()).changes_nodes();
         Some(Finding::new(what, fix).because(risk.consequence()))
     });
     jobs::note_refusal(survey, findings, |node| node.can_evict)
@@ -128,7 +129,8 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
             "if this server is to become a cache, move the locks to a server of their own. \
              Otherwise turn eviction off",
         )
-        .configure(endpoint, server, Setting::NoEviction);
+        .configure(endpoint, server, Setting::NoEviction)
+        .changes_nodes();
         Some(Finding::new(format!("has maxmemory-policy {policy}, but no maxmemory"), fix))
     })
 }
@@ -188,6 +190,7 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
             )
         } else {
             Fix::advise("delete data that you do not need, or use a machine with more memory")
+                .changes_nodes()
         };
         Some(Finding::new(usage, with_counters(fix, server)))
     });

@@ -19,7 +19,7 @@ pub fn same_server(survey: &Survey) -> Vec<Finding> {
         let first = survey.duplicate_of(index)?;
         let fix = Fix::advise("replace this address by an independent server's, or remove it");
         let what = format!("is the same server as n{}", first + 1);
-        Some(Finding::new(what, fix).on(index))
+        Some(Finding::new(what, fix.changes_nodes()).on(index))
     });
     duplicates.collect()
 }
@@ -68,7 +68,7 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
         "use nearer nodes, or a TTL of {:?} or more",
         quorum_latency.max(Duration::from_millis(1)) * 10
     );
-    vec![Finding::new(what, Fix::advise(advice))]
+    vec![Finding::new(what, Fix::advise(advice).changes_nodes().raises_ttl())]
 }
 
 /// Reports nodes that refuse locks, except those in `named`, for which another check gives the
@@ -94,7 +94,7 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
 
         let fix = match node.fault.unwrap_or(NodeFault::Other) {
             NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::HandshakeTimeout => {
-                Fix::advise("set a longer --connect-timeout, or use a nearer node")
+                Fix::advise("set a longer --connect-timeout, or use a nearer node").changes_nodes()
             }
             fault => Fix::advise(advice_on_refusal(fault)),
         };
@@ -180,7 +180,7 @@ pub fn even(survey: &Survey) -> Vec<Finding> {
 
     let what = format!("there are {nodes} nodes, and a lock needs {} of them", majority(nodes));
     let fix = Fix::advise(format!("use {} nodes, or {}", nodes + 1, count(nodes - 1, "node")));
-    vec![Finding::new(what, fix)]
+    vec![Finding::new(what, fix.changes_nodes())]
 }
 
 pub fn one_node(survey: &Survey) -> Vec<Finding> {
@@ -193,5 +193,5 @@ pub fn one_node(survey: &Survey) -> Vec<Finding> {
         "if you can accept that, pass --ignore one-node. Otherwise use three or five independent \
          servers",
     );
-    vec![Finding::new("there is only one node", fix)]
+    vec![Finding::new("there is only one node", fix.changes_nodes())]
 }

@@ -60,7 +60,7 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
                 listed + 1
             );
             let fix = Fix::advise(advice).run(endpoint, server, &changes);
-            return Some(Finding::new(what, fix.note(Note::Persist)));
+            return Some(Finding::new(what, fix.note(Note::Persist).changes_nodes()));
         }
 
         let primary = primary.as_deref().unwrap_or("HOST:PORT");
@@ -77,6 +77,9 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
             fix = fix.and("if this address follows failovers by itself, wait until it has");
         } else {
             fix = fix.and(MORE_REPLICAS);
+        }
+        if survey.endpoints.len() > 1 {
+            fix = fix.changes_nodes();
         }
         Some(Finding::new(what, fix))
     })
@@ -143,7 +146,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
                 endpoint.set_confirm(0)
             ));
             let what = "hides in INFO whether it has replicas";
-            return Some(Finding::new(what, fix));
+            return Some(Finding::new(what, fix.changes_nodes()));
         };
 
         let tools = info.replicas().iter().filter(|it| it.is_tool()).count();
@@ -167,6 +170,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
                 "the address option confirm would prevent that, but this server lacks WAIT or \
                  INFO's replication fields. So {without_confirm}"
             ))
+            .changes_nodes()
         };
         let what = format!("has {}, and its address has no confirm", count(all, "replica"));
         Some(Finding::new(what, fix))

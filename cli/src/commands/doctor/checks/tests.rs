@@ -287,6 +287,35 @@ fn the_ttl_for_a_hosted_primary_is_the_manuals() {
     assert!(advice.contains("30 s if T is 5 s"), "{advice}");
 }
 
+#[test]
+fn advice_to_use_other_servers_says_how_to_change_the_nodes() {
+    let cache = |limit| {
+        with_info(&[
+            ("maxmemory_policy", "allkeys-lru"),
+            ("used_memory", "99"),
+            ("maxmemory", limit),
+        ])
+    };
+    let small_machine =
+        with_info(&[("used_memory", "99"), ("maxmemory", "100"), ("total_system_memory", "200")]);
+    let far = ServerInfo { round_trip: Some(TTL), ..with_info(&[]) };
+
+    for (name, server) in [
+        ("eviction", cache("100")),
+        ("eviction", cache("1000")),
+        ("eviction-armed", cache("0")),
+        ("memory-full", small_machine),
+        ("has-replicas", with_info(&[("role", "master")])),
+        ("has-replicas", with_info(&[("role", "master"), ("connected_slaves", "1")])),
+        ("reply-timeout", far.clone()),
+        ("slow", far),
+    ] {
+        let check = CHECKS.iter().find(|check| check.name == name).expect("a check");
+        let text = (check.find)(&survey(vec![server]))[0].fix.full_text();
+        assert!(text.contains("--next-nodes"), "{name}: {text}");
+    }
+}
+
 /// Redis 8 with I/O threads syncs too late, whatever its other settings.
 #[test]
 fn advice_on_durability_names_io_threads() {
