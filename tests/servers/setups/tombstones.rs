@@ -72,6 +72,24 @@ async fn a_tombstone_returns_after_a_further_loss_and_ends_with_the_last_validit
 }
 
 #[tokio::test]
+async fn a_default_writer_waits_for_a_lost_reader_only_until_it_has_stopped() {
+    let server = Server::start();
+    let readers = builder([server.url()]).ttl(ms(60_000)).build().await.expect("connected");
+    let reader = readers.rw_lock("k").read().await.expect("free");
+
+    flush(&server);
+    eventually(SOON, "the reader has joined again", || server.exists("k")).await;
+    let writers = Redlock::builder().node(server.url()).build().await.expect("connected");
+    let mut writer = writers.rw_lock("k").write().into_future();
+    // Longer than the writer's restart delay, and than the reader joins for.
+    let early = tokio::time::timeout(ms(13_000), &mut writer).await;
+    assert!(early.is_err(), "the writer did not wait: {early:?}");
+
+    drop(reader);
+    drop(soon(writer).await.expect("long before the reader's TTL ends"));
+}
+
+#[tokio::test]
 async fn a_tombstone_overwrites_nothing_and_waits_for_the_key() {
     let server = Server::start();
     let guard = watchful_holder([server.url()]).await.acquire("k").await.expect("free");

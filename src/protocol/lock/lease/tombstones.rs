@@ -5,7 +5,8 @@
 //! owner, so it confirms no extension, and no copy of the lock's parts can resume.
 //!
 //! A reader joins the readers again instead. One tombstone could not stand for several readers, and
-//! would keep new ones out.
+//! would keep new ones out. A rival cannot tell such a reader from one that holds the lock, so the
+//! reader joins for a short time, and renews that.
 
 use std::time::Duration;
 
@@ -21,21 +22,27 @@ use crate::protocol::lock::{Instant, NodeId, NodeSet, Ttl, Validity};
 pub const TOMBSTONE_CALL: CallId = CallId(u64::MAX - 2);
 
 /// The bounds of the pause before the writes are repeated, which grows with the time since the
-/// loss. The key in their way is usually a waiter's, and soon gone.
+/// latest loss. The key in their way is usually a waiter's, and soon gone.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest TTL of a reader that joins again. A writer with the default TTL would take more for
+/// a long lock, and wait for it although the reader has left.
+const LONGEST_REJOIN: Duration = Duration::from_secs(10);
+const REJOIN_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Tombstones {
     /// The last validity that the holder has seen.
     validity: Validity,
+    /// The time of the latest loss.
     lost_at: Instant,
     written_at: Option<Instant>,
     /// The nodes that have yet to be sent the write, or the deletion once the release has begun.
     unsent: NodeSet,
     /// The nodes that may have a tombstone.
     written: NodeSet,
-    /// The nodes that have shown, since the last loss of data, that they keep rivals out.
+    /// The nodes that have shown that they keep rivals out, since the last loss of data or renewal.
     blocking: NodeSet,
 }
 
@@ -53,19 +60,27 @@ impl Lease {
     pub fn tombstones_due(&self, seen: Option<Instant>) -> Option<Instant> {
         let tombstones = self.tombstones.as_ref().filter(|_| self.keeps_keys())?;
         let (seen, quorum) = (seen?, self.params.quorum);
+        let may_let_rival_in = quorum.may_hold(quorum.all() - tombstones.blocking);
         let due = match tombstones.written_at.filter(|written_at| *written_at >= seen) {
             None => seen,
-            Some(_) if !quorum.may_hold(quorum.all() - tombstones.blocking) => return None,
-            Some(at) => at.after(at.since(tombstones.lost_at).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)),
+            Some(at) if may_let_rival_in => {
+                at.after(at.since(tombstones.lost_at).clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
+            }
+            Some(at) if self.tombstones_need_renewal() => at.after(REJOIN_INTERVAL),
+            Some(_) => return None,
         };
         tombstones.validity.holds_at(due).then_some(due)
     }
 
     /// Schedules a write for each node that may let a rival in. None follows the release (rule 2).
     pub fn write_tombstones(&mut self, seen: Instant, now: Instant) {
-        let keeps_keys = self.keeps_keys();
+        let (keeps_keys, need_renewal) = (self.keeps_keys(), self.tombstones_need_renewal());
         let Some(tombstones) = self.tombstones.as_mut().filter(|_| keeps_keys) else { return };
-        if tombstones.written_at.replace(now) < Some(seen) {
+        let is_new_loss = tombstones.written_at.replace(now) < Some(seen);
+        if is_new_loss {
+            tombstones.lost_at = now;
+        }
+        if is_new_loss || need_renewal {
             tombstones.blocking = NodeSet::EMPTY;
         }
         if tombstones.validity.holds_at(now) {
@@ -115,8 +130,18 @@ impl Lease {
         Some(ToSend { node, call: TOMBSTONE_CALL, operation, cleanup: None })
     }
 
-    /// The rest of the last validity, plus its drift allowance.
     fn tombstone_ttl(&self) -> Option<Ttl> {
+        let needed = self.time_to_cover()?;
+        Some(if self.is_reader() { needed.min(Ttl::unchecked(LONGEST_REJOIN)) } else { needed })
+    }
+
+    /// Whether the latest write ends before the last validity does.
+    fn tombstones_need_renewal(&self) -> bool {
+        self.tombstone_ttl() < self.time_to_cover()
+    }
+
+    /// The rest of the last validity at the latest write, plus its drift allowance.
+    fn time_to_cover(&self) -> Option<Ttl> {
         let tombstones = self.tombstones.as_ref()?;
         let left = tombstones.validity.ttl_from(tombstones.written_at?, self.params.drift);
         Some(left.min(self.longest_ttl))
@@ -151,6 +176,9 @@ impl Lease {
         let has_key = matches!(&answer.reply, Reply::Held(holder) if holder.value == own);
         if answer.reply.is_granted() || has_key {
             tombstones.blocking.insert(answer.node);
+        } else {
+            // The reply to a write from before the latest loss may have just entered it.
+            tombstones.blocking.remove(answer.node);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! One holder with the shipped lease, renewal and cleanups, on nodes that forget its lock. A rival
-//! with a third of its TTL would take the lock as soon as it could.
+//! with a third of its TTL or less would take the lock as soon as it could.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,14 +10,20 @@ use redquorum::protocol::lock::eligibility::Eligibility;
 use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId, CleanupQueue};
 use redquorum::protocol::lock::lease::{Asking, Lease, Options, Params, TOMBSTONE_CALL, ToSend};
 use redquorum::protocol::lock::message::{
-    Auxiliary, CallId, ConnectionId, HolderValue, Key, Operation, Owner, Reply, Unknown,
+    Auxiliary, CallId, ConnectionId, HolderValue, Key, Operation, Owner, ReaderAction, Reply,
+    Unknown,
 };
 use redquorum::protocol::lock::renewal::{Due, Renewal};
 use redquorum::protocol::lock::{Drift, Instant, NodeId, NodeSet, Quorum, Timeouts, Ttl};
+use redquorum::protocol::nodes::restart::RestartDelay;
+use redquorum::protocol::primitives::long_lock::outlasting_ttl;
 
 use crate::simulation::engine::draw::Draw;
 
-const TTL: Duration = Duration::from_secs(9);
+const TTLS: [Duration; 3] = [SHORT_TTL, SHORT_TTL, LONG_TTL];
+const SHORT_TTL: Duration = Duration::from_secs(9);
+const LONG_TTL: Duration = Duration::from_secs(30);
+const DEFAULT_TTL: Duration = Duration::from_secs(10);
 const RIVALS_DELAY: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(20);
 
@@ -39,6 +45,8 @@ pub enum Violation {
     KeyOverwritten,
     /// A key that an operator has deleted got a tombstone.
     DeletionUndone,
+    /// A default rival would wait for a lost lock's TTL, even if its holder stops sooner.
+    TakenForLongLock,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +60,8 @@ pub enum Bug {
     TombstoneIsNotCleared,
     FailedClearingIsForgotten,
     DeletionCountsAsLoss,
+    RejoinIsNotRenewed,
+    RejoinIsLong,
 }
 
 pub const BUGS: &[(Bug, Violation)] = &[
@@ -64,6 +74,8 @@ pub const BUGS: &[(Bug, Violation)] = &[
     (Bug::TombstoneIsNotCleared, Violation::KeyLeft),
     (Bug::FailedClearingIsForgotten, Violation::KeyLeft),
     (Bug::DeletionCountsAsLoss, Violation::DeletionUndone),
+    (Bug::RejoinIsNotRenewed, Violation::TwoHolders),
+    (Bug::RejoinIsLong, Violation::TakenForLongLock),
 ];
 
 #[derive(Default)]
@@ -92,6 +104,7 @@ struct World {
     bug: Option<Bug>,
     now: Instant,
     key: Key,
+    ttl: Duration,
     quorum: Quorum,
     nodes: Vec<Node>,
     lease: Lease,
@@ -130,14 +143,15 @@ impl World {
     fn new(seed: u64, bug: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed);
         let quorum = Quorum::of(draw.pick(&[1, 1, 3, 5])).expect("some nodes");
+        let ttl = draw.pick(&TTLS);
         let params = Params {
             quorum,
-            ttl: Ttl::unchecked(TTL),
+            ttl: Ttl::unchecked(ttl),
             drift: Drift::default(),
-            min_validity: TTL / 10,
+            min_validity: ttl / 10,
             timeouts: Timeouts { reply: Duration::from_millis(400), limit: None },
         };
-        let (key, now) = (Key::new(*b"k"), Instant::default().after(TTL));
+        let (key, now) = (Key::new(*b"k"), Instant::default().after(ttl));
         let mut lease =
             Lease::acquire(params, key.clone(), HOLDER, Asking::Set, Options::default(), now);
         if draw.chance(300) {
@@ -148,13 +162,14 @@ impl World {
             bug,
             now,
             key,
+            ttl,
             quorum,
             nodes: quorum.all().map(|_| Node::default()).collect(),
             lease,
             renewal: None,
             cleanups: CleanupQueue::default(),
             shown_until: Instant::default(),
-            stops_at: now.after(Duration::from_millis(draw.between(1_000, 20_000))),
+            stops_at: now.after(Duration::from_millis(draw.between(1_000, 2_200 * ttl.as_secs()))),
             has_stopped: false,
             notices: Vec::new(),
             turmoil_until: Instant::default(),
@@ -173,7 +188,8 @@ impl World {
 
     fn strike(&mut self) {
         let is_held = self.renewal.is_some() && !self.has_stopped;
-        if is_held && self.draw.chance(5) {
+        // Some losses must be further apart than a reader joins for.
+        if is_held && self.draw.chance(if self.ttl == LONG_TTL { 2 } else { 5 }) {
             self.lose_key();
         }
         if self.now >= self.turmoil_until {
@@ -250,7 +266,9 @@ impl World {
         let random = self.draw.next() as u32;
         match &mut self.renewal {
             Some(renewal) => _ = renewal.handle_event(event, &self.lease, random, self.now),
-            None => self.renewal = Some(Renewal::new(&self.lease, Ttl::unchecked(TTL), random)),
+            None => {
+                self.renewal = Some(Renewal::new(&self.lease, Ttl::unchecked(self.ttl), random))
+            }
         }
         if let Some(validity) = self.lease.validity() {
             self.shown_until = validity.until();
@@ -326,7 +344,7 @@ impl World {
         {
             self.cleanups.push(cleanup, now);
         }
-        let eligibility = Eligibility::CountsFrom(lost_at.map_or_default(|at| at.after(TTL)));
+        let eligibility = Eligibility::CountsFrom(lost_at.map_or_default(|at| at.after(self.ttl)));
         let creates = call.operation.creates();
         let answer =
             Answer { node, call: number, connection, creates, reply, eligibility, read: now };
@@ -353,12 +371,31 @@ impl World {
         if is_lost && self.nodes.len() == 1 && !with_owner.is_empty() {
             return Err(Violation::LockRevived);
         }
+        if is_lost && self.nodes.len() == 1 && self.shows_long_lock() {
+            return Err(Violation::TakenForLongLock);
+        }
         Ok(())
+    }
+
+    fn shows_long_lock(&mut self) -> bool {
+        let delay = RestartDelay::new(Ttl::unchecked(DEFAULT_TTL), Drift::default());
+        let holder = self.nodes[0].store.holder(&self.key, self.now);
+        holder.is_some_and(|holder| outlasting_ttl(&holder, delay).is_some())
     }
 }
 
 /// Executes the write or the deletion of a tombstone.
 fn execute_falsely(bug: Bug, store: &mut Store, operation: &Operation, now: Instant) -> Reply {
+    if let Operation::Reader { key, owner, action: ReaderAction::Claim { .. } } = operation {
+        if bug == Bug::RejoinIsNotRenewed && store.reader_ttl(key, *owner, now).is_some() {
+            return Reply::Granted;
+        }
+        if bug == Bug::RejoinIsLong {
+            let action = ReaderAction::Claim { ttl: Ttl::unchecked(LONG_TTL), gate: None };
+            return store
+                .execute(&Operation::Reader { key: key.clone(), owner: *owner, action }, now);
+        }
+    }
     let Operation::Auxiliary { key, request } = operation else {
         return store.execute(operation, now);
     };
