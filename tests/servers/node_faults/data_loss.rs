@@ -87,7 +87,8 @@ async fn nodes_that_lose_data_together_stop_voting_at_once() {
         until_status(&rival, SOON, "all count", all_count).await;
         let holder = client(&cluster).await;
         a_moment(PROBE_INTERVAL).await;
-        let guard = clients::held_on_all(&holder, "k").await;
+        // Like a holder that is cut off, it leaves no tombstone.
+        let _parts = clients::held_on_all(&holder, "k").await.into_parts().await.expect("held");
         // Counted from before the first one: on a busy machine the last may forget much later.
         let forgotten = Instant::now();
         cluster.command(forget);
@@ -97,7 +98,6 @@ async fn nodes_that_lose_data_together_stop_voting_at_once() {
 
         assert!(matches!(first, Some(AcquireError::NodesTooYoung { .. })), "{forget:?}: {first:?}");
         assert!(took >= DELAY, "{forget:?}: a second holder after {took:?} and {tries} tries");
-        drop(guard);
     }
 }
 

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use clients::{NEVER, SOON};
-use harness::{Server, eventually};
+use harness::{Proxy, Server, eventually};
 use redquorum::{AcquireError, Health, NodeVote, Redlock};
 
 fn affected_program() -> Option<PathBuf> {
@@ -39,12 +39,16 @@ async fn try_after_restart(program: PathBuf, default_user: &[&str]) -> Result<()
     let rule = [&["--user", "default"], default_user].concat();
     let app = ["--user", "app", "on", ">secret", "~*", "&*", "+@all"];
     let server = Server::builder().binary(program).aof().args(rule).args(app).start();
-    let url = server.url_with(Some("app"), Some("secret"), 0);
-    let connect =
-        async || clients::connected(Redlock::builder().node(url.clone()).ttl(NEVER)).await;
-    let (holder, rival) = (connect().await, connect().await);
+    let connect = async |port: u16| {
+        let url = format!("redis://app:secret@127.0.0.1:{port}");
+        clients::connected(Redlock::builder().node(url).ttl(NEVER)).await
+    };
+    let holders_link = Proxy::start(&server);
+    let (holder, rival) = (connect(holders_link.port()).await, connect(server.port()).await);
     let _reader = holder.rw_lock("k").read().await.expect("free");
 
+    // Otherwise the reader would join again.
+    holders_link.black_hole();
     restart(&server, &rival).await;
 
     rival.rw_lock("k").try_write().await.map(drop)

@@ -99,7 +99,8 @@ async fn dragonfly_gets_a_marker_and_no_empty_listing() {
     let connect =
         async || Redlock::builder().node(node.url()).ttl(TTL).build().await.expect("connected");
     let first = connect().await;
-    let _held = first.acquire("k").await.expect("granted");
+    // Like a holder that is cut off, it leaves no tombstone.
+    let _parts = first.acquire("k").await.expect("granted").into_parts().await.expect("held");
     assert!(node.server.exists("redquorum:node"));
 
     let error = first.list("*").await.expect_err("the script may not read the keys");
