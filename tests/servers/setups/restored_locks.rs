@@ -55,8 +55,8 @@ async fn an_evicted_lock_can_be_extended_transferred_and_released() {
     evict(&server);
     let guard = holder.resume(parts).await.expect("restored");
 
-    // A release that is repeated for its script finds no entry, and so cannot tell.
-    holder.acquire("other").await.expect("free").release().await.expect("held");
+    // The release is sent twice, and only the first finds the entry.
+    server.command(&["SCRIPT", "FLUSH"]);
     evict(&server);
     guard.release().await.expect("nobody else has had it");
     drop(rival.try_acquire("k").await.expect("released"));

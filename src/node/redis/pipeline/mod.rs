@@ -367,7 +367,10 @@ impl<'a> Pipeline<'a> {
         };
         match self.interpret(&call, form, reply, address) {
             Some(Next::Finish(reply)) => self.finish(&mut call, reply, at),
-            Some(Next::Resend(form)) => self.send_as(call, form),
+            Some(Next::Resend(form)) => {
+                self.trailers.cover.handle_resend(&call);
+                self.send_as(call, form);
+            }
             None => {
                 self.pending.push_front(Pending::Call(call, form));
                 return Err(OutOfSync);

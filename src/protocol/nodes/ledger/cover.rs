@@ -51,6 +51,8 @@ pub struct Cover<C> {
     findings: Option<Vec<(Operation, Finding)>>,
     /// What the removals before that write have found.
     removed: Vec<(Operation, Removed)>,
+    /// The entries that were removed for releases which are being sent again.
+    removed_earlier: Vec<(Operation, Removed)>,
 }
 
 impl<C> Default for Cover<C> {
@@ -60,6 +62,7 @@ impl<C> Default for Cover<C> {
             done: EvictionCheck::None,
             findings: None,
             removed: Vec::new(),
+            removed_earlier: Vec::new(),
         }
     }
 }
@@ -111,7 +114,21 @@ impl<C: Call> Cover<C> {
     /// `needed` is what the judge asks for *after* it has got this write's readings.
     #[inline]
     pub fn handle_reply(&mut self, needed: Readback, call: &mut C, reply: Reply) -> Option<Reply> {
+        if !self.removed_earlier.is_empty() {
+            let own = self.removed_earlier.extract_if(.., |(of, _)| Some(&*of) == call.operation());
+            self.removed.splice(..0, own);
+        }
         self.cover(needed, call, reply, 0)
+    }
+
+    /// Records that a call is sent again instead of answered, as after `NOSCRIPT`. A release keeps
+    /// what its removal has found, since the next one finds nothing.
+    pub fn handle_resend(&mut self, call: &C) {
+        let is_entry = |removed| matches!(removed, Removed::Entry | Removed::RevokedEntry);
+        let own = |(of, removed): &mut (Operation, Removed)| {
+            Some(&*of) == call.operation() && is_entry(*removed)
+        };
+        self.removed_earlier.extend(self.removed.extract_if(.., own));
     }
 
     /// Like [`handle_reply`](Self::handle_reply), for a call of an earlier write.
@@ -306,6 +323,24 @@ mod tests {
 
         let restored = script(&[Some(Finding::Restored)]);
         assert_eq!(later_write(&mut cover, &restored), Some(Reply::Granted));
+    }
+
+    #[test]
+    fn an_entry_confirms_a_release_that_is_sent_again_but_no_later_one() {
+        let operation = Operation::Release { key: Key::new([1]), owner: OWNER, asks: false };
+        let mut call = TestCall { operation, ..set(1) };
+        let removal = |found| EvictionReadings::Ledger { script: None, removed: vec![found] };
+        let mut cover = Cover::default();
+
+        cover.handle_readings(&removal(Removed::Entry), [&call.operation].into_iter());
+        cover.handle_resend(&call);
+        cover.end_write();
+
+        for expected in [Reply::Granted, Reply::Absent] {
+            cover.handle_readings(&removal(Removed::Nothing), [&call.operation].into_iter());
+            assert_eq!(cover.handle_reply(LEDGER, &mut call, Reply::Absent), Some(expected));
+            cover.end_write();
+        }
     }
 
     #[test]
