@@ -113,7 +113,10 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
             lost_error(key, "a server has probably evicted its key").next(EVICTION_ADVICE)
         }
         ResumeError::Lost { .. } => {
-            lost_error(key, "a majority of the nodes no longer has its key")
+            lost_error(key, "a majority of the nodes no longer has its key").next(
+                "the work since the last `extend` may not have been under the lock; find out who \
+                 deleted the key, or why nodes lost data",
+            )
         }
         ResumeError::Expired { .. } => lost_error(key, "its TTL is over"),
         ResumeError::NotPortable { .. } => {

@@ -47,3 +47,15 @@ fn a_job_with_one_attempt_does_not_run_again_and_nothing_promises_that() {
         assert!(!text.contains("not in the history"), "{text}");
     }
 }
+
+#[test]
+fn a_step_after_a_flush_blames_no_ttl() {
+    let (cluster, scratch) = (durable_node(), Scratch::new());
+    let parts = scratch.path("parts").display().to_string();
+    call(&cluster, &format!("acquire --ttl 5m job --parts {parts}"), 0);
+
+    cluster[0].command(&["FLUSHDB"]);
+
+    let shown = err(&call(&cluster, &format!("extend --parts {parts}"), exit::LOST));
+    assert!(shown.contains("lost data") && !shown.contains("--ttl"), "{shown}");
+}
