@@ -90,7 +90,8 @@ impl World {
         connected.for_each(|client| client.task.doubt());
     }
 
-    /// A check beside the renewals takes some steps.
+    /// A check beside the renewals takes some steps. During the faults it can take minutes, which
+    /// the real client's timeouts do not allow.
     fn begin_address_check(&mut self, index: usize, server: usize) -> Option<Response> {
         let checks_only_once = self.has(Bug::ChecksAddressOnlyOnce);
         let client = &mut self.clients[index];
@@ -107,7 +108,7 @@ impl World {
     fn continue_address_check(&mut self, index: usize, server: usize) {
         let client = &mut self.clients[index];
         client.address_check.take_if(|check| !client.task.awaits(*check));
-        if client.address_check.is_some() && (self.draw.chance(30) || self.turn.is_some()) {
+        if client.address_check.is_some() && (self.draw.chance(30) || self.has_healed) {
             client.address_check = None;
             let response = self.check_address(server);
             self.clients[index].task.handle_response(response, self.now);

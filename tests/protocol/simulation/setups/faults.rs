@@ -167,9 +167,11 @@ impl World {
             // Each client must have had the chance to notice the policy.
             Fault::Evict | Fault::EvictCounter | Fault::EvictLedger | Fault::EvictOther => {
                 let knows = |client: &Client| {
-                    client.probed > self.evicts_since
-                        || (client.write.is_none()
-                            && self.now.since(client.probed) > PROBE_VALIDITY)
+                    // Renewals go on during a check of the address, and no probe precedes them.
+                    let probes_first = client.write.is_none()
+                        && client.address_check.is_none()
+                        && self.now.since(client.probed) > PROBE_VALIDITY;
+                    client.probed > self.evicts_since || probes_first
                 };
                 let is_watched = self.settings.keeps_policy || self.clients.iter().all(knows);
                 self.settings.can_evict && is_watched

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redquorum::protocol::lock::fencing::FencingToken;
 use redquorum::protocol::lock::message::{Key, Owner};
 use redquorum::protocol::lock::{Instant, Ttl};
-use redquorum::protocol::nodes::restart::Id;
+use redquorum::protocol::nodes::restart::{Id, Role};
 
 use super::bugs::Bug;
 use super::client::Client;
@@ -19,6 +19,11 @@ const FAULTY_TIME: Duration = Duration::from_secs(400);
 
 /// By then every wait of a client has ended. The longest is that for a replica which has left.
 const RECOVERY_TIME: Duration = Duration::from_secs(135);
+
+/// A client without `confirm` leaves a demoted server with a backoff, which has grown to 64 s once
+/// the address moves. Without run IDs it then takes the successor for that server, whose replica
+/// has left, so its two waits add up.
+const LEAVING_TIME: Duration = Duration::from_secs(70);
 
 /// A client that has the lock to itself gets it in this time.
 const TURN: Duration = Duration::from_secs(24);
@@ -67,6 +72,8 @@ pub struct World {
     pub release_chance: u64,
     /// The only client that asks for the lock, during the demand for recovery.
     pub turn: Option<usize>,
+    /// Whether the faults have ended.
+    pub has_healed: bool,
     pub last_token: Option<FencingToken>,
     /// When eviction was last turned on.
     pub evicts_since: Instant,
@@ -130,6 +137,7 @@ impl World {
             clients: (0..3).map(client).collect(),
             release_chance: draw.pick(&[5, 30, 200]),
             turn: None,
+            has_healed: false,
             last_token: None,
             evicts_since: Instant::default(),
             has_job: kind == Jobs,
@@ -146,6 +154,9 @@ impl World {
         let fault_chance = self.draw.pick(&[5, 20, 60]);
         self.pass(FAULTY_TIME, fault_chance)?;
         self.heal();
+        if self.settings.hides_run_id && self.has_client_on_demoted_server() {
+            self.pass(LEAVING_TIME, 0)?;
+        }
         self.pass(RECOVERY_TIME, 0)?;
         self.demand_recovery()
     }
@@ -179,6 +190,7 @@ impl World {
     /// Ends every cause for which a new process would be refused. The clients keep running.
     fn heal(&mut self) {
         self.note("everything heals".to_owned());
+        self.has_healed = true;
         let primary = self.moves.take().map_or(self.route[0], |(_, successor)| successor);
         // A former primary may keep running, unless it has hidden from its clients that it is one.
         for server in (0..self.servers.len()).filter(|server| *server != primary) {
@@ -193,6 +205,11 @@ impl World {
         self.settings.forbids_marker = false;
         self.settings.forbids_time = false;
         self.clients.iter_mut().for_each(|client| client.paused_until = self.now);
+    }
+
+    fn has_client_on_demoted_server(&self) -> bool {
+        let mut servers = self.clients.iter().filter_map(|client| client.server);
+        servers.any(|server| self.servers[server].role == Role::Replica)
     }
 
     /// Each running client gets the lock, and so does a new one.
