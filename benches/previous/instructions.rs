@@ -33,7 +33,7 @@ pub fn compare(server: &Server) -> Result<Vec<String>> {
         _ => {
             let previous = for_one_lock(Previous::NAME, server)?;
             let current = for_one_lock(Current::NAME, server)?;
-            cells.extend([count(previous), count(current), Goal::AtMost(24e3).judge(&[current])]);
+            cells.extend([count(current), Goal::AtMost(24e3).judge(&[current]), count(previous)]);
         }
     }
     Ok(cells)

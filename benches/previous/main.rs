@@ -1,5 +1,7 @@
 //! What a lock costs in the working tree, beside the previous release and rslock.
 //! `scripts/bench-previous.sh` builds and runs it.
+//!
+//! The previous release's columns follow the goals, so that the manual does not show them.
 
 #![forbid(unsafe_code)]
 
@@ -35,7 +37,7 @@ async fn compare(arguments: Vec<String>) -> Result<()> {
     publish("peak-rate", &rates::compare(&nodes, &settings).await?)?;
 
     let server = &nodes.healthy()[0];
-    let mut costs = Table::new(["cost of one lock", Previous::NAME, Current::NAME, "goal"]);
+    let mut costs = Table::new(["cost of one lock", Current::NAME, "goal", Previous::NAME]);
     costs.push(instructions::compare(server)?);
     for row in permits::compare(server).await? {
         costs.push(row);

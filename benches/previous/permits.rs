@@ -27,7 +27,7 @@ pub async fn compare(server: &Server) -> Result<[Vec<String>; 2]> {
     let current = measure::<Current>(server).await?;
     let row = |name: &str, previous: f64, current: f64, most| {
         let goal = Goal::AtMost(most).judge(&[current]);
-        vec![name.to_owned(), previous.to_string(), current.to_string(), goal]
+        vec![name.to_owned(), current.to_string(), goal, previous.to_string()]
     };
     let first = format!("round trips for a permit, if {} of {PERMITS} are held", PERMITS - 1);
     let next = "the same for a client that has just had one";

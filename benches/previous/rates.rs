@@ -31,7 +31,7 @@ const LOADS: [Load; 6] = [
 pub async fn compare(volatile: &Nodes, settings: &Settings) -> Result<Table> {
     let durable = Nodes::start_durable();
     let mut table =
-        Table::new(["nodes", "tasks", "rslock, calls/s", Previous::NAME, Current::NAME, "goal"]);
+        Table::new(["nodes", "tasks", "rslock, calls/s", Current::NAME, "goal", Previous::NAME]);
     for load in LOADS {
         let (nodes, suffix) =
             if load.has_fsync { (&durable, ", with fsync") } else { (volatile, "") };
@@ -47,12 +47,17 @@ pub async fn compare(volatile: &Nodes, settings: &Settings) -> Result<Table> {
             return Err("a client was not measured".into());
         };
         let rslock = if default.rate >= nodelay.rate { default } else { nodelay };
-        let ratios = [previous, current].map(|row| ratio(row, rslock, |round| round.rate));
+        let [previous, current] =
+            [previous, current].map(|row| ratio(row, rslock, |round| round.rate));
 
-        let mut cells = vec![name, load.tasks.to_string(), count(rslock.rate)];
-        cells.extend(ratios.map(|ratio| format!("{ratio:.2}")));
-        cells.extend(load.goal.map(|least| Goal::AtLeast(least).judge(&ratios[1..])));
-        table.push(cells);
+        table.push([
+            name,
+            load.tasks.to_string(),
+            count(rslock.rate),
+            format!("{current:.2}"),
+            load.goal.map_or_default(|least| Goal::AtLeast(least).judge(&[current])),
+            format!("{previous:.2}"),
+        ]);
     }
     Ok(table)
 }
