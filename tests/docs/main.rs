@@ -69,6 +69,7 @@ fn pages() -> Vec<Page> {
             "CONTRIBUTING.md",
             "CHANGELOG.md",
             "SECURITY.md",
+            "benches/README.md",
             "cli/README.md",
             "deploy/README.md",
             "examples/README.md",

@@ -84,14 +84,14 @@ impl<G: Guard> LockRequest<G> {
     /// # }
     /// ```
     ///
+    /// After a loss, the call returns that error, and discards the work's result. So store that
+    /// result, such as a payment's ID, inside the work.
+    ///
     /// Tasks and threads that the work has spawned go on, and so does a statement that it has
     /// sent. Use a [fencing token](Self::fenced) if such a late write would do harm.
     ///
     /// If the work should outlast its lock, [await the request](LockGuard) in a task of your own,
     /// and keep the guard there.
-    ///
-    /// The call then returns the loss, and discards the work's result. So store that result, such
-    /// as a payment's ID, inside the work.
     ///
     /// # Inside other work
     ///
