@@ -235,3 +235,46 @@ fn a_free_permit_takes_as_many_commands_in_a_large_semaphore_as_in_a_small_one()
     });
     assert_eq!(small, large);
 }
+
+/// The offer to a client's first waiter can end that client's record: if the wake-up finds no
+/// subscriber, or if an eviction has reset its count of entries.
+#[test]
+fn a_polling_waiter_gets_a_free_slot_whatever_becomes_of_its_clients_record() {
+    let semaphore = Semaphore::new(b"s", 2).unwrap();
+    let slots: Vec<_> = semaphore.slots().map(|slot| semaphore.slot(slot)).collect();
+    let (holder, ttl) = (Owner::from_bytes([0x20; 16]), Ttl::unchecked(HOUR));
+
+    for is_evicted in [false, true] {
+        let (server, mut store) = (Server::start(), Store::default());
+        let mut execute = |operation: Operation| {
+            let reply = server.command(&script_command(std::slice::from_ref(&operation)));
+            [script_reply(&operation, reply), store.execute(&operation, Instant::default())]
+        };
+        let poll = |number| Operation::Queue {
+            key: semaphore.queue().clone(),
+            owner: semaphore.waiter_kind().owner([number; 16]),
+            client: client(1),
+            polls: is_evicted,
+            rename_from: None,
+            yields: false,
+            score: None,
+            hand_over: ttl,
+        };
+
+        for key in slots.iter().cloned() {
+            execute(Operation::Claim { key, owner: holder, ttl, fence: None });
+        }
+        execute(poll(1));
+        for key in slots.iter().cloned() {
+            execute(Operation::Release { key, owner: holder, asks: false });
+        }
+        if is_evicted {
+            let evict = "return redis.call('DEL', redis.call('KEYS', '*:lives')[1])";
+            server.command(&["EVAL", evict, "0"]);
+        }
+
+        for reply in execute(poll(2)) {
+            assert!(matches!(reply, Reply::Offered { .. }), "evicted: {is_evicted}, {reply:?}");
+        }
+    }
+}

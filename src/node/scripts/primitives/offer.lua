@@ -48,7 +48,8 @@ local function offer(request, slot, number, budget)
             index = index + 1
         else
             local poll, is_live = read_poll(polls, client, request.now)
-            local outcome = is_live and (entry == request.entry and 'served' or wake(request.channels, poll, owner, slot))
+            -- The polling waiter is live, even if an earlier offer has ended its client's record.
+            local outcome = entry == request.entry and 'served' or is_live and wake(request.channels, poll, owner, slot)
             -- The waiter will find the slot at its next poll.
             if outcome == 'blocked' then break end
             redis.call('ZREM', queue, entry)

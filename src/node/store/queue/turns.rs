@@ -238,14 +238,15 @@ impl Store {
                 queue.order.iter().take(MAX_ENTRIES_EXAMINED).map(|(_, member)| *member);
             let member @ (owner, client) = waiters.find(|(owner, _)| accepts_slot(*owner, slot))?;
             let last_poll = queue.live(client, at);
-            let needs_wake_up =
-                last_poll.is_some_and(|poll| !poll.relies_on_polling) && Some(member) != asking;
+            let is_asking = Some(member) == asking;
+            let needs_wake_up = last_poll.is_some_and(|poll| !poll.relies_on_polling) && !is_asking;
             if needs_wake_up && !self.may_publish {
                 return None;
             }
 
             queue.remove(member);
-            if last_poll.is_none() || (needs_wake_up && !self.subscribers.contains_key(&client)) {
+            let is_silent = last_poll.is_none() && !is_asking;
+            if is_silent || (needs_wake_up && !self.subscribers.contains_key(&client)) {
                 queue.suspend(client, 1);
                 *budget -= 1;
                 continue;
