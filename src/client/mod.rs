@@ -267,7 +267,8 @@ impl Redlock {
     /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call
     /// waits for its lock.
     ///
-    /// 1. Waiting and future acquires fail with [`AcquireError::Closed`].
+    /// 1. Waiting and future acquires fail with [`AcquireError::Closed`]. That includes those of
+    ///    running work, so let such work take its inner locks before it changes anything.
     /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted.
     ///    It stops waiting for an unresponsive node once the keys there must have expired. It waits
     ///    for a [minimum hold](LockRequest::hold_at_least) only if that ends in time.
