@@ -159,3 +159,10 @@ fn a_correction_of_the_clock_is_no_wait_for_the_pacer() {
     let steps = ["w197 (task 0) is o1487", "c0: the clock stood still"];
     assert_world_passes(without_standing_aside(redrawn(world(274_025_191_022_332), 434)), &steps);
 }
+
+/// A holder's own key is evicted, and a hand-over reserves it for the entry that this holder has
+/// left in the queue. The node has forgotten no rival, so the extension may count.
+#[test]
+fn a_hand_over_returns_an_evicted_key_to_its_holder() {
+    assert_passes(36_195_300_835_760, &["fault: Evict", "wake-up of o5", "o5: Extended"]);
+}

@@ -359,15 +359,16 @@ pub fn still_held_by_quorum(round: &RoundWitness, quorum: Quorum) -> Finding {
 /// extension does not count it until all keys that it lost have expired.
 pub fn forgotten_votes_end(
     world: &World,
-    key: usize,
+    holder: &OwnerWitness,
     round: &RoundWitness,
     quorum: Quorum,
 ) -> Finding {
+    let OwnerWitness { key, owner, .. } = *holder;
     // Clocks may be wrong by a hundredth of that.
     let forgotten = world.plan.longest_ttl().duration().as_nanos() as u64 * 98 / 100;
     let counts = |server: &&Server| {
         // An eviction is dated back to the ledger's birth, even if it follows the round's start.
-        let lost = server.forgot(key).filter(|_| server.lost(key) < Some(round.started));
+        let lost = server.forgot(key, owner).filter(|_| server.lost(key) < Some(round.started));
         let is_intact = lost.is_none_or(|lost| lost + forgotten <= round.started);
         (is_intact && !server.membership.is_replica)
             || server.membership.demoted >= Some(round.started)

@@ -13,6 +13,7 @@ use crate::simulation::injection::bugs::Bug;
 use crate::simulation::injection::inject_ledger::falsify_ledger;
 use crate::simulation::node_client::{EvictingServer, Request, Write};
 use crate::simulation::nodes::network::{Call, Connection};
+use crate::simulation::nodes::server::UnrecordedEviction;
 
 impl World {
     /// Evicts one key: on this server, or on all at once, as caches with the same load do.
@@ -43,12 +44,13 @@ impl World {
             let is_recorded = if holder.value.is_shared() {
                 readers.iter().all(|reader| entries.readers.contains(reader))
             } else {
-                entries.holder == Some(holder.value)
+                entries.holder.as_ref() == Some(&holder.value)
             };
             if !is_recorded {
                 let birth = place.store.birth(place.run, now);
                 let covered_for = birth.map_or(0, |birth| birth.age.as_nanos() as u64);
-                place.unrecorded_at.insert(key, self.now.saturating_sub(covered_for));
+                let at = self.now.saturating_sub(covered_for);
+                place.unrecorded.push(UnrecordedEviction { key, value: holder.value, at });
             }
         }
     }

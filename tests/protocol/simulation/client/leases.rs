@@ -648,8 +648,8 @@ impl World {
                     Invariant::StillHeldByQuorum,
                     invariants::still_held_by_quorum(&round, quorum),
                 );
-                let key = self.owners[self.drivers[driver].owner].key;
-                let finding = invariants::forgotten_votes_end(self, key, &round, quorum);
+                let witness = &self.owners[self.drivers[driver].owner];
+                let finding = invariants::forgotten_votes_end(self, witness, &round, quorum);
                 self.demand(Invariant::ForgottenVotesEnd, finding);
             }
             _ => {}

@@ -47,6 +47,15 @@ pub enum Mood {
     Failing,
 }
 
+/// The eviction of a key that had no entry in the ledger.
+#[derive(Clone, Debug)]
+pub struct UnrecordedEviction {
+    pub key: usize,
+    pub value: HolderValue,
+    /// No later than the birth of the ledger, which has covered the key since then.
+    pub at: TrueTime,
+}
+
 /// An independent node, or one of the servers of a replicated group.
 #[derive(Debug)]
 pub struct Server {
@@ -80,8 +89,7 @@ pub struct Server {
     pub lost_memory: Option<TrueTime>,
     /// When it last evicted each key, by the key's index.
     pub evicted_at: BTreeMap<usize, TrueTime>,
-    /// The same, but no later than the birth of its ledger, which has covered the key since then.
-    pub unrecorded_at: BTreeMap<usize, TrueTime>,
+    pub unrecorded: Vec<UnrecordedEviction>,
     /// When it comes back.
     pub down_until: TrueTime,
     /// If another server has replaced it: the time by which all keys that it may lack have expired.
@@ -121,7 +129,7 @@ impl Server {
             evicted_keys: 0,
             lost_memory: None,
             evicted_at: BTreeMap::new(),
-            unrecorded_at: BTreeMap::new(),
+            unrecorded: Vec::new(),
             down_until: 0,
             is_replaced_until: 0,
         }
@@ -144,7 +152,7 @@ impl Server {
         (self.marker, self.marked, self.lost_memory) =
             (primary.marker, primary.marked, primary.lost_memory);
         self.evicted_at.clone_from(&primary.evicted_at);
-        self.unrecorded_at.clone_from(&primary.unrecorded_at);
+        self.unrecorded.clone_from(&primary.unrecorded);
         self.membership.missed_record = primary.membership.missed_record;
         self.membership.lags = false;
     }
@@ -251,9 +259,11 @@ impl Server {
         self.lost_memory.max(self.evicted_at.get(&key).copied())
     }
 
-    /// When it last lost the key with this index, and with it all trace of the key's holder.
-    pub fn forgot(&self, key: usize) -> Option<TrueTime> {
-        self.lost_memory.max(self.unrecorded_at.get(&key).copied())
+    /// When it last lost the key with this index, and with it all trace of a rival of `owner`.
+    pub fn forgot(&self, key: usize, owner: Owner) -> Option<TrueTime> {
+        let own = HolderValue::Owner(owner);
+        let of_rivals = self.unrecorded.iter().filter(|it| it.key == key && it.value != own);
+        self.lost_memory.max(of_rivals.map(|it| it.at).max())
     }
 
     pub fn marker(&self) -> MarkerSeen {
