@@ -80,6 +80,8 @@ async fn a_default_writer_waits_for_a_lost_reader_only_until_it_has_stopped() {
     flush(&server);
     eventually(SOON, "the reader has joined again", || server.exists("k")).await;
     let writers = Redlock::builder().node(server.url()).build().await.expect("connected");
+    // It meets the reader during its restart delay.
+    writers.inspect("k").await.expect("a reply");
     let mut writer = writers.rw_lock("k").write().into_future();
     // Longer than the writer's restart delay, and than the reader joins for.
     let early = tokio::time::timeout(ms(13_000), &mut writer).await;
