@@ -1,7 +1,9 @@
 //! `doctor` fails wherever a new client is refused, and messages name the true cause of a refusal.
 
+use std::time::Duration;
+
 use harness::Quirk::{Lacks, Omits, Reports};
-use harness::{Group, Proxy, Server, ServerSet, StandIn};
+use harness::{Group, Mode, Proxy, Server, ServerSet, StandIn};
 
 use crate::support::*;
 
@@ -71,6 +73,18 @@ fn doctor_fails_wherever_a_new_client_is_refused() {
         assert_eq!(code, 0, "{text}");
     }
     stop(holder);
+}
+
+#[test]
+fn a_server_that_is_listed_twice_is_named_although_one_address_is_distant() {
+    let server = Server::builder().just_started().start();
+    let distant = Proxy::start(&server);
+    distant.replies(Mode::Delay(Duration::from_millis(200)));
+
+    let urls = [server.url(), distant.url()];
+    let (code, text) = outcome(&urls, &["run", "--nonblock", "k", "--", "true"]);
+
+    assert!(code == exit::CONFIG && text.contains("are the same server"), "{code}: {text}");
 }
 
 #[test]

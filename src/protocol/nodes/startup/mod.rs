@@ -54,6 +54,12 @@ impl Snapshot {
         !self.is_quorum(voters) && self.is_quorum(voters | self.connecting)
     }
 
+    /// Whether the attempts under way could bring a majority of the addresses up. Doubles count
+    /// here: a handshake shows one early, but the error names it only once it is up.
+    fn depends_on_first_attempts(&self) -> bool {
+        !self.connecting.is_empty() && self.quorum.is_reached_by(self.up | self.connecting)
+    }
+
     fn is_quorum(&self, nodes: NodeSet) -> bool {
         self.quorum.is_reached_by(nodes - self.doubles)
     }
@@ -153,9 +159,7 @@ impl Startup {
         let after = |limit| Some(self.began.after(limit));
         match self.phase {
             Phase::Quorum if nodes.is_quorum(nodes.up) || nodes.is_hopeless() => None,
-            Phase::Quorum if nodes.is_quorum(nodes.up | nodes.connecting) => {
-                after(self.limits.first_attempts)
-            }
+            Phase::Quorum if nodes.depends_on_first_attempts() => after(self.limits.first_attempts),
             Phase::Quorum => after(self.limits.quorum),
             _ if nodes.connecting.is_empty() => None,
             Phase::Rest(until) => Some(until),

@@ -240,3 +240,16 @@ fn a_node_that_has_replied_gets_a_second_more_to_show_its_lists() {
     assert_eq!(steps([(unread, 100), (silent, 300)]), [waits, Step::Ready]);
     assert_eq!(steps([(silent, 99), (silent, 100)])[1], Step::Ready);
 }
+
+/// A handshake shows a double before it ends. Giving up then would report a node that is slow.
+#[test]
+fn a_double_gets_the_time_of_a_first_attempt() {
+    let [.., first_attempts] = LIMITS;
+    let nodes = [(Voter, 1), (Double, 5_000), (Down, 1)];
+    let mut early = snapshot(nodes, at(300));
+    early.doubles = early.connecting;
+    let mut startup = startup();
+
+    assert_eq!(startup.next(&early, at(300)), Step::WaitUntil(at(first_attempts)));
+    assert_eq!(startup.next(&snapshot(nodes, at(5_000)), at(5_000)), Step::NoQuorum(ms(5_000)));
+}
