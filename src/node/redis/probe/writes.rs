@@ -67,8 +67,8 @@ impl LockReplies {
             *self = Self { has_grant: true, error: None };
         } else if let Reply::Unknown(Unknown::Error(error)) = reply {
             // A script wraps known errors too.
-            let is_known =
-                error.fault().stops_all_writes() || matches!(error.fault(), NodeFault::Denied(_));
+            let is_known = error.fault().stops_all_writes()
+                || matches!(error.fault(), NodeFault::Denied(_) | NodeFault::Evicted);
             if !is_known {
                 self.error = Some(error.clone());
             }
@@ -80,4 +80,24 @@ impl LockReplies {
 /// exists.
 pub(super) fn trial(prefix: &[u8]) -> Cmd {
     command!("SET", names::none(prefix), "", "XX")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::{owner, ttl};
+    use crate::protocol::lock::message::Key;
+    use crate::protocol::nodes::ledger::{Finding, weigh};
+
+    #[test]
+    fn a_grant_that_was_evicted_at_once_is_no_error_of_the_server() {
+        let set = Operation::Set { key: Key::new(*b"k"), owner: owner(1), ttl: ttl(100) };
+        let mut replies = LockReplies::default();
+
+        replies.handle_reply(&set, &weigh(&set, Reply::Granted, [&Finding::KeyGone]));
+        assert!(replies.error.is_none() && !replies.has_grant, "{replies:?}");
+
+        replies.handle_reply(&set, &Reply::Unknown(Unknown::Error("upstream failure".into())));
+        assert!(replies.error.is_some());
+    }
 }

@@ -86,6 +86,9 @@ pub enum NodeFault {
     Timeout,
     UnknownCommand,
     Denied(Denial),
+    /// The server has carried the request out, but its ledger shows that an eviction has undone
+    /// that. It is routine on a full cache.
+    Evicted,
     /// The connection has ended with its client.
     ClientClosed,
     Other,

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::script::{Birth, Step, steps};
 use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::message::{
-    Auxiliary, Data, Found, Holder, HolderValue, Operation, ReaderAction, Reply, Unknown,
+    Auxiliary, Data, Found, Holder, HolderValue, NodeFault, Operation, ReaderAction, Reply,
+    ServerMessage, Unknown,
 };
 
 /// What the script has returned.
@@ -154,7 +155,7 @@ pub fn weigh_removal(
 }
 
 fn unknown(why: &str) -> Reply {
-    Reply::Unknown(Unknown::Error(why.into()))
+    Reply::Unknown(Unknown::Error(ServerMessage::new(NodeFault::Evicted, why)))
 }
 
 fn is_new_token(operation: &Operation) -> bool {
