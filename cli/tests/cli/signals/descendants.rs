@@ -60,13 +60,17 @@ struct Deploy {
 
 impl Deploy {
     fn start(ending: Ending, steps: &str) -> Self {
+        let flags = if ending == Ending::MaxHold { "--max-hold 20s --grace 3s" } else { "" };
+        Self::start_with(ending, flags, steps)
+    }
+
+    fn start_with(ending: Ending, flags: &str, steps: &str) -> Self {
         let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
         let script = format!(
             "setsid -f ./service; {steps}
             until [ -s subject ] && [ -s service.pid ]; do sleep 0.02; done; exit {}",
             i32::from(ending == Ending::Failure)
         );
-        let flags = if ending == Ending::MaxHold { "--max-hold 20s --grace 3s" } else { "" };
         let mut running = start(&cluster, &scratch, Caller::Plain, flags, &script);
 
         let sign = if ending == Ending::Failure { "sending SIGTERM" } else { "keeping the lock" };
@@ -199,6 +203,18 @@ fn a_failure_stops_a_jobs_descendants_and_no_service() {
 #[test]
 fn the_watchdog_of_a_killed_run_stops_a_jobs_descendants_and_no_service() {
     check(Ending::KilledRun);
+}
+
+/// A busy machine has the same effect as this grace period.
+#[test]
+fn the_watchdog_stops_a_jobs_descendants_even_if_its_scan_outlasts_the_grace_period() {
+    let start = |job| Deploy::start_with(Ending::KilledRun, "--grace 0s", job);
+    let jobs = jobs(Ending::KilledRun);
+    std::thread::scope(|scope| {
+        for job in &jobs {
+            scope.spawn(move || start(job).assert_only_work_is_stopped());
+        }
+    });
 }
 
 #[test]

@@ -281,12 +281,16 @@ impl Target {
     /// then SIGKILL.
     fn stop_orphan(&self, deadline: Option<Moment>) {
         let mut scan = Scan::start(self);
-        let grace_end = now() + self.grace;
-        let deadline = deadline.map_or(grace_end, |deadline| deadline.min(grace_end));
-        if self.spares_detached {
-            // Only its parent tells work in another session from a service, and the signal may end
-            // that parent.
-            scan.wait(deadline.saturating_sub(now()));
+        let deadline = deadline.unwrap_or(now() + self.grace);
+
+        // Only its parent tells work in another session from a service, and the signal may end that
+        // parent. So it follows the scan, and is left out if that lasts as long as the lock.
+        if self.spares_detached && scan.wait(deadline.saturating_sub(now())).is_none() {
+            if self.kill(scan).is_some() {
+                let text = "redquorum was killed, and its watchdog killed the command";
+                self.report(&Event::ToolKilled, text);
+            }
+            return;
         }
 
         if self.signal(None) {
@@ -298,7 +302,8 @@ impl Target {
             self.signal(Signal::SIGCONT);
             self.report(&Event::ToolKilled, "redquorum was killed; its command is asked to stop");
         }
-        while now() < deadline && self.signal(None) {
+        let kill_at = deadline.min(now() + self.grace);
+        while now() < kill_at && self.signal(None) {
             std::thread::sleep(POLL_INTERVAL);
         }
         self.kill(scan);
