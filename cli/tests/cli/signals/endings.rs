@@ -118,7 +118,7 @@ fn check(ending: Ending, caller: Caller, row: &str) {
     }
 
     match ending {
-        // The watchdog cannot find a process without the marker, as the manual says.
+        // The watchdog cannot find an orphan without the marker, as the manual says.
         Ending::KilledRun if row.contains("env -i") => {}
         // It does not wait for those that it has killed.
         Ending::KilledRun => eventually(&case, || !is_alive(worker)),

@@ -1,5 +1,8 @@
 //! Processes that outlive the command's main process, or that hide from the watchdog.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 use nix::sys::signal::kill;
 
@@ -148,4 +151,67 @@ fn work_under_sudo_does_not_outlive_the_lock() {
             assert_eq!(code(&running.end()), exit::LOST);
         }
     }
+}
+
+/// Runs `wrapper`, which clears the environment, with a script as its last argument. In the script,
+/// `sh step` is work that only SIGKILL ends.
+fn start_unmarked(
+    cluster: &ServerSet,
+    flags: &str,
+    wrapper: &str,
+    script: &str,
+) -> (Running, Scratch) {
+    let scratch = Scratch::new();
+    let step = "trap '' HUP TERM; echo $$ > pid; while [ -e pid ]; do sleep 0.1; done";
+    std::fs::write(scratch.path("step"), step).expect("write a file");
+    std::fs::set_permissions(scratch.dir(), Permissions::from_mode(0o777)).expect("chmod");
+
+    let mut command = cli(cluster, &["run"]);
+    command.args(flags.split_whitespace()).args(["job", "--"]).args(wrapper.split(' '));
+    command.arg(format!("cd {}; exec > log 2>&1; {script}", scratch.dir().display()));
+    (spawn(command), scratch)
+}
+
+#[test]
+fn the_watchdog_kills_a_step_that_has_lost_the_marker() {
+    // `timeout` takes the step out of the command's group, and `su` out of its session.
+    let mut cases = vec![("env -i sh -c", "timeout 1h sh step; :")];
+    if rustix::process::geteuid().is_root() {
+        cases.push(("su - nobody -s /bin/sh -c", "sh step; :"));
+        cases.push(("runuser -l nobody -s /bin/sh -c", "sh step; :"));
+    } else {
+        harness::skip("su needs root");
+    }
+
+    let check = |wrapper: &str, script: &str, fault| {
+        let cluster = ServerSet::start(1);
+        let (running, scratch) = start_unmarked(&cluster, "", wrapper, script);
+        eventually("the step is up", || scratch.read("pid").ends_with('\n'));
+
+        running.signal(fault);
+
+        call(&cluster, "run job -- true", 0);
+        assert!(!is_alive(scratch.pid("pid")), "{fault}: {wrapper}");
+    };
+    std::thread::scope(|scope| {
+        for (wrapper, script) in cases {
+            for fault in [SIGKILL, SIGSTOP] {
+                scope.spawn(move || check(wrapper, script, fault));
+            }
+        }
+    });
+}
+
+#[test]
+fn the_watchdog_kills_a_step_without_the_marker_that_begins_during_the_grace_period() {
+    let cluster = ServerSet::start(1);
+    let script = "trap 'timeout 1h sh step' TERM; echo > up; while [ -e up ]; do sleep 0.1; done";
+    let (running, scratch) =
+        start_unmarked(&cluster, "--ttl 20s --grace 8s", "env -i sh -c", script);
+    eventually("the script is up", || scratch.read("up").ends_with('\n'));
+
+    running.signal(SIGKILL);
+
+    eventually("the step is up", || scratch.read("pid").ends_with('\n'));
+    eventually("the step has ended", || !is_alive(scratch.pid("pid")));
 }

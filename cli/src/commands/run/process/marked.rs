@@ -7,8 +7,8 @@ use nix::unistd::Pid;
 #[cfg(target_os = "linux")]
 use {
     super::procfs::{self, is_pid_reused, parent, processes, start_time},
-    nix::sys::signal::{Signal, killpg},
     nix::unistd::{getpgid, getsid},
+    rustix::process::Signal,
 };
 
 /// Which of the marked processes a scan finds.
@@ -59,9 +59,11 @@ struct ProcessHandle {
 
 #[cfg(target_os = "linux")]
 impl Marked {
-    /// Scans all processes, which takes a few milliseconds.
-    pub fn find(mark: &str, group: Pid, reach: &Reach) -> Self {
-        let marked: HashSet<_> = processes().filter(|pid| has_mark(*pid, mark)).collect();
+    /// Scans all processes, which takes a few milliseconds. The group's `members` count as marked,
+    /// since `env -i` clears the marker.
+    pub fn find(mark: &str, group: Pid, members: &[Pid], reach: &Reach) -> Self {
+        let mut marked: HashSet<_> = processes().filter(|pid| has_mark(*pid, mark)).collect();
+        marked.extend(members);
         // Read once, since most processes share their ancestors.
         let parents: std::collections::BTreeMap<_, _> =
             processes().filter_map(|pid| Some((pid, parent(pid)?))).collect();
@@ -88,10 +90,9 @@ impl Marked {
         }
     }
 
-    pub fn suspend(&self) {
-        for handle in &self.0 {
-            handle.signal(rustix::process::Signal::STOP);
-        }
+    /// Suspends the processes, and returns whether there were any.
+    pub fn suspend(&self) -> bool {
+        self.0.iter().filter(|handle| handle.signal_with_group(Signal::STOP)).count() > 0
     }
 
     /// Kills the processes that are not yet in `killed`, adds them to it, and returns whether there
@@ -102,7 +103,7 @@ impl Marked {
     pub fn kill(&self, killed: &mut Vec<Pid>) -> bool {
         let before = killed.len();
         for handle in &self.0 {
-            if !killed.contains(&handle.pid) && handle.kill() {
+            if !killed.contains(&handle.pid) && handle.signal_with_group(Signal::KILL) {
                 killed.push(handle.pid);
             }
         }
@@ -121,7 +122,7 @@ impl ProcessHandle {
     }
 
     /// Returns whether the process still existed.
-    fn signal(&self, signal: rustix::process::Signal) -> bool {
+    fn signal(&self, signal: Signal) -> bool {
         use rustix::process::{Pid, kill_process, pidfd_send_signal};
 
         if let Some(pidfd) = &self.pidfd {
@@ -131,14 +132,15 @@ impl ProcessHandle {
             && Pid::from_raw(self.pid.as_raw()).is_some_and(|pid| kill_process(pid, signal).is_ok())
     }
 
-    /// Sends SIGKILL to the process, and to its group if it leads one. Returns whether the process
-    /// still existed.
-    fn kill(&self) -> bool {
-        let existed = self.signal(rustix::process::Signal::KILL);
-        if existed {
-            // No later scan would find a child without the marker that it has started since this
-            // one.
-            let _ = killpg(self.pid, Signal::SIGKILL);
+    /// Signals the process, and its group if it leads one. Returns whether the process still
+    /// existed.
+    fn signal_with_group(&self, signal: Signal) -> bool {
+        use rustix::process::{Pid, kill_process_group};
+
+        let existed = self.signal(signal);
+        if existed && let Some(group) = Pid::from_raw(self.pid.as_raw()) {
+            // That also reaches the children that it has started since the scan.
+            let _ = kill_process_group(group, signal);
         }
         existed
     }
@@ -149,13 +151,15 @@ pub struct Marked;
 
 #[cfg(not(target_os = "linux"))]
 impl Marked {
-    pub fn find(_: &str, _: Pid, _: &Reach) -> Self {
+    pub fn find(_: &str, _: Pid, _: &[Pid], _: &Reach) -> Self {
         Self
     }
 
     pub fn extend_reach(&self, _: &mut Reach) {}
 
-    pub fn suspend(&self) {}
+    pub fn suspend(&self) -> bool {
+        false
+    }
 
     pub fn kill(&self, _: &mut Vec<Pid>) -> bool {
         false
@@ -209,7 +213,7 @@ mod tests {
         );
 
         let mut killed = Vec::new();
-        let mut kill = |mark, group| Marked::find(mark, group, &Reach::All).kill(&mut killed);
+        let mut kill = |mark, group| Marked::find(mark, group, &[], &Reach::All).kill(&mut killed);
         assert!(!kill("abc", pid) && !kill("abcd", getpgid(Some(pid)).expect("it is there")));
         assert!(kill("abcd", Pid::from_raw(1)) && !kill("abcd", Pid::from_raw(1)));
 

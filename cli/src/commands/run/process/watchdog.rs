@@ -20,7 +20,7 @@ use serde_json::json;
 use super::deadlines::{Moment, now};
 use super::launch::{self_command, spawn_in_new_group};
 use super::marked::{Marked, Reach};
-use super::procfs::is_pid_reused;
+use super::procfs::{group_members, is_pid_reused};
 use crate::exit;
 use crate::output::format::escape_controls;
 use crate::output::stderr;
@@ -197,10 +197,10 @@ pub fn run() -> u8 {
         if let (Some(target), Some(deadline)) = (&state.target, state.deadline)
             && now() >= deadline
         {
-            if let Some(last_kill) = target.kill(scan.take().unwrap_or_default()) {
+            if let Some(halted_at) = target.kill(scan.take().unwrap_or_default()) {
                 // Tell `run` when the command was killed, so that it can report this when it
                 // resumes.
-                let _ = writeln!(std::io::stdout(), "killed {}", last_kill.as_nanos());
+                let _ = writeln!(std::io::stdout(), "killed {}", halted_at.as_nanos());
                 let text = "redquorum was paused, and its watchdog killed the command";
                 target.report(&Event::GuardianKilled, text);
             }
@@ -250,7 +250,7 @@ pub fn run() -> u8 {
 }
 
 /// A scan for processes that left the group. It runs on its own thread, so that a slow `/proc` on a
-/// busy system cannot delay killing the group.
+/// busy system cannot delay halting the group.
 #[derive(Default)]
 struct Scan {
     pending: Option<Receiver<Marked>>,
@@ -283,9 +283,10 @@ impl Target {
         let mut scan = Scan::start(self);
         let deadline = deadline.unwrap_or(now() + self.grace);
 
-        // Only its parent tells work in another session from a service, and the signal may end that
-        // parent. So it follows the scan, and is left out if that lasts as long as the lock.
-        if self.spares_detached && scan.wait(deadline.saturating_sub(now())).is_none() {
+        // Only its parent reveals a process without the marker, or tells work in another session
+        // from a service. The signal may end that parent, so it follows the scan, and is left out
+        // if that lasts as long as the lock.
+        if scan.wait(deadline.saturating_sub(now())).is_none() {
             if self.kill(scan).is_some() {
                 let text = "redquorum was killed, and its watchdog killed the command";
                 self.report(&Event::ToolKilled, text);
@@ -317,47 +318,41 @@ impl Target {
     }
 
     fn find_marked(&self, reach: &Reach) -> Marked {
-        Marked::find(&self.mark, self.group(), reach)
+        let is_reused = is_pid_reused(self.group(), self.leader_start);
+        let members = if is_reused { Vec::new() } else { group_members(self.group()) };
+        Marked::find(&self.mark, self.group(), &members, reach)
     }
 
-    /// Kills the group and the processes that left it. Returns the time of the last kill, or `None`
-    /// if nothing was running.
+    /// Kills the group and the processes that left it. Returns when the last of them was halted, or
+    /// `None` if nothing was running.
     fn kill(&self, mut scan: Scan) -> Option<Moment> {
+        // Suspend what is known. That halts it as SIGKILL does, but orphans none of its children.
         let mut reach = self.reach();
-        let traced = self.spares_detached.then(|| self.suspend_and_trace(&mut scan, &mut reach));
+        let mut halted_at = self.signal(Signal::SIGSTOP).then(now);
+        let known = scan.wait(KILL_TIMEOUT);
+        if let Some(known) = known {
+            known.extend_reach(&mut reach);
+            if known.suspend() {
+                halted_at = Some(now());
+            }
+        }
 
+        // Find what it has started since `scan`, while the parents are still there.
+        let mut found = self.find_marked(&reach);
         let mut killed = Vec::new();
-        let mut last_kill = self.signal(Signal::SIGKILL).then(now);
-        for found in traced.iter().chain(scan.wait(KILL_TIMEOUT)) {
-            if found.kill(&mut killed) {
-                last_kill = Some(now());
-            }
+        self.signal(Signal::SIGKILL);
+        if let Some(known) = known {
+            known.kill(&mut killed);
         }
 
-        // Repeat the scan, since a process may have forked before it was killed.
+        // Repeat the scan, since a process that was not suspended may have forked.
         let started = Instant::now();
-        loop {
-            let found = self.find_marked(&reach);
+        while found.kill(&mut killed) && started.elapsed() < KILL_TIMEOUT {
+            halted_at = Some(now());
             found.extend_reach(&mut reach);
-            if !found.kill(&mut killed) || started.elapsed() >= KILL_TIMEOUT {
-                return last_kill;
-            }
-            last_kill = Some(now());
+            found = self.find_marked(&reach);
         }
-    }
-
-    /// Finds what the work has started, even since `scan`, and extends `reach` to its sessions. The
-    /// work is suspended first: that halts it as SIGKILL does, but orphans none of its children.
-    fn suspend_and_trace(&self, scan: &mut Scan, reach: &mut Reach) -> Marked {
-        self.signal(Signal::SIGSTOP);
-        if let Some(found) = scan.wait(KILL_TIMEOUT) {
-            found.suspend();
-            found.extend_reach(reach);
-        }
-
-        let found = self.find_marked(reach);
-        found.extend_reach(reach);
-        found
+        halted_at
     }
 
     /// Signals the group, or only probes it if `signal` is `None`. Returns false if the group is
