@@ -771,59 +771,6 @@ fn no_longer_ttl_is_suggested_when_another_client_removes_the_key() {
     }
 }
 
-/// Invariant: a command that runs as another user cannot be stopped. The CLI reports that it is
-/// still running, and lets the lock expire.
-#[cfg(target_os = "linux")]
-#[test]
-fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
-    use std::fs::{self, Permissions};
-    use std::os::unix::fs::PermissionsExt as _;
-    use std::path::Path;
-    use std::process::Command;
-
-    const NOBODY: [&str; 4] = ["--reuid=65534", "--regid=65534", "--clear-groups", "--"];
-    const ROOT: [&str; 4] = ["--reuid=0", "--regid=0", "--clear-groups", "--"];
-    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
-    // A setuid-root program, like `sudo`.
-    let becomes_root = scratch.path("setpriv");
-    let program = becomes_root.to_str().expect("a path");
-    let may = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).is_ok();
-    let is_made = fs::copy("/usr/bin/setpriv", &becomes_root).is_ok()
-        && may(scratch.dir(), 0o755)
-        && may(&becomes_root, 0o4755);
-    let as_nobody = |words: &[&str]| {
-        let mut command = Command::new("/usr/bin/setpriv");
-        command.args(NOBODY).args(words);
-        command
-    };
-    let id = as_nobody(&[&[program][..], &ROOT, &["id", "-u"]].concat()).output();
-    let may_run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--version"]).output();
-    if !is_made
-        || id.is_ok_and(|id| out(&id).trim() != "0")
-        || !may_run.is_ok_and(|run| run.status.success())
-    {
-        return harness::skip(
-            "this needs root, setpriv, and a place from which every user may run programs",
-        );
-    }
-
-    let mut run =
-        as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "--ttl", "10s"]);
-    run.args(["--max-hold", "2s", "--grace", "100ms", "job", "--", program])
-        .args(ROOT)
-        .args(["sleep", "5"]);
-    run.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
-    let run = run_to_end(run);
-
-    assert!(
-        code(&run) == exit::TIMED_OUT
-            && err(&run).contains("could not be stopped, and is still running"),
-        "{run:?}"
-    );
-    assert!(cluster[0].exists("job"), "the command still acts");
-    eventually("the TTL frees it", || !cluster[0].exists("job"));
-}
-
 /// On a terminal, the command becomes the foreground process group, so it gets Ctrl-C.
 #[test]
 fn the_command_gets_the_terminal_and_ctrl_c() {

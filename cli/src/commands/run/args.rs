@@ -99,6 +99,8 @@ pub struct Args {
 
     /// The longest that the command may run: then it gets --signal, and is killed after --grace, or
     /// as soon as the lock cannot be renewed
+    ///
+    /// If work survives that, as under sudo, the lock is kept until the work has ended.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_hold: Option<Duration>,
 

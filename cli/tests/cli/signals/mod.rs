@@ -33,6 +33,7 @@ mod descendants;
 mod endings;
 mod leftovers;
 mod orphans;
+mod other_users;
 mod programs;
 mod prompts;
 mod servers;

@@ -28,7 +28,7 @@ use crate::signals::startup::signal_set;
 
 /// How long to wait for killed processes to exit. A process in uninterruptible sleep can outlast
 /// SIGKILL.
-const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+pub const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A state change of the group leader, as reported by `wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,10 +205,13 @@ impl ProcessGroup {
     /// any is new.
     ///
     /// Call it before they get a signal. `su -c` waits for its command in another session, and as
-    /// an orphan that command would look like a service.
+    /// an orphan that command would look like a service. A detached parent is left out, or its
+    /// children would turn it into work.
     pub fn claim_descendants(&mut self, parents: &[Pid]) -> bool {
+        let parents: Vec<_> =
+            parents.iter().copied().filter(|pid| self.is_in_session(*pid)).collect();
         let mut has_claimed = false;
-        for pid in procfs::descendants(parents) {
+        for pid in procfs::descendants(&parents) {
             if !self.is_in_session(pid)
                 && let Ok(session) = getsid(Some(pid))
             {
@@ -360,16 +363,7 @@ impl ProcessGroup {
     pub fn kill(&mut self) -> bool {
         let started = Instant::now();
         loop {
-            if self.spares_detached {
-                self.claim_descendants(&self.adopted());
-            }
-            self.signal(Signal::SIGKILL);
-            // Orphans are reparented to this process and only it can reap them, so none of these
-            // PIDs can have been reused.
-            for pid in self.adopted() {
-                let _ = kill(pid, Signal::SIGKILL);
-            }
-
+            self.send_kill();
             self.reap();
             if !self.has_survivors() {
                 return true;
@@ -381,6 +375,20 @@ impl ProcessGroup {
                 return false;
             }
             std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Sends SIGKILL to the group and to the adopted processes that are not spared. Their children
+    /// need another round, once they are adopted in turn.
+    pub fn send_kill(&mut self) {
+        if self.spares_detached {
+            self.claim_descendants(&self.adopted());
+        }
+        self.signal(Signal::SIGKILL);
+        // Orphans are reparented to this process and only it can reap them, so none of these PIDs
+        // can have been reused.
+        for pid in self.adopted() {
+            let _ = kill(pid, Signal::SIGKILL);
         }
     }
 

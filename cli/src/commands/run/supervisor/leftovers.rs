@@ -94,7 +94,8 @@ impl Supervisor<'_> {
         let Leftovers { announce_at, stop_at, .. } = self.leftovers;
 
         // The wait also ends if the last process leaves the session, or is the child of a daemon.
-        let is_brief = announce_at.is_some() || self.stopping.is_some() || !self.group.is_subreaper;
+        let is_in_grace = self.stopping.is_some() && self.killing.is_none();
+        let is_brief = announce_at.is_some() || is_in_grace || !self.group.is_subreaper;
         let poll_at = now() + if is_brief { POLL_INTERVAL } else { SLOW_POLL_INTERVAL };
         [announce_at, stop_at, Some(poll_at)].into_iter().flatten().min()
     }
@@ -148,7 +149,7 @@ impl Supervisor<'_> {
     }
 
     /// Keeps the descendants of `parents`, which are about to get a signal, from being spared.
-    fn claim_descendants(&mut self, parents: &[Pid]) {
+    pub(super) fn claim_descendants(&mut self, parents: &[Pid]) {
         if self.group.claim_descendants(parents) {
             let sessions = self.group.claimed_sessions.iter();
             self.target.claimed_sessions = sessions.map(|session| session.as_raw()).collect();
@@ -178,7 +179,8 @@ impl Supervisor<'_> {
             self.stop_members(Signal::SIGTERM, advice);
             self.leftovers.stops_session = self.recipients() == Recipients::Group;
         }
-        if self.group.ended.is_none() || self.leftovers.stop_at.is_some() {
+        if self.group.ended.is_none() || self.leftovers.stop_at.is_some() || self.killing.is_some()
+        {
             return;
         }
 
@@ -291,13 +293,13 @@ pub fn report_survivors(job: &Job<'_>, group: &ProcessGroup) {
     job.event(Event::Left { processes }, &text);
 }
 
-fn identify(pids: &[Pid]) -> Vec<Process> {
+pub(super) fn identify(pids: &[Pid]) -> Vec<Process> {
     let process = |pid: &Pid| Some(Process { pid: pid.as_raw(), name: procfs::name(*pid)? });
     pids.iter().filter_map(process).collect()
 }
 
 /// A colon and the names, to end a sentence. Empty if the system shows no processes.
-fn list(processes: &[Process]) -> String {
+pub(super) fn list(processes: &[Process]) -> String {
     let named = processes.iter().take(MAX_NAMED_PROCESSES);
     let mut names: Vec<_> =
         named.map(|Process { pid, name }| format!("{name} (pid {pid})")).collect();

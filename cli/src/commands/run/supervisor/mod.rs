@@ -4,6 +4,7 @@
 //! they do not depend on reaching any node. That validity is a lower bound: a later extension can
 //! only lengthen it.
 
+mod killing;
 mod leftovers;
 mod outcome;
 mod signals;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use redquorum::{CauseKind, Lost};
 
+use self::killing::Killing;
 use self::leftovers::Leftovers;
 pub use self::leftovers::report_survivors;
 pub use self::outcome::End;
@@ -86,15 +88,17 @@ pub struct Supervisor<'a> {
     watchdog_started_at: Moment,
     job_control: JobControl,
     stopping: Option<Stopping>,
+    killing: Option<Killing>,
     leftovers: Leftovers,
     /// Whether the command got a signal that cannot mean a reload. With `--wait-for-all` a daemon
     /// may be the job itself, and only such a signal stops it.
     is_exit_demanded: bool,
 }
 
-/// The state between the stop signal and SIGKILL.
+/// The state after the stop signal.
 struct Stopping {
     cause: StopReason,
+    /// When the next SIGKILL is due.
     kill_at: Moment,
 }
 
@@ -163,6 +167,7 @@ impl<'a> Supervisor<'a> {
             watchdog_started_at: began,
             job_control: JobControl::default(),
             stopping: None,
+            killing: None,
             leftovers: Leftovers::default(),
             is_exit_demanded: false,
         };
@@ -278,8 +283,8 @@ impl<'a> Supervisor<'a> {
             self.announce_draining();
         }
 
-        if let Some(stopping) = &self.stopping {
-            return (self.kill_at(stopping) <= now).then(|| self.kill());
+        if self.stopping.is_some() {
+            return self.kill_if_due(now);
         }
         if self.job.deadlines.stop_at(self.valid_until) <= now {
             let reason = self.lock.with_cause("it cannot be extended");
@@ -394,6 +399,10 @@ impl<'a> Supervisor<'a> {
         };
         self.job.event(event, &text);
 
+        // The lock must outlast work in another session too, which the signal may orphan.
+        if cause.keeps_lock() {
+            self.claim_descendants(&self.group.session_processes());
+        }
         self.stopping = Some(Stopping { cause, kill_at });
         self.send_stop_signal();
     }
@@ -419,21 +428,6 @@ impl<'a> Supervisor<'a> {
         }
         self.stopping = Some(Stopping { cause: StopReason::Paused, kill_at: Duration::ZERO });
         Some(self.kill())
-    }
-
-    fn kill(&mut self) -> End {
-        if self.group.kill() {
-            return self.end();
-        }
-        let text = match self.group.is_owned_by_other_user() {
-            true => "the command runs as another user, and this one may not stop it",
-            false => {
-                "a process has outlasted SIGKILL: perhaps it hangs in the kernel, or belongs to \
-                 another user"
-            }
-        };
-        self.job.event(Event::Hanging, text);
-        self.still_running()
     }
 
     /// Handles SIGCHLD, which may concern the command or the watchdog.
