@@ -27,8 +27,9 @@ Signals:
 Job control:
   The command has a process group of its own, so that `run` can stop all of it. That has effects:
   - Behind a script's exec, or as the last step of sh -c, setsid forks and exits, so its work goes
-    on without the lock. Write setsid --wait, or put setsid right after --. Only busybox, chrt, env,
-    ionice, nice, nohup, stdbuf and taskset may stand before it there.
+    on without the lock. Write setsid --wait, or make setsid an argument of its own, as in
+    -- nice setsid ./script. A command with such an argument does not lead its group, so
+    kill -- -$$ fails until setsid has run. It gets the terminal only at its first prompt.
   - A prompt under timeout, or in a pipeline, can hang or fail. Use --max-hold instead of timeout,
     and put the pipe inside the command.
   - A scheduled job's prompt hangs under timeout, and fails in openssl enc. Give the answer in a

@@ -287,17 +287,18 @@ impl Job<'_> {
                 }
             };
         // A job gets the terminal only when it asks for it. Until then Ctrl-C passes through `run`,
-        // which must know of it if the command catches it and exits with 0. Another session
-        // cannot have this terminal at all.
+        // which must know of it if the command catches it and exits with 0. A command that
+        // starts a session would leave the terminal to an empty group.
         if let Some(terminal) = &mut terminal
             && self.period.is_none()
-            && !group.has_own_session
+            && !group.may_call_setsid
         {
             terminal.lend_unless_piped(group.id());
         }
 
         let target = Target {
             group: group.id().as_raw(),
+            leader: Some(group.leader().as_raw()),
             leader_start: group.leader_start,
             mark,
             signal: self.signal as i32,

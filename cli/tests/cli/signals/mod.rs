@@ -34,6 +34,7 @@ mod endings;
 mod leftovers;
 mod orphans;
 mod other_users;
+mod own_group;
 mod programs;
 mod prompts;
 mod servers;

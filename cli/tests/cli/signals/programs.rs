@@ -267,7 +267,7 @@ fn processes_that_end_or_leave_at_once_are_neither_stopped_nor_named() {
 }
 
 /// Commands that begin with `setsid`, or with programs that become it.
-const SETSID_FORMS: [&str; 7] = [
+const SETSID_FORMS: [&str; 12] = [
     "setsid",
     "nice setsid",
     "env -u UNSET NAME=value setsid",
@@ -275,6 +275,12 @@ const SETSID_FORMS: [&str; 7] = [
     "nohup setsid",
     "nice -n 5 /usr/bin/env stdbuf -o L setsid",
     "nice setsid --wait",
+    "nice --adj 5 setsid",
+    "setpriv --no-new-privs setsid",
+    "prlimit --core=0 setsid",
+    "flock --shared --no-fork /dev/null setsid",
+    // It makes a group of its own, and stays as the parent.
+    "timeout 1h setsid",
 ];
 
 fn run_behind(cluster: &ServerSet, form: &str, script: &str) -> Command {

@@ -250,6 +250,31 @@ fn ctrl_z_suspends_a_prompt_until_fg() {
     assert_ctrl_z_suspends_the_prompt_of("sh ask");
 }
 
+#[test]
+fn ctrl_z_suspends_the_prompt_of_a_command_that_leads_no_group() {
+    assert_ctrl_z_suspends_the_prompt_of("sh ask setsid");
+}
+
+/// bash goes on with its script unless `run` dies of the signal too.
+#[test]
+fn ctrl_c_ends_the_calling_script_of_a_command_that_leads_no_group() {
+    for command in ["sh wait setsid", "setsid sh wait"] {
+        let Some(console) = Console::open() else { return };
+        let script = format!("$RUN job -- {command}; true");
+        for (name, text) in [("wait", "echo Waiting; exec sleep 600"), ("script", &script)] {
+            std::fs::write(console.scratch.path(name), text).expect("write a file");
+        }
+        console.terminal.enter("RUN=$RUN bash script");
+        console.terminal.shows("Waiting");
+
+        console.terminal.type_in("C-c");
+        eventually("the lock is released", || !console.cluster[0].exists("job"));
+        console.terminal.enter("echo ended $?");
+
+        console.terminal.shows("ended 130");
+    }
+}
+
 /// The script is suspended along with the pager, and its shell may notice that before `run` resumes
 /// both.
 #[test]

@@ -19,10 +19,9 @@ use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use rustix::process::{WaitOptions, wait};
 
 use super::exit_status::Ended;
-use super::launch::Launch;
+use super::launch::{Launch, names_setsid};
 use super::policy::{asks_for_terminal, demands_exit};
 use super::procfs::{self, is_pid_reused, own_children, parent, processes, start_time};
-use super::wrappers::starts_session;
 use crate::exit::Failure;
 use crate::signals::startup::signal_set;
 
@@ -30,7 +29,7 @@ use crate::signals::startup::signal_set;
 /// SIGKILL.
 pub const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A state change of the group leader, as reported by `wait`.
+/// A state change of the command's own process, as reported by `wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Ended(Ended),
@@ -39,8 +38,12 @@ pub enum Change {
 
 /// The command and all of its descendants.
 pub struct ProcessGroup {
+    /// The command's own process. It leads the group, unless it [may yet call
+    /// `setsid`](Self::may_call_setsid).
     leader: Pid,
-    /// The start time of the group leader, to detect PID reuse. `None` once the leader has been
+    /// The group's ID. It follows the leader into a group that the leader makes for itself.
+    id: Cell<Pid>,
+    /// The start time of the leader, to detect PID reuse. `None` once the leader has been
     /// reaped, because any process with its PID is then unrelated.
     pub leader_start: Option<u64>,
     /// The leader's start time, retained after it has been reaped. Older processes cannot be its
@@ -51,8 +54,11 @@ pub struct ProcessGroup {
     is_empty: Cell<bool>,
     /// Whether `run` may have children that are not the command's.
     has_strangers: bool,
-    /// Whether the command has a session of its own, because it begins with `setsid`.
-    pub has_own_session: bool,
+    /// Whether the command was started as a mere member of its group, so that it can start a
+    /// session without a fork.
+    pub may_call_setsid: bool,
+    /// Whether it has been seen in such a session.
+    has_own_session: Cell<bool>,
     /// Whether the processes that have left the session are no longer signalled or awaited.
     pub spares_detached: bool,
     /// Further sessions that count as the command's. See [`Self::claim_descendants`].
@@ -94,11 +100,13 @@ impl ProcessGroup {
         Ok((
             Self {
                 leader,
+                id: Cell::new(getpgid(Some(leader)).unwrap_or(leader)),
                 leader_start: command_start,
                 command_start,
                 is_empty,
                 has_strangers: has_other_children || own.as_raw() == 1,
-                has_own_session: starts_session(command),
+                may_call_setsid: names_setsid(command),
+                has_own_session: Cell::new(false),
                 spares_detached: false,
                 claimed_sessions: HashSet::new(),
                 watchdog,
@@ -110,9 +118,32 @@ impl ProcessGroup {
         ))
     }
 
+    /// The PID of the command's own process.
+    pub fn leader(&self) -> Pid {
+        self.leader
+    }
+
     /// The process group ID.
     pub fn id(&self) -> Pid {
-        self.leader
+        self.follow_leader();
+        self.id.get()
+    }
+
+    /// Whether the command's own process has started a session, as `setsid` does.
+    pub fn has_own_session(&self) -> bool {
+        self.follow_leader();
+        self.has_own_session.get()
+    }
+
+    /// Notes a group or a session that the leader has made. It shows them only until it is reaped.
+    fn follow_leader(&self) {
+        if self.may_call_setsid && self.ended.is_none() {
+            let has_session = getsid(Some(self.leader)) == Ok(self.leader);
+            if has_session || getpgid(Some(self.leader)) == Ok(self.leader) {
+                self.id.set(self.leader);
+                self.has_own_session.set(has_session);
+            }
+        }
     }
 
     /// Whether there is a watchdog that has not been reaped.
@@ -127,8 +158,8 @@ impl ProcessGroup {
 
     /// Sends a signal to the whole group.
     pub fn signal(&self, signal: Signal) {
-        // Until `setsid` has made the group, there is only its future leader.
-        if !self.is_empty() && killpg(self.leader, signal) == Err(Errno::ESRCH) {
+        // `setsid` may have left the group just now.
+        if !self.is_empty() && killpg(self.id(), signal) == Err(Errno::ESRCH) {
             self.signal_leader(signal);
         }
     }
@@ -149,8 +180,8 @@ impl ProcessGroup {
         if self.ended.is_none() {
             return false;
         }
-        if killpg(self.leader, None) == Err(Errno::ESRCH)
-            || is_pid_reused(self.leader, self.leader_start)
+        if killpg(self.id(), None) == Err(Errno::ESRCH)
+            || is_pid_reused(self.id(), self.leader_start)
         {
             self.is_empty.set(true);
         }
@@ -187,17 +218,17 @@ impl ProcessGroup {
         }
 
         // The scan can miss the child of a process that exits meanwhile, but that child is adopted.
-        let members = procfs::group_members(self.leader);
+        let members = procfs::group_members(self.id());
         members.is_empty() || members.into_iter().any(&counts) || has_child()
     }
 
     fn is_member(&self, pid: Pid) -> bool {
-        getpgid(Some(pid)) == Ok(self.leader)
+        getpgid(Some(pid)) == Ok(self.id())
     }
 
     fn is_in_session(&self, pid: Pid) -> bool {
         let Ok(session) = getsid(Some(pid)) else { return false };
-        let commands = if self.has_own_session { Ok(self.leader) } else { getsid(None) };
+        let commands = if self.has_own_session() { Ok(self.leader) } else { getsid(None) };
         commands == Ok(session) || self.claimed_sessions.contains(&session)
     }
 
@@ -226,7 +257,7 @@ impl ProcessGroup {
         if self.is_empty() {
             return Vec::new();
         }
-        procfs::group_members(self.leader).into_iter().filter(|pid| is_live(*pid)).collect()
+        procfs::group_members(self.id()).into_iter().filter(|pid| is_live(*pid)).collect()
     }
 
     /// The adopted processes that have left the group, unless they are spared.
@@ -290,6 +321,7 @@ impl ProcessGroup {
     pub fn reap(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         loop {
+            self.follow_leader();
             // rustix reports signals as numbers, which also covers real-time signals.
             let (pid, status) = match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 Ok(Some((pid, status))) => (Pid::from_raw(pid.as_raw_nonzero().get()), status),
@@ -325,7 +357,7 @@ impl ProcessGroup {
     /// Whether any process of the command is known to be still alive, unless it is spared.
     pub fn has_survivors(&self) -> bool {
         let group = self.has_live_members()
-            && (killpg(self.leader, None).is_ok() || self.is_owned_by_other_user());
+            && (killpg(self.id(), None).is_ok() || self.is_owned_by_other_user());
         self.ended.is_none() || group || !self.adopted().is_empty()
     }
 
@@ -353,7 +385,7 @@ impl ProcessGroup {
     pub fn is_owned_by_other_user(&self) -> bool {
         cfg!(target_os = "linux")
             && !self.is_empty()
-            && killpg(self.leader, None) == Err(Errno::EPERM)
+            && killpg(self.id(), None) == Err(Errno::EPERM)
     }
 
     /// Kills all of the command's processes. Returns false if some cannot be signalled or are still
@@ -458,11 +490,13 @@ pub(super) mod tests {
         let ended = Some(Ended::Code(0));
         let group = ProcessGroup {
             leader,
+            id: Cell::new(leader),
             leader_start,
             command_start,
             is_empty,
             has_strangers: true,
-            has_own_session: false,
+            may_call_setsid: false,
+            has_own_session: Cell::new(false),
             spares_detached: false,
             claimed_sessions: HashSet::new(),
             watchdog,

@@ -13,7 +13,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use nix::errno::Errno;
@@ -24,7 +24,6 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-use super::wrappers::starts_session;
 use crate::exit::{Failure, Kind, NOT_FOUND, NOT_RUN, SYSTEM};
 use crate::signals::startup;
 
@@ -38,8 +37,8 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// Spawns the launcher, whose PID becomes the ID of the command's process group. A variable
-    /// whose value is `None` is removed from its environment.
+    /// Spawns the launcher in a new process group. A variable whose value is `None` is removed from
+    /// its environment.
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
@@ -60,9 +59,9 @@ impl Launch {
         let started = UnixStream::pair().and_then(|(socket, child_socket)| {
             launcher.stdin(OwnedFd::from(child_socket));
             // As the leader of a group, setsid would fork and exit at once, and leave its work
-            // unlocked. Otherwise it makes the group itself, and becomes its command.
-            let child = if starts_session(command) {
-                launcher.spawn()?
+            // unlocked. Otherwise it makes a group itself, and becomes its command.
+            let child = if names_setsid(command) {
+                spawn_as_member(&mut launcher)?
             } else {
                 spawn_in_new_group(&mut launcher)?
             };
@@ -154,13 +153,41 @@ fn receive_stdin(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     Ok(received)
 }
 
-/// Spawns a helper in a new process group, with the signals of job control blocked.
+/// Whether the command may become `setsid`, also behind a program such as `nice`.
+///
+/// Only whole arguments count. A script that mentions `setsid` may need to lead its group, as for
+/// `kill -- -$$`.
+pub fn names_setsid(command: &[OsString]) -> bool {
+    command.iter().any(|argument| Path::new(argument).ends_with("setsid"))
+}
+
+/// Spawns a helper as the leader of a new process group.
+pub fn spawn_in_new_group(command: &mut Command) -> io::Result<Child> {
+    spawn_in_group(command, 0)
+}
+
+/// Spawns a helper in a new process group that it does not lead. An idle launcher founds the group,
+/// which outlives it.
+fn spawn_as_member(command: &mut Command) -> io::Result<Child> {
+    let (_socket, founder_socket) = UnixStream::pair()?;
+    let mut founder =
+        spawn_in_new_group(self_command().arg(NAME).stdin(OwnedFd::from(founder_socket)))?;
+
+    let child = spawn_in_group(command, founder.id().cast_signed());
+
+    let _ = founder.kill();
+    let _ = founder.wait();
+    child
+}
+
+/// Spawns a helper in `group`, or in a new one if that is 0, with the signals of job control
+/// blocked.
 ///
 /// A Ctrl-Z could otherwise suspend the child after it has left this group, and before `exec`. `fg`
 /// would miss it, and `spawn` would never return.
-pub fn spawn_in_new_group(command: &mut Command) -> io::Result<Child> {
+fn spawn_in_group(command: &mut Command, group: i32) -> io::Result<Child> {
     let before = job_control_signals().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-    let child = command.process_group(0).spawn();
+    let child = command.process_group(group).spawn();
     let _ = before.thread_set_mask();
     child
 }

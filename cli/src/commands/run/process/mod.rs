@@ -13,4 +13,3 @@ pub(super) mod procfs;
 pub(super) mod signals;
 pub(super) mod terminal;
 pub(super) mod watchdog;
-mod wrappers;

@@ -11,7 +11,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpgid};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::time::Timespec;
 use serde::{Deserialize, Serialize};
@@ -54,15 +54,17 @@ const MIN_SCAN_LEAD_TIME: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Target {
     pub group: i32,
-    /// The group leader's start time. `None` once the leader has been reaped and its PID may be
-    /// reused.
+    /// The command's own process, until it is reaped. It may yet make a group of its own.
+    #[serde(default)]
+    pub leader: Option<i32>,
+    /// The leader's start time. `None` once the leader has been reaped and its PID may be reused.
     #[serde(rename = "began")]
     pub leader_start: Option<u64>,
     /// The marker in the command's environment, used to find processes that left the group.
     pub mark: String,
     /// The signal for a graceful stop.
     pub signal: i32,
-    /// Whether only the group leader gets that signal.
+    /// Whether only the leader gets that signal.
     pub signals_leader_only: bool,
     /// Whether the processes that have left the session go on, because the command has succeeded.
     pub spares_detached: bool,
@@ -168,8 +170,9 @@ impl State {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("guard", target) => {
                 // Signalling group 0 or 1 would hit the watchdog's own group or every process.
-                self.target =
-                    serde_json::from_str(target).ok().filter(|target: &Target| target.group > 1);
+                let is_valid =
+                    |target: &Target| target.group > 1 && target.leader.is_none_or(|pid| pid > 1);
+                self.target = serde_json::from_str(target).ok().filter(is_valid);
             }
             ("until", moment) => {
                 self.deadline = moment.parse().ok().map(Duration::from_nanos).or(self.deadline);
@@ -194,6 +197,9 @@ pub fn run() -> u8 {
     let mut line = Vec::new();
     let mut bytes = [0; 256];
     loop {
+        if let Some(target) = &mut state.target {
+            target.follow_leader();
+        }
         if let (Some(target), Some(deadline)) = (&state.target, state.deadline)
             && now() >= deadline
         {
@@ -243,7 +249,8 @@ pub fn run() -> u8 {
         }
     }
 
-    if let Some(target) = &state.target {
+    if let Some(target) = &mut state.target {
+        target.follow_leader();
         target.stop_orphan(state.deadline);
     }
     exit::LOST
@@ -277,6 +284,13 @@ impl Scan {
 }
 
 impl Target {
+    /// Switches to the group that the leader has made for itself, as `setsid` does.
+    fn follow_leader(&mut self) {
+        if let Some(leader) = self.leader().filter(|pid| getpgid(Some(*pid)) == Ok(*pid)) {
+            self.group = leader.as_raw();
+        }
+    }
+
     /// Stops the command after `run` has died and no longer renews the lock: the stop signal first,
     /// then SIGKILL.
     fn stop_orphan(&self, deadline: Option<Moment>) {
@@ -296,8 +310,7 @@ impl Target {
 
         if self.signal(None) {
             let signal = Signal::try_from(self.signal).unwrap_or(Signal::SIGTERM);
-            // The leader's PID cannot have been reused, because its group still exists.
-            if !self.signals_leader_only || kill(self.group(), signal).is_err() {
+            if !self.signals_leader_only || !self.signal_leader(signal) {
                 self.signal(signal);
             }
             self.signal(Signal::SIGCONT);
@@ -362,9 +375,19 @@ impl Target {
             return false;
         }
         let signal = signal.into();
-        // Until `setsid` has made the group, there is only its future leader.
+        // `setsid` may have left the group just now.
         killpg(self.group(), signal).is_ok()
-            || self.leader_start.is_some() && kill(self.group(), signal).is_ok()
+            || self.leader_start.is_some() && self.signal_leader(signal)
+    }
+
+    fn signal_leader(&self, signal: impl Into<Option<Signal>>) -> bool {
+        self.leader().is_some_and(|leader| kill(leader, signal).is_ok())
+    }
+
+    /// The command's own process, unless its PID has been reused.
+    fn leader(&self) -> Option<Pid> {
+        let leader = self.leader.map_or(self.group(), Pid::from_raw);
+        (!is_pid_reused(leader, self.leader_start)).then_some(leader)
     }
 
     fn group(&self) -> Pid {
@@ -401,6 +424,7 @@ mod tests {
     fn watchdog_applies_the_latest_message_and_ignores_malformed_ones() {
         let target = |group| Target {
             group,
+            leader: Some(8),
             leader_start: Some(7),
             mark: "4C4CBB5B".to_owned(),
             signal: 2,
@@ -423,5 +447,18 @@ mod tests {
         assert_eq!(state, expected);
         state.apply(&format!("guard {}", json!(target(1))));
         assert_eq!(state.target, None, "that would be everybody");
+    }
+
+    /// After an upgrade, the previous release's `run` can start this watchdog.
+    #[test]
+    fn a_target_without_a_leader_is_led_by_the_process_with_the_groups_id() {
+        let mut state = State::default();
+
+        state.apply(concat!(
+            r#"guard {"group":2147483647,"began":7,"mark":"4C","signal":15,"key":null,"#,
+            r#""signals_leader_only":true,"spares_detached":false,"grace":{"secs":2,"nanos":0}}"#
+        ));
+
+        assert_eq!(state.target.and_then(|target| target.leader()), Some(Pid::from_raw(i32::MAX)));
     }
 }

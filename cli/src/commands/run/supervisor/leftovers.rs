@@ -67,7 +67,7 @@ impl Supervisor<'_> {
             return !self.group.has_survivors();
         }
         // `setsid` as the command asks for all of its leftovers to go on.
-        self.group.has_own_session || !self.group.has_session_work()
+        self.group.has_own_session() || !self.group.has_session_work()
     }
 
     /// Whether the command has exited with 0 before any stop, and only its jobs are left.

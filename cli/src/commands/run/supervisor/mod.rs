@@ -448,20 +448,22 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Handles the exit of the group leader. The watchdog is told, because the leader's PID may be
-    /// reused once the group is empty.
+    /// Handles the exit of the command's own process. The watchdog is told, because that PID may be
+    /// reused.
     fn handle_leader_exit(&mut self, ended: Ended) {
         self.is_exit_demanded |= ended.signal().is_some_and(demands_exit);
         self.schedule_group_stop(ended);
 
+        self.target.group = self.group.id().as_raw();
+        self.target.leader = None;
         self.target.leader_start = None;
         self.target.signals_leader_only = false;
         self.update_watchdog();
         let had_terminal = self.terminal.as_ref().is_some_and(Terminal::is_lent);
         match ended.signal() {
             Some(signal) if had_terminal => ctrl_c::record_command_signal(signal),
-            // Such a command never has the terminal, so Ctrl-C has come through this process.
-            Some(signal) if self.group.has_own_session => ctrl_c::record_interruption(signal),
+            // Such a command starts without the terminal, so Ctrl-C has come through this process.
+            Some(signal) if self.group.may_call_setsid => ctrl_c::record_interruption(signal),
             _ => {}
         }
         // Take the terminal back once the group is empty. Processes outside the group cannot read
