@@ -217,6 +217,14 @@ fn ordinary_changes_and_starts_by_hand_are_not_refused() {
             ],
         ),
         (
+            "yesterday's run of --every, made up for in the morning",
+            &[
+                ("UTC", "2030-01-09T20:30Z", "--every|day", Runs),
+                ("UTC", "2030-01-11T09:00Z", "--once|2030-01-10", Runs),
+                ("UTC", "2030-01-11T20:30Z", "--every|day", Runs),
+            ],
+        ),
+        (
             "a late start by hand, with the zone",
             &[
                 ("UTC", "2030-01-10T03:00Z", "--schedule|0 3 * * *|--zone|UTC", Runs),
@@ -318,6 +326,54 @@ fn a_job_with_a_zone_is_warned_of_a_skip_long_after_the_last_run() {
     assert_eq!(run("2030-03-01T00:00Z"), "");
     assert_eq!(run("2030-03-01T00:01Z"), "");
     assert!(run("2030-03-31T23:00Z").contains("31 d ago. That is about one period or more"));
+}
+
+/// Runs a job with these flags at noon on 28 January 2027, and again at `later`, when it must be
+/// skipped. Returns whether that draws a warning.
+fn warns_of_skip(flags: &str, later: &str) -> Option<bool> {
+    let hosts = Hosts::start()?;
+    let flags: Vec<_> = ["-q"].into_iter().chain(flags.split(' ')).collect();
+    assert_eq!(Start::of(&hosts.run("UTC", "2027-01-28T12:00Z", &flags)), Runs);
+
+    let output = hosts.run("UTC", later, &flags);
+
+    assert_eq!(Start::of(&output), Skips, "{flags:?}");
+    Some(err(&output).contains("come round again"))
+}
+
+#[test]
+fn a_skip_for_an_old_success_warns_if_the_id_may_recur() {
+    const NEXT_DAY: &str = "2027-01-29T12:00Z";
+    for (flags, later, expected) in [
+        ("--once backup-Tue", NEXT_DAY, true),
+        ("--once week-01", NEXT_DAY, true),
+        ("--once 0300", NEXT_DAY, true),
+        ("--once release-42", NEXT_DAY, true),
+        // Another host starts late.
+        ("--once backup-Tue", "2027-01-29T07:00Z", false),
+        // The warning names this way out.
+        ("--once release-42 --retention 1098d", NEXT_DAY, false),
+        ("--once 9fceb02", NEXT_DAY, false),
+        ("--once backup-2027-01-28", NEXT_DAY, false),
+        // A monthly job may start every day.
+        ("--once 27-01", "2027-02-27T12:00Z", false),
+        ("--once 27-01", "2027-03-02T12:00Z", true),
+    ] {
+        let Some(warns) = warns_of_skip(flags, later) else { return };
+        assert_eq!(warns, expected, "{flags}, at {later}");
+    }
+}
+
+#[test]
+fn a_day_that_may_be_a_month_runs_again_next_year() {
+    for id in ["01-28", "28/01", "Jan-28"] {
+        let Some(hosts) = Hosts::start() else { return };
+        let start = |now| Start::of(&hosts.run("UTC", now, &["--once", id]));
+
+        let starts = ["2027-01-28T03:00Z", "2027-04-28T03:00Z", "2028-01-28T03:00Z"].map(start);
+
+        assert_eq!(starts, [Runs, Skips, Runs], "{id}");
+    }
 }
 
 #[test]

@@ -227,7 +227,11 @@ pub struct Args {
     /// --retention, a bare day of the year, time, weekday, week, month or quarter is refused, such
     /// as 01-31, 20:30, Mon, W04 or Q1. So is a weekday's full name, a week or a quarter in an ID
     /// without other digits, such as backup-Monday or report-Q1. The last, this and the next year
-    /// count as years, so in 2027, 27-01 is a month.
+    /// count as years, so in 2027, 27-01 passes as a month.
+    ///
+    /// Other IDs can recur too. So without --retention, `run` warns if it skips for a success that
+    /// is 20h old, or 32d for such a month. It does not if the ID has a four-digit year, or seven
+    /// hexadecimal digits in a row, as a Git hash has.
     #[arg(
         long,
         value_name = "PERIOD-ID",
@@ -275,11 +279,11 @@ pub struct Args {
     /// from the period's ID. Set this flag if the guess is too short, or if a job that runs every
     /// few minutes would fill the nodes.
     ///
-    /// A week or a month, such as 2027-W04 or 2027-01, is kept for three of them. A day, a local
-    /// time or a number, such as 2027-01-31, 2027-01-31_20 or 4711, is kept for 7d. A timestamp
-    /// such as 2027-01-31T20:30:00Z is kept for 3 years in the first ten runs, and then for 100
-    /// times the interval between them, but from 7d to 3 years. Any other ID, such as release-42,
-    /// 2027 or 2027-Q1, is kept for 3 years.
+    /// A week or a month, such as 2027-W04, 2027-01 or 27-01, is kept for three of them. A day, a
+    /// local time or a number, such as 2027-01-31, 2027-01-31_20 or 4711, is kept for 7d. A
+    /// timestamp such as 2027-01-31T20:30:00Z is kept for 3 years in the first ten runs, and then
+    /// for 100 times the interval between them, but from 7d to 3 years. Any other ID, such as
+    /// release-42, 2027 or 2027-Q1, is kept for 3 years.
     #[arg(
         long,
         value_name = "TIME",

@@ -34,6 +34,8 @@ impl Job<'_> {
         period: &Period,
         lock: LockRequest,
     ) -> Result<Result<OnceStart, AcquireError>, Failure> {
+        // A standby can wait for so long that the success which ends its wait looks old.
+        let started = Timestamp::now();
         // A refusal at this point leaves no trace in the job's records.
         self.check_period(redlock, period).await?;
 
@@ -55,6 +57,7 @@ impl Job<'_> {
                 if let Some(success) = &success {
                     self.check_schedule_of(success)?;
                     self.check_age_of_success(period, success)?;
+                    self.warn_of_recurring_id(period, started, success);
                 }
                 self.report_done(period, success);
             }

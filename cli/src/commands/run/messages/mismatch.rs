@@ -1,8 +1,11 @@
 //! Warnings about settings and clocks that may put a scheduled job into the wrong period.
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
 use redquorum::{JobRun, Redlock};
 
+use crate::client::history::timestamp;
 use crate::client::period_id::{Form, PeriodId};
 use crate::commands::run::calendar::crontab::Crontab;
 use crate::commands::run::calendar::period::{Calendar, Period};
@@ -10,6 +13,7 @@ use crate::commands::run::calendar::schedule::{EARLY_START, Schedule};
 use crate::commands::run::calendar::zone::{foreign_offset, parse_zone};
 use crate::commands::run::job::Job;
 use crate::commands::run::period_checks::ClockError;
+use crate::output::format::time;
 use crate::output::json::Event;
 
 impl Job<'_> {
@@ -70,6 +74,23 @@ impl Job<'_> {
                 "job \"{}\" last ran in another time zone (UTC{theirs}, {}) than here \
                  (UTC{ours}), so it may run twice or be skipped: give all hosts the same --zone",
                 self.args.key, run.runner
+            ));
+        }
+    }
+
+    /// Warns if this run, which began at `started`, is skipped for an old success under an ID that
+    /// may have come round again.
+    pub fn warn_of_recurring_id(&self, period: &Period, started: Timestamp, success: &JobRun) {
+        let age = started.duration_since(timestamp(success.started_at));
+        let age = Duration::try_from(age).unwrap_or_default();
+        if period.may_recur_after.is_some_and(|limit| age >= limit) {
+            self.warn(&format!(
+                "this run is skipped, since \"{}\" succeeded {} ago. If that ID has come round \
+                 again, add --again now, and then switch to --every or an ID with the date. If it \
+                 names a single event, --retention {}d ends this warning",
+                period.id,
+                time(age),
+                period.retention.as_secs() / 86_400
             ));
         }
     }

@@ -10,6 +10,7 @@ use jiff::civil::Weekday;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
+use self::recurring::{Recurrence, starts_with_year};
 use super::crontab::Crontab;
 use super::schedule::{EARLY_START, Schedule};
 use crate::client::period_id::{Form, PeriodId};
@@ -22,6 +23,11 @@ const DAY: u64 = 24 * HOUR;
 
 const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * DAY);
 const YEAR: Duration = Duration::from_secs(366 * DAY);
+
+/// A daily ID can come round again after this time, even if the job's start varies.
+const ALMOST_A_DAY: Duration = Duration::from_secs(20 * HOUR);
+
+const OVER_A_MONTH: Duration = Duration::from_secs(32 * DAY);
 
 /// How many scheduled times are needed to estimate a schedule's longest gap. A full history has
 /// that many.
@@ -93,6 +99,9 @@ pub struct Period {
     pub retention: Duration,
     /// How the period was derived from the clock. `None` if the user named it with `--once`.
     pub calendar: Option<Calendar>,
+    /// The age from which a success may be that of an earlier period with the same ID. `None` if
+    /// the ID is unique, or the user has chosen the retention.
+    pub may_recur_after: Option<Duration>,
 }
 
 /// How a period was derived from the clock.
@@ -114,7 +123,8 @@ impl Period {
     /// it, and fails with a retention that is shorter than that period. An ID that recurs has no
     /// default.
     pub fn named(id: &str, now: Timestamp, retention: Option<Duration>) -> Result<Self, Failure> {
-        if retention.is_none() && recurring::recurs(id, TimeZone::UTC.to_datetime(now).year()) {
+        let recurrence = Recurrence::of(id, TimeZone::UTC.to_datetime(now).year());
+        if retention.is_none() && recurrence == Recurrence::Certain {
             let what = format!(
                 "the period \"{id}\" comes round again, and its next run would be skipped as done"
             );
@@ -129,12 +139,19 @@ impl Period {
                 return Err(short_retention(length));
             }
             Some(length) => length,
+            // That covers the month, and has ended when the day recurs.
+            None if recurrence == Recurrence::DayOrMonth => Every::Month.lengths()[1],
             // Only these are so many that their records must expire soon.
             None if is_number_or_date(id) && !may_name_part_of_a_year(id) => Duration::ZERO,
             None => YEAR,
         };
+        let may_recur_after = match recurrence {
+            Recurrence::Unknown if retention.is_none() => Some(ALMOST_A_DAY),
+            Recurrence::DayOrMonth if retention.is_none() => Some(OVER_A_MONTH),
+            _ => None,
+        };
         let retention = retention.unwrap_or(default_retention(longest));
-        Ok(Self { id: id.to_owned(), retention, calendar: None })
+        Ok(Self { id: id.to_owned(), retention, calendar: None, may_recur_after })
     }
 
     /// The period of `--every` for a job that starts `now`.
@@ -152,6 +169,7 @@ impl Period {
             id: every.id(now, zone.clone()),
             retention: covering_retention(longest, retention)?,
             calendar: Some(Calendar { zone, started: now, ends, shortest_gap: length, length }),
+            may_recur_after: None,
         })
     }
 
@@ -175,6 +193,7 @@ impl Period {
                 shortest_gap: crontab.shortest_gap(),
                 length: start.duration_until(end).unsigned_abs(),
             }),
+            may_recur_after: None,
         })
     }
 }
@@ -200,7 +219,7 @@ fn is_number_or_date(id: &str) -> bool {
 /// `202701`. It could also be a serial number, but a record that stays too long costs only memory.
 fn may_name_part_of_a_year(id: &str) -> bool {
     let numbers = id.split(|character: char| !character.is_ascii_digit());
-    let from_year = numbers.skip_while(|number| !(number.starts_with("20") && number.len() >= 4));
+    let from_year = numbers.skip_while(|number| !starts_with_year(number));
     (4..=6).contains(&from_year.map(str::len).sum::<usize>())
 }
 
@@ -427,22 +446,19 @@ mod tests {
 
     #[test]
     fn other_ids_with_a_year_but_no_day_get_a_retention_of_three_years() {
-        for id in [
-            "2027",
-            "FY2027",
-            "2027-Q1",
-            "Q1-2027",
-            "2027H2",
-            "202701",
-            "s3-202701",
-            "2026-13",
-            "27-01",
-        ] {
+        for id in
+            ["2027", "FY2027", "2027-Q1", "Q1-2027", "2027H2", "202701", "s3-202701", "2026-13"]
+        {
             assert_eq!(days(id), 3 * 366, "{id}");
         }
         for id in ["20270131", "20270131-2030", "2027-031", "4711", "20", "1798761600"] {
             assert_eq!(days(id), 7, "{id}");
         }
+    }
+
+    #[test]
+    fn a_day_that_may_be_a_month_gets_the_retention_of_a_month() {
+        assert_eq!(["27-01", "01-28", "28/01", "Jan-28", "01-28_20:30"].map(days), [93; 5]);
     }
 
     #[test]

@@ -7,17 +7,60 @@ const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday
 const MONTHS: &str =
     "january february march april may june july august september october november december";
 
-/// Whether `id` names only a part of the year, week or day. `year` is the present one.
-pub fn recurs(id: &str, year: i16) -> bool {
+/// Whether an ID will name another period later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recurrence {
+    /// It names only a part of the year, week or day.
+    Certain,
+    /// It is a day of the year, or a month with its year: `01-28` in 2027.
+    DayOrMonth,
+    /// Nothing shows either, as with `backup-Tue` and `release-42`.
+    Unknown,
+    /// It has a year, a large number or a commit's hash.
+    Never,
+}
+
+impl Recurrence {
+    /// `year` is the present one.
+    pub fn of(id: &str, year: i16) -> Self {
+        if recurs(id, &[year - 1, year, year + 1]) {
+            Self::Certain
+        } else if recurs(id, &[]) {
+            Self::DayOrMonth
+        } else if has_year(id) || has_long_number(id) {
+            Self::Never
+        } else {
+            Self::Unknown
+        }
+    }
+}
+
+/// Whether `number` begins with a year, as `2027` and `20270131` do.
+pub fn starts_with_year(number: &str) -> bool {
+    number.starts_with("20") && number.len() >= 4
+}
+
+fn has_year(id: &str) -> bool {
+    id.split(|character: char| !character.is_ascii_digit()).any(starts_with_year)
+}
+
+/// The digits may be hexadecimal, and are as many as in a short Git hash.
+fn has_long_number(id: &str) -> bool {
+    id.split(|character: char| !character.is_ascii_hexdigit()).any(|number| number.len() >= 7)
+}
+
+/// Whether `id` names only a part of the year, week or day. Two digits that fit one of `years` are
+/// taken for that year.
+fn recurs(id: &str, years: &[i16]) -> bool {
     let id = id.to_ascii_lowercase();
     let is_recurring = |part| {
         is_name(part, WEEKDAYS)
             || is_name(part, MONTHS)
-            || is_day_of_year(part, year)
+            || is_day_of_year(part, years)
             || is_week_or_quarter(part)
             || is_time(part)
     };
-    is_day_of_year(&id, year)
+    is_day_of_year(&id, years)
         || has_undated_weekday(&id)
         || has_undated_week_or_quarter(&id)
         || id.split([' ', '_']).all(is_recurring)
@@ -47,12 +90,12 @@ fn is_name(text: &str, names: &str) -> bool {
     names.split(' ').any(|name| name == text || text.len() == 3 && name.starts_with(text))
 }
 
-/// As `01-31`, `31/01` or `jan 31`. With a dot, it could be a version. A number near `year` is
-/// taken for a year, as in `27-01` from `date +%y-%m`.
-fn is_day_of_year(text: &str, year: i16) -> bool {
+/// As `01-31`, `31/01` or `jan 31`. With a dot, it could be a version. One of `years` is no day, as
+/// in `27-01` from `date +%y-%m`.
+fn is_day_of_year(text: &str, years: &[i16]) -> bool {
     let Some((first, second)) = text.split_once(['-', '/', ' ', '_']) else { return false };
     let is_month = |text| is_name(text, MONTHS) || matches!(two_digits(text), Some(1..=12));
-    let is_year = |number: u8| (year - 1..=year + 1).any(|near| near % 100 == i16::from(number));
+    let is_year = |number: u8| years.iter().any(|year| year % 100 == i16::from(number));
     let is_day = |text| matches!(two_digits(text), Some(day @ 1..=31) if !is_year(day));
     is_month(first) && is_day(second) || is_day(first) && is_month(second)
 }
@@ -73,7 +116,11 @@ fn two_digits(text: &str) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::Recurrence::{self, Certain, DayOrMonth, Never, Unknown};
+
+    fn recurs(id: &str, year: i16) -> bool {
+        Recurrence::of(id, year) == Certain
+    }
 
     #[test]
     fn days_of_the_year_times_and_names_recur() {
@@ -106,14 +153,24 @@ mod tests {
     }
 
     #[test]
-    fn the_last_this_and_the_next_year_are_no_days() {
+    fn a_day_may_be_the_last_this_or_the_next_year() {
         for id in ["27-01", "Jan-27", "01/27"] {
             let years = [2025, 2026, 2027, 2028, 2029];
             assert_eq!(
-                years.map(|year| recurs(id, year)),
-                [true, false, false, false, true],
+                years.map(|year| Recurrence::of(id, year)),
+                [Certain, DayOrMonth, DayOrMonth, DayOrMonth, Certain],
                 "{id}"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_year_or_seven_digits_show_that_an_id_is_unique() {
+        for id in ["backup-2027-01", "20270131", "1798761600", "9fceb02", "deploy-ABCDEF1"] {
+            assert_eq!(Recurrence::of(id, 2027), Never, "{id}");
+        }
+        for id in ["backup-Tue", "week-01", "0300", "12027", "9fceb0", "release-42", "été"] {
+            assert_eq!(Recurrence::of(id, 2027), Unknown, "{id}");
         }
     }
 
