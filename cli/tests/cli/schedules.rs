@@ -328,6 +328,21 @@ fn a_job_with_a_zone_is_warned_of_a_skip_long_after_the_last_run() {
     assert!(run("2030-03-31T23:00Z").contains("31 d ago. That is about one period or more"));
 }
 
+#[test]
+fn the_advice_on_zones_allows_for_a_change_on_the_only_host() {
+    let Some(hosts) = Hosts::start() else { return };
+    let run = |zone, now| hosts.try_run(zone, now, &["-q", "--schedule", "0 3 * * *"]);
+    run(BERLIN, "2030-01-10T03:00+01:00");
+
+    let (same_day, next_day) = (run("UTC", "2030-01-10T03:00Z"), run("UTC", "2030-01-11T03:00Z"));
+
+    assert_eq!([&same_day, &next_day].map(Start::of), [Refused, Runs]);
+    for output in [same_day, next_day] {
+        assert!(err(&output).contains("unless you have just changed the zone"), "{output:?}");
+    }
+    assert_eq!(err(&run("UTC", "2030-01-12T03:00Z")), "");
+}
+
 /// Runs a job with these flags at noon on 28 January 2027, and again at `later`, when it must be
 /// skipped. Returns whether that draws a warning.
 fn warns_of_skip(flags: &str, later: &str) -> Option<bool> {

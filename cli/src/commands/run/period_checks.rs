@@ -24,6 +24,8 @@ const MAX_CLOCK_ERROR: Duration = Duration::from_secs(600);
 
 const RUN_ANYWAY: &str = "--again runs the job once more, even if it has succeeded";
 
+pub const SAME_ZONE: &str = "unless you have just changed the zone, give all hosts the same --zone";
+
 /// How far this host's clock is from the median of the nodes' clocks.
 #[derive(Clone, Copy)]
 pub struct ClockError {
@@ -103,7 +105,7 @@ impl Job<'_> {
             self.args.key, period.id, run.period, run.runner
         );
         let cure = match period.calendar {
-            Some(_) => "give all hosts the same --zone".to_owned(),
+            Some(_) => SAME_ZONE.to_owned(),
             None => format!("IDs are compared as text, so write --once {}", run.period),
         };
         Err(Failure::config(what).next(format!("{cure}; {RUN_ANYWAY}")))

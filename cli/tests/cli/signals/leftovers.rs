@@ -310,6 +310,7 @@ fn a_failure_stops_the_sleep_of_a_cancelled_timer() {
     let output = running.end();
 
     assert!(code(&output) == 3 && !is_alive(sleep.0), "{output:?}");
+    assert!(err(&output).ends_with(&format!(": sleep (pid {})\n", sleep.0)), "{output:?}");
 }
 
 #[test]

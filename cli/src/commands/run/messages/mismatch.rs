@@ -12,7 +12,7 @@ use crate::commands::run::calendar::period::{Calendar, Period};
 use crate::commands::run::calendar::schedule::{EARLY_START, Schedule};
 use crate::commands::run::calendar::zone::{foreign_offset, parse_zone};
 use crate::commands::run::job::Job;
-use crate::commands::run::period_checks::ClockError;
+use crate::commands::run::period_checks::{ClockError, SAME_ZONE};
 use crate::output::format::time;
 use crate::output::json::Event;
 
@@ -72,7 +72,7 @@ impl Job<'_> {
         if let Some((run, theirs)) = foreign.filter(|(_, theirs)| !has_same_periods(*theirs)) {
             self.warn(&format!(
                 "job \"{}\" last ran in another time zone (UTC{theirs}, {}) than here \
-                 (UTC{ours}), so it may run twice or be skipped: give all hosts the same --zone",
+                 (UTC{ours}), so it may run twice or be skipped: {SAME_ZONE}",
                 self.args.key, run.runner
             ));
         }

@@ -236,6 +236,9 @@ impl Supervisor<'_> {
     fn report_stop(&mut self, pids: &[Pid], signal: Signal, advice: &str) {
         let processes = identify(pids);
         let names = list(&processes);
+        // A cancelled timer leaves its `sleep` behind, which is no service.
+        let is_timer = !processes.is_empty() && processes.iter().all(|it| it.name == "sleep");
+        let advice = if is_timer { "" } else { advice };
         let text = format!("sending {signal} to what the command has left behind{names}{advice}");
         self.job.alert(Event::StoppingLeftovers { signal: signal.as_str(), processes }, &text);
 
