@@ -94,6 +94,9 @@ pub struct Args {
     /// --max-hold]
     ///
     /// More than half the TTL needs --max-hold, and applies only to that.
+    ///
+    /// If the nodes have lost the key, the default is at most 8s, since a client with default
+    /// settings can get the lock 10s after that loss.
     #[arg(short, long, value_name = "TIME", value_parser = parse_duration)]
     pub grace: Option<Duration>,
 
