@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use harness::{Server, eventually_blocking};
 
-use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
+use crate::releases::BOTH_WAYS;
 use crate::{redquorum, stdout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -86,27 +86,29 @@ fn a_fleet_of_two_versions_shares_one_ledger_and_no_lock() {
 
         std::fs::write(folder.path().join("end"), "").expect("a file");
         let status = holding.wait().expect("it ends");
-        assert!(status.success() || holder != CURRENT, "its key was not restored: {status}");
+        assert!(status.success(), "{holder} did not restore its key: {status}");
     }
 }
 
 #[test]
 #[ignore = "make compat"]
-fn a_revoked_entry_keeps_the_last_release_out_until_that_releases_it() {
-    let (server, folder) = (cache(), tempfile::tempdir().expect("a folder"));
-    let code = |version, words: &str| {
-        let words = format!("--no-restart-delay {words}");
-        let output = cli_on(&server, folder.path(), version, &words, "").output();
-        output.expect("the CLI starts").status.code()
-    };
-    evict(&server);
-    assert_eq!(code(PREVIOUS, "acquire k --ttl 1h --parts k"), Some(0));
-    assert_eq!(code(CURRENT, "revoke k"), Some(0));
+fn a_revoked_entry_keeps_rivals_out_until_a_holder_of_another_version_releases_it() {
+    for [holder, operator] in BOTH_WAYS {
+        let (server, folder) = (cache(), tempfile::tempdir().expect("a folder"));
+        let code = |version, words: &str| {
+            let words = format!("--no-restart-delay {words}");
+            let output = cli_on(&server, folder.path(), version, &words, "").output();
+            output.expect("the CLI starts").status.code()
+        };
+        evict(&server);
+        assert_eq!(code(holder, "acquire k --ttl 1h --parts k"), Some(0));
+        assert_eq!(code(operator, "revoke k"), Some(0));
 
-    evict(&server);
-    assert_eq!(code(PREVIOUS, "run --wait 0 k -- true"), Some(75));
-    assert_eq!(code(PREVIOUS, "release --parts k"), Some(76));
-    for version in [PREVIOUS, CURRENT] {
-        assert_eq!(code(version, "run --wait 0 k -- true"), Some(0), "{version}");
+        evict(&server);
+        assert_eq!(code(holder, "run --wait 0 k -- true"), Some(75));
+        assert_eq!(code(holder, "release --parts k"), Some(76));
+        for version in [holder, operator] {
+            assert_eq!(code(version, "run --wait 0 k -- true"), Some(0), "{version}");
+        }
     }
 }

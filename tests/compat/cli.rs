@@ -257,6 +257,10 @@ const CALLS: &[(&str, i32)] = &[
     ("status w", 0),
     ("run -v x -- setsid false", 1),
     ("--config three doctor --only conflicting-list", 0),
+    ("run --once backup-Monday y -- true", 64),
+    ("run -v --once 27-01 y -- true", 0),
+    ("run -v z -- nice setsid false", 1),
+    ("doctor --only foreign-keys,no-hash-tag", 0),
 ];
 
 fn all_output(version: &str) -> BTreeSet<String> {

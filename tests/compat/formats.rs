@@ -136,12 +136,15 @@ impl Site {
     }
 }
 
-/// What a cache keeps of a holder, a reader and a token of the previous release: its ledger.
+/// What a cache keeps of a holder, a revoked holder, a reader and a token of the previous release:
+/// its ledger.
 fn evicted_cache() -> Snapshot {
     let mut site = Site::new(cache(), SETTINGS);
     evict(&site.server);
     site.call(PREVIOUS, "--no-restart-delay run --fenced counted -- true", 0);
     site.call(PREVIOUS, "--no-restart-delay acquire saved --parts saved.json", 0);
+    site.call(PREVIOUS, "--no-restart-delay acquire revoked --parts revoked.json", 0);
+    site.call(PREVIOUS, "--no-restart-delay revoke revoked", 0);
     site.start_run("--shared read", "app:{app:read}:redquorum:readers");
 
     // A reader that noticed the eviction would remove its entry.
@@ -314,6 +317,10 @@ fn assert_ledger_is_understood(format: &str) {
 
     site.call(CURRENT, "run --wait 0 free -- true", 0);
     site.call(CURRENT, "run --wait 0 saved -- true", 75);
+    if is_since(format, "0.4.0") {
+        assert_eq!(site.status("revoked")["revoked"], true);
+        site.call(CURRENT, "run --wait 0 revoked -- true", 75);
+    }
     site.call(CURRENT, "run --wait 0 --shared read -- true", 0);
     site.call(CURRENT, "run --wait 0 --writer read -- true", 75);
 

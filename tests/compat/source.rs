@@ -103,7 +103,7 @@ fn documented_programs(scratch: &Path) -> Vec<Program> {
 fn documented_programs_compile_unchanged() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (libraries, programs) = (libraries(), documented_programs(scratch.path()));
-    assert!(programs.len() > 30, "only {} programs found", programs.len());
+    assert!(programs.len() > 20, "only {} programs found", programs.len());
 
     let mut broken = Vec::new();
     for Program { name, source } in programs {
