@@ -1,7 +1,7 @@
 //! A server loses the records of a job, and the clients that know them write them back.
 
 use clients::{SOON, ms};
-use harness::eventually;
+use harness::{Proxy, eventually};
 use redquorum::{OnceGuard, OnceRequest, OnceStart};
 
 use super::*;
@@ -103,6 +103,37 @@ async fn and_an_attempt_that_it_has_read() {
 
     server.command(&["FLUSHDB"]);
     assert_exhausted(&timer).await;
+}
+
+/// A full server refuses the plain command, so the copies are written by a script.
+#[tokio::test]
+async fn a_copy_replaces_no_newer_record_on_a_full_server_that_has_taken_over() {
+    let primary = durable();
+    let replica = add_replica(&primary, 1);
+    let address = Proxy::start(&primary);
+    let url = format!("{}?confirm=0", address.url());
+    let (timer, operator) = (client([&url]).await, client([&url]).await);
+
+    // The timer's oldest record, which it writes back last.
+    finish(timer.lock("other").once_per("sunday", LONG)).await;
+    let oldest = success_key(&primary).expect("a record");
+    primary.command(&["DEL", &oldest]);
+
+    finish(job(&timer)).await;
+    finish(operator.lock("job").once_per("monday", 10 * LONG).again()).await;
+    operator.close(SOON).await;
+    let key = success_key(&primary).expect("a record");
+    let newer = primary.get(&key);
+    eventually(SOON, "the replica has the newer record", || replica.get(&key) == newer).await;
+
+    replica.command(&["REPLICAOF", "NO", "ONE"]);
+    replica.command(&["CONFIG", "SET", "maxmemory", "1"]);
+    address.leads_to(&replica);
+    primary.stop();
+    eventually(SOON, "the missing record is written back", || replica.exists(&oldest)).await;
+
+    assert_eq!(replica.get(&key), newer);
+    assert!(replica.pttl(&key) > Some(2 * LONG), "the retention was cut");
 }
 
 #[tokio::test]

@@ -148,13 +148,14 @@ pub(super) fn encode_record_script(cmd: &mut Cmd, operation: &Operation) {
         .arg(include_str!("../../scripts/primitives/record.lua"))
         .arg(1)
         .arg(operation.key().as_bytes());
-    if let Operation::Auxiliary {
-        request: Auxiliary::WriteRecord { value, ttl } | Auxiliary::RestoreRecord { value, ttl },
-        ..
-    } = operation
-    {
-        cmd.arg(&value[..]).arg(ttl.as_millis());
-    }
+    let Operation::Auxiliary { request, .. } = operation else { return };
+    match request {
+        Auxiliary::WriteRecord { value, ttl } => cmd.arg(&value[..]).arg(ttl.as_millis()),
+        Auxiliary::RestoreRecord { value, ttl } => {
+            cmd.arg(&value[..]).arg(ttl.as_millis()).arg("NX")
+        }
+        _ => cmd,
+    };
 }
 
 fn escaped(text: &[u8], special: &[u8]) -> impl Iterator<Item = u8> {
