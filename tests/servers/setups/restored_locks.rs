@@ -3,7 +3,7 @@
 use clients::{SOON, ms, scripts, until_waiting};
 use futures::future::{select_all, try_join_all};
 use harness::eventually;
-use redquorum::{Lost, ReleaseError};
+use redquorum::{Lost, ReleaseError, RevokeError};
 
 use super::every_kind::{hold_every_kind, rivals_of_every_kind};
 use super::*;
@@ -96,6 +96,44 @@ async fn no_eviction_undoes_a_revocation() {
         guard.release().await.expect_err("revoked");
         rival.try_acquire("k").await.expect("released").release().await.expect("released");
     }
+}
+
+/// Evicts the key, and reserves it as a waiter's poll does. A real reservation would soon be
+/// claimed or expire. Returns its value.
+fn evict_and_reserve(server: &Server, key: &str) -> &'static str {
+    const WAITER: &str = "0123456789ABCDEF0123456789ABCDEF";
+    server.command(&["SET", key, WAITER, "PX", &LONG.as_millis().to_string()]);
+    WAITER
+}
+
+#[tokio::test]
+async fn a_revocation_stops_the_holder_of_an_evicted_key_that_a_waiter_has_reserved() {
+    let (server, _, operator) = full_cache().await;
+    let mut guard = long_holder(server.url()).await.acquire("k").await.expect("free");
+    let value = server.get("k").expect("held");
+    let waiter = evict_and_reserve(&server, "k");
+
+    assert_eq!(operator.inspect("k").await.expect("a reply").value(), Some(&*value));
+    let error = operator.revoke("k", waiter).await.expect_err("the waiter holds nothing");
+    assert!(matches!(error, RevokeError::HolderChanged { .. }), "{error:#}");
+
+    operator.revoke("k", &value).await.expect("revoked");
+    assert!(operator.inspect("k").await.expect("a reply").is_revoked());
+    guard.extend(LONG).await.expect_err("revoked");
+    assert_eq!(guard.lost().await, Lost::TakenOver);
+}
+
+#[tokio::test]
+async fn a_leader_is_known_while_a_standby_has_reserved_its_evicted_key() {
+    let (server, _, observer) = full_cache().await;
+    let candidate = long_holder(server.url()).await;
+    let leadership = candidate.election("e").campaign("host-a").await.expect("free");
+    let election = observer.election("e");
+    let leader = election.leader().await.expect("a reply").expect("a leader");
+    assert_eq!(leader.term, leadership.term());
+
+    evict_and_reserve(&server, "e");
+    assert_eq!(election.leader().await.expect("a reply"), Some(leader));
 }
 
 #[tokio::test]

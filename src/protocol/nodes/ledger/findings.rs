@@ -49,11 +49,13 @@ pub enum Removed {
 pub(super) fn may_be_evicted(reply: &Reply) -> bool {
     match reply {
         Reply::Absent | Reply::NotOurs => true,
-        Reply::Held(holder) | Reply::HeldWithWaiters(holder) => {
-            matches!(holder.value, HolderValue::Owner(_)) || holder.value.is_shared()
-        }
+        Reply::Held(holder) | Reply::HeldWithWaiters(holder) => may_be_waiter(holder),
         _ => false,
     }
+}
+
+fn may_be_waiter(holder: &Holder) -> bool {
+    matches!(holder.value, HolderValue::Owner(_)) || holder.value.is_shared()
 }
 
 /// Whether this reply counts only if the right readings have followed it. A release that may have
@@ -96,9 +98,7 @@ fn weigh_finding(operation: &Operation, reply: Reply, finding: &Finding) -> Repl
     };
 
     match (finding, reply) {
-        (Finding::Rival(rival), Reply::Found(Found { holder: None, waiting })) => {
-            Reply::Found(Found { holder: Some(rival.clone()), waiting })
-        }
+        (Finding::Rival(rival), Reply::Found(found)) => Reply::Found(with_holder(found, rival)),
         (Finding::Revoked(left), _) if is_evicted => Reply::Data(Data::Revoked(*left)),
         (_, reply) if !(reply.is_granted() || (is_evicted && operation.extends())) => reply,
 
@@ -118,6 +118,17 @@ fn weigh_finding(operation: &Operation, reply: Reply, finding: &Finding) -> Repl
         }
         (Finding::Token { .. } | Finding::Revoked(_), reply) => reply,
     }
+}
+
+/// An inspection shows the ledger's holder if that one's key is gone, or a waiter has taken it.
+fn with_holder(found: Found, recorded: &Holder) -> Found {
+    // The script also reports an expired entry as one with no time left, if there are too many.
+    let is_live = recorded.remaining != Some(Duration::ZERO);
+    let is_evicted = match &found.holder {
+        None => true,
+        Some(shown) => is_live && may_be_waiter(shown) && shown.value != recorded.value,
+    };
+    if is_evicted { Found { holder: Some(recorded.clone()), ..found } } else { found }
 }
 
 /// The reply to a release as it counts, after the removal of its entry.
@@ -228,6 +239,34 @@ mod tests {
         for reply in [held(&tombstone(OWNER)), held(b"another library's")] {
             assert_eq!(weigh(&extend, reply.clone(), [&Finding::Displaced]), reply);
         }
+    }
+
+    #[test]
+    fn an_inspection_shows_a_live_entry_in_place_of_a_waiter_but_of_no_other_value() {
+        let holder = |value: &[u8], millis| Holder {
+            value: HolderValue::read(value),
+            remaining: Some(Duration::from_millis(millis)),
+        };
+        let found = |holder| Reply::Found(Found { holder, waiting: 1 });
+        let shown = |key_has, entry: &Holder| {
+            weigh(
+                &Operation::Inspect { key: key() },
+                found(key_has),
+                [&Finding::Rival(entry.clone())],
+            )
+        };
+        let entry = holder(&OWNER.to_hex(), 500);
+        let waiter = holder(&Owner::from_bytes([2; 16]).to_hex(), 100);
+
+        for key_has in [None, Some(waiter.clone()), Some(holder(READERS, 100))] {
+            assert_eq!(shown(key_has, &entry), found(Some(entry.clone())));
+        }
+        for value in [&OWNER.to_hex()[..], &tombstone(OWNER), b"another library's"] {
+            let key_has = Some(holder(value, 100));
+            assert_eq!(shown(key_has.clone(), &entry), found(key_has));
+        }
+        let expired = holder(&OWNER.to_hex(), 0);
+        assert_eq!(shown(Some(waiter.clone()), &expired), found(Some(waiter)));
     }
 
     #[test]
