@@ -118,7 +118,7 @@ fn difference(from: &str, to: &str) -> Option<String> {
     };
     let now = Instant::default().after(LONG);
     let mut random = StdRng::seed_from_u64(0);
-    let mut kinds = [0; 6];
+    let mut kinds = [0; 7];
 
     for step in 0..10_000 {
         let name = KEYS[random.random_range(0..KEYS.len())];
@@ -159,6 +159,7 @@ fn difference(from: &str, to: &str) -> Option<String> {
                 Finding::Rival(_) => 3,
                 Finding::Revoked(_) => 4,
                 Finding::Token { .. } => 5,
+                Finding::NoConflict => 6,
             }] += 1;
         }
     }

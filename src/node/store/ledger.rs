@@ -45,6 +45,7 @@ pub struct Recorded {
     pub removed: Option<Removed>,
     /// `None` if the script has not run.
     pub birth: Option<Birth>,
+    /// One for each step.
     pub findings: Vec<Finding>,
 }
 
@@ -107,8 +108,7 @@ impl Store {
             }
         });
         let birth = steps(operation).next().map(|_| self.touch_ledger(run, now));
-        let findings =
-            steps(operation).filter_map(|step| self.step(key, step, token_retention, now));
+        let findings = steps(operation).map(|step| self.step(key, step, token_retention, now));
         Recorded { removed, birth, findings: findings.collect() }
     }
 
@@ -117,76 +117,58 @@ impl Store {
         self.ledger = Ledger::default();
     }
 
-    fn step(
-        &mut self,
-        key: &Key,
-        step: Step,
-        retention: Duration,
-        now: Instant,
-    ) -> Option<Finding> {
+    fn step(&mut self, key: &Key, step: Step, retention: Duration, now: Instant) -> Finding {
         match step {
-            Step::Query => self.rival(key, None, now).map(Finding::Rival),
+            Step::Query => self.rival(key, None, now).map_or(Finding::NoConflict, Finding::Rival),
             Step::Grant { party, .. } | Step::Token { party, .. }
                 if !self.has_key(key, party, now) =>
             {
-                Some(Finding::KeyGone)
+                Finding::KeyGone
             }
             Step::Tombstone { owner, .. } if !self.has_tombstone(key, owner, now) => {
-                Some(Finding::KeyGone)
+                Finding::KeyGone
             }
             Step::Grant { party, ttl } => self.record_grant(key, party, ttl, now),
             Step::Tombstone { owner, ttl } => self.record_tombstone(key, owner, ttl, now),
             Step::Extend { party, ttl } => self.record_extension(key, party, ttl, now),
             Step::Revoke(owner) => self.record_revocation(key, owner, now),
-            Step::Token { least, .. } => Some(self.record_token(key, least, retention, now)),
+            Step::Token { least, .. } => self.record_token(key, least, retention, now),
         }
     }
 
-    fn record_grant(&mut self, key: &Key, party: Party, ttl: Ttl, now: Instant) -> Option<Finding> {
+    fn record_grant(&mut self, key: &Key, party: Party, ttl: Ttl, now: Instant) -> Finding {
         if let Some(rival) = self.rival(key, Some(party), now) {
-            return Some(self.yield_to(key, party, rival, now));
+            return self.yield_to(key, party, rival, now);
         }
         self.add_entry(key, party, ttl, now);
-        None
+        Finding::NoConflict
     }
 
-    fn record_tombstone(
-        &mut self,
-        key: &Key,
-        owner: Owner,
-        ttl: Ttl,
-        now: Instant,
-    ) -> Option<Finding> {
+    fn record_tombstone(&mut self, key: &Key, owner: Owner, ttl: Ttl, now: Instant) -> Finding {
         let party = Party::exclusive(owner);
         let rival = self.rival(key, Some(party), now);
         if let Some(rival) = rival.filter(|it| it.value != HolderValue::tombstone_of(owner)) {
-            return Some(self.yield_to(key, party, rival, now));
+            return self.yield_to(key, party, rival, now);
         }
         self.add_entry(key, party, ttl, now).is_revoked = true;
-        None
+        Finding::NoConflict
     }
 
-    fn record_extension(
-        &mut self,
-        key: &Key,
-        party: Party,
-        ttl: Ttl,
-        now: Instant,
-    ) -> Option<Finding> {
+    fn record_extension(&mut self, key: &Key, party: Party, ttl: Ttl, now: Instant) -> Finding {
         if let Some(rival) = self.rival(key, Some(party), now) {
-            return Some(Finding::Rival(rival));
+            return Finding::Rival(rival);
         }
         if self.has_key(key, party, now) {
             self.add_entry(key, party, ttl, now);
-            return None;
+            return Finding::NoConflict;
         }
 
         let Some(entry) = self.ledger.entries.get(&(key.clone(), party)) else {
-            return Some(Finding::KeyGone);
+            return Finding::KeyGone;
         };
         let left = entry.remaining(now).max(ttl.duration());
         if self.holder(key, now).is_some_and(|it| !(party.is_reader && it.value.is_shared())) {
-            return Some(Finding::Displaced);
+            return Finding::Displaced;
         }
         if party.is_reader {
             self.join(key, party.owner, Ttl::unchecked(left), now);
@@ -194,12 +176,14 @@ impl Store {
             self.restore(key, &HolderValue::Owner(party.owner), left, now);
         }
         self.add_entry(key, party, ttl, now);
-        Some(Finding::Restored)
+        Finding::Restored
     }
 
-    fn record_revocation(&mut self, key: &Key, owner: Owner, now: Instant) -> Option<Finding> {
+    fn record_revocation(&mut self, key: &Key, owner: Owner, now: Instant) -> Finding {
         let party = Party::exclusive(owner);
-        let entry = self.ledger.entries.get_mut(&(key.clone(), party))?;
+        let Some(entry) = self.ledger.entries.get_mut(&(key.clone(), party)) else {
+            return Finding::NoConflict;
+        };
         entry.is_revoked = true;
         let left = entry.remaining(now);
 
@@ -207,7 +191,7 @@ impl Store {
             self.remove(key);
         }
         self.restore(key, &HolderValue::tombstone_of(owner), left, now);
-        Some(Finding::Revoked(left))
+        Finding::Revoked(left)
     }
 
     fn record_token(

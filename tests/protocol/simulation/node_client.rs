@@ -16,7 +16,7 @@ use redquorum::protocol::nodes::judge::{
 };
 use redquorum::protocol::nodes::ledger::{
     self, Birth, Births, Call, Cover, DatedCount, EvictionCheck, EvictionReadings,
-    EvictionSettings, HeldBack, Readback, ScriptError, ScriptReply,
+    EvictionSettings, Finding, HeldBack, Readback, ScriptError, ScriptReply,
 };
 use redquorum::protocol::nodes::restart::{Adoption, Evidence};
 
@@ -311,9 +311,15 @@ impl EvictingServer<'_> {
 
         let Recorded { removed, birth, findings } =
             store.record(run, operation, token_retention, now);
-        let mut findings: Vec<_> = findings.into_iter().map(Some).collect();
-        findings.resize(ledger::steps(operation).count(), None);
         let script = birth.map(|birth| ScriptReply { birth, findings });
         EvictionReadings::Ledger { script, removed: removed.into_iter().collect() }
+    }
+}
+
+/// For an injected bug: the finding of the same step that lets any reply count.
+pub fn without_conflict(finding: &Finding) -> Finding {
+    match finding {
+        Finding::Token { .. } => Finding::Token { before: 0, now: u64::MAX },
+        _ => Finding::NoConflict,
     }
 }

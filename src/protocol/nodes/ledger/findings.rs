@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::script::{Birth, Step, steps};
 use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::message::{
-    Auxiliary, Data, Found, Holder, HolderValue, NodeFault, Operation, ReaderAction, Reply,
+    Auxiliary, Data, Found, Holder, HolderValue, NodeFault, Operation, Owner, ReaderAction, Reply,
     ServerMessage, Unknown,
 };
 
@@ -14,12 +14,14 @@ use crate::protocol::lock::message::{
 pub struct ScriptReply {
     pub birth: Birth,
     /// One for each step.
-    pub findings: Vec<Option<Finding>>,
+    pub findings: Vec<Finding>,
 }
 
-/// What the script has found in a [`Step`], unless there was nothing to report.
+/// What the script has found in a [`Step`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Finding {
+    /// The party has the key, and is recorded. For a revocation or a query: there is no entry.
+    NoConflict,
     /// The party does not have the key, and no entry can restore it.
     KeyGone,
     /// The party's key was evicted, and its entry has restored it.
@@ -76,59 +78,94 @@ pub(super) fn needs_cover(operation: &Operation, reply: &Reply) -> bool {
     }
 }
 
-/// The reply to an operation as it counts, after the script has run with these findings for it.
+/// The reply to an operation as it counts, given the script's finding for each of its steps.
 pub fn weigh<'a>(
     operation: &Operation,
     reply: Reply,
     findings: impl IntoIterator<Item = &'a Finding>,
 ) -> Reply {
-    let mut findings = findings.into_iter().peekable();
-    let has_key = findings.peek().is_none_or(|first| matches!(first, Finding::Token { .. }));
-    // A rival's refused grant has come between the two commands.
-    if has_key && operation.extends() && may_be_evicted(&reply) {
-        return unknown("this lock's evicted key has only just been restored");
-    }
-    findings.fold(reply, |reply, finding| weigh_finding(operation, reply, finding))
+    steps(operation).zip(findings).fold(reply, |reply, (step, finding)| match step {
+        Step::Grant { .. } | Step::Tombstone { .. } => weigh_grant(reply, finding),
+        Step::Extend { party, .. } => weigh_extension(party.owner, reply, finding),
+        Step::Token { .. } => weigh_token(operation, reply, finding),
+        Step::Revoke(_) => weigh_revocation(reply, finding),
+        Step::Query => weigh_inspection(reply, finding),
+    })
 }
 
-fn weigh_finding(operation: &Operation, reply: Reply, finding: &Finding) -> Reply {
-    let is_evicted = may_be_evicted(&reply);
-    let is_own_tombstone = |rival: &Holder| {
-        operation.owner().is_some_and(|it| rival.value.revoked() == Some(HolderValue::Owner(it)))
-    };
+/// A grant counts only if the script has recorded it.
+fn weigh_grant(reply: Reply, finding: &Finding) -> Reply {
+    if !reply.is_granted() {
+        return reply;
+    }
+    match finding {
+        Finding::NoConflict => reply,
+        // The script has taken the grant back.
+        Finding::Rival(rival) => Reply::Held(rival.clone()),
+        _ => key_gone(),
+    }
+}
 
-    match (finding, reply) {
-        (Finding::Rival(rival), Reply::Found(found)) => Reply::Found(with_holder(found, rival)),
-        (Finding::Revoked(left), _) if is_evicted => Reply::Data(Data::Revoked(*left)),
-        (_, reply) if !(reply.is_granted() || (is_evicted && operation.extends())) => reply,
-
-        (Finding::Restored, _) => Reply::Granted,
-        (Finding::Displaced, _) => unknown("a waiter has taken this lock's evicted key"),
-        (Finding::Rival(rival), _) if is_own_tombstone(rival) => Reply::Held(rival.clone()),
-        (_, reply) if !reply.is_granted() => reply,
-
-        (Finding::KeyGone, _) => unknown("the server has just evicted this lock's key"),
-        (Finding::Rival(rival), _) if operation.creates() => Reply::Held(rival.clone()),
-        // The holder may still have a quorum of other nodes, so this is no denial.
-        (Finding::Rival(_), _) => unknown("another holder relies on this lock here"),
-        (Finding::Token { before, now }, Reply::Fenced(token))
-            if is_new_token(operation) && !(*before < token.as_u64() && token.as_u64() <= *now) =>
-        {
-            unknown("the server has evicted this lock's fencing counter")
+/// An extension counts if the script has recorded it, even one that has found its key evicted.
+fn weigh_extension(owner: Owner, reply: Reply, finding: &Finding) -> Reply {
+    let is_granted = reply.is_granted();
+    if !is_granted && !may_be_evicted(&reply) {
+        return reply;
+    }
+    match finding {
+        Finding::NoConflict if is_granted => reply,
+        // A rival's refused grant has come between the two commands.
+        Finding::NoConflict => unknown("this lock's evicted key has only just been restored"),
+        Finding::Restored => Reply::Granted,
+        Finding::Displaced => unknown("a waiter has taken this lock's evicted key"),
+        Finding::Rival(rival) if rival.value == HolderValue::tombstone_of(owner) => {
+            Reply::Held(rival.clone())
         }
-        (Finding::Token { .. } | Finding::Revoked(_), reply) => reply,
+        // The holder may still have a quorum of other nodes, so this is no denial.
+        Finding::Rival(_) if is_granted => unknown("another holder relies on this lock here"),
+        _ if is_granted => key_gone(),
+        // No entry speaks against the denial.
+        _ => reply,
+    }
+}
+
+/// A new token counts only if the ledger has recorded it, and had none as high.
+fn weigh_token(operation: &Operation, reply: Reply, finding: &Finding) -> Reply {
+    if !reply.is_granted() {
+        return reply;
+    }
+    let Finding::Token { before, now } = *finding else { return key_gone() };
+    if let Reply::Fenced(token) = &reply
+        && is_new_token(operation)
+        && (token.as_u64() <= before || token.as_u64() > now)
+    {
+        return unknown("the server has evicted this lock's fencing counter");
+    }
+    reply
+}
+
+/// The mark on an entry revokes a lock whose key was evicted.
+fn weigh_revocation(reply: Reply, finding: &Finding) -> Reply {
+    match finding {
+        Finding::Revoked(left) if may_be_evicted(&reply) => Reply::Data(Data::Revoked(*left)),
+        _ => reply,
     }
 }
 
 /// An inspection shows the ledger's holder if that one's key is gone, or a waiter has taken it.
-fn with_holder(found: Found, recorded: &Holder) -> Found {
+fn weigh_inspection(reply: Reply, finding: &Finding) -> Reply {
+    let (Reply::Found(found), Finding::Rival(recorded)) = (&reply, finding) else { return reply };
+
     // The script also reports an expired entry as one with no time left, if there are too many.
     let is_live = recorded.remaining != Some(Duration::ZERO);
     let is_evicted = match &found.holder {
         None => true,
         Some(shown) => is_live && may_be_waiter(shown) && shown.value != recorded.value,
     };
-    if is_evicted { Found { holder: Some(recorded.clone()), ..found } } else { found }
+    if !is_evicted {
+        return reply;
+    }
+    Reply::Found(Found { holder: Some(recorded.clone()), waiting: found.waiting })
 }
 
 /// The reply to a release as it counts, after the removal of its entry.
@@ -165,6 +202,10 @@ pub fn weigh_removal(
     }
 }
 
+fn key_gone() -> Reply {
+    unknown("the server has just evicted this lock's key")
+}
+
 fn unknown(why: &str) -> Reply {
     Reply::Unknown(Unknown::Error(ServerMessage::new(NodeFault::Evicted, why)))
 }
@@ -183,7 +224,7 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::ttl;
     use crate::protocol::lock::fencing::{FencingToken, Retention};
-    use crate::protocol::lock::message::{Key, Owner, READERS, tombstone};
+    use crate::protocol::lock::message::{Key, READERS, tombstone};
 
     const OWNER: Owner = Owner::from_bytes([1; 16]);
 
@@ -213,8 +254,8 @@ mod tests {
             retention,
         };
         let counts = |token| {
-            let finding = Finding::Token { before: 5, now: 7 };
-            weigh(&set, Reply::Fenced(FencingToken::new(token)), [&finding]).is_granted()
+            let findings = [Finding::NoConflict, Finding::Token { before: 5, now: 7 }];
+            weigh(&set, Reply::Fenced(FencingToken::new(token)), &findings).is_granted()
         };
         assert_eq!([5, 6, 7, 8].map(counts), [false, true, true, false]);
     }
@@ -234,7 +275,8 @@ mod tests {
                 weigh(&extend, reply.clone(), [&Finding::Displaced]),
                 Reply::Unknown(_)
             );
-            assert_matches!(weigh(&extend, reply, []), Reply::Unknown(_), "restored by a rival");
+            let restored_by_rival = weigh(&extend, reply, [&Finding::NoConflict]);
+            assert_matches!(restored_by_rival, Reply::Unknown(_));
         }
         for reply in [held(&tombstone(OWNER)), held(b"another library's")] {
             assert_eq!(weigh(&extend, reply.clone(), [&Finding::Displaced]), reply);

@@ -6,6 +6,7 @@ use redquorum::protocol::lock::message::Operation;
 use redquorum::protocol::nodes::ledger::{Births, EvictionReadings, Finding, Removed};
 
 use super::bugs::Bug;
+use crate::simulation::node_client::without_conflict;
 
 pub fn falsify_ledger(
     bug: Option<Bug>,
@@ -26,7 +27,7 @@ pub fn falsify_ledger(
                 removed.fill(Removed::Nothing);
             }
             for finding in script.iter_mut().flat_map(|script| &mut script.findings) {
-                *finding = finding.take().and_then(|it| falsify(bug, it, store, operation, now));
+                *finding = falsify(bug, finding.clone(), store, operation, now);
             }
         }
     }
@@ -38,16 +39,16 @@ fn falsify(
     store: &mut Store,
     operation: &Operation,
     now: Instant,
-) -> Option<Finding> {
+) -> Finding {
     match (bug, &finding, operation.clone()) {
-        (Bug::OnlyProbesSeeEvictions, ..) => None,
+        (Bug::OnlyProbesSeeEvictions, ..) => without_conflict(&finding),
         (Bug::RenewalRestoresNothing, Finding::Restored, _) => {
             store.remove(operation.key());
-            Some(Finding::KeyGone)
+            Finding::KeyGone
         }
         (Bug::RefusalRestoresNothing, Finding::Rival(_), _) if operation.creates() => {
             store.remove(operation.key());
-            Some(finding)
+            finding
         }
         (
             Bug::RestoresWithoutEntry,
@@ -55,13 +56,13 @@ fn falsify(
             Operation::Extend { key, owner, ttl, .. },
         ) => {
             store.execute(&Operation::Set { key, owner, ttl }, now);
-            Some(Finding::Restored)
+            Finding::Restored
         }
         (Bug::RestoreOverwrites, Finding::Displaced, Operation::Extend { key, owner, ttl, .. }) => {
             store.remove(&key);
             store.execute(&Operation::Set { key, owner, ttl }, now);
-            Some(Finding::Restored)
+            Finding::Restored
         }
-        _ => Some(finding),
+        _ => finding,
     }
 }

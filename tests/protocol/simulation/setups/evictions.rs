@@ -9,7 +9,9 @@ use redquorum::protocol::nodes::restart::{Id, Run};
 
 use super::bugs::Bug;
 use super::world::World;
-use crate::simulation::node_client::{EvictingServer, LedgerTest, eviction_settings};
+use crate::simulation::node_client::{
+    EvictingServer, LedgerTest, eviction_settings, without_conflict,
+};
 
 const CROSS_SLOT: ScriptError<'static> =
     ScriptError { code: Some("CROSSSLOT"), is_withheld: false, fault: NodeFault::Misconfigured };
@@ -119,12 +121,15 @@ impl World {
             EvictionReadings::Ledger { script: Some(script), .. } => {
                 script.birth = self.falsify_birth(script.birth);
                 for finding in &mut script.findings {
-                    finding.take_if(|finding| match finding {
+                    let is_ignored = match finding {
                         Finding::KeyGone => self.has(Bug::IgnoresEvictedGrant),
                         Finding::Rival(_) => self.has(Bug::IgnoresRivalEntries),
                         Finding::Token { .. } => self.has(Bug::KeepsNoTokens),
-                        Finding::Restored | Finding::Displaced | Finding::Revoked(_) => false,
-                    });
+                        _ => false,
+                    };
+                    if is_ignored {
+                        *finding = without_conflict(finding);
+                    }
                 }
             }
             EvictionReadings::Ledger { script: None, .. } => {}
