@@ -48,7 +48,7 @@ impl ledger::Call for Call {
 
     fn ends_valid_lock(&self) -> bool {
         let cleanup = self.request().and_then(|request| request.cleanup.as_ref());
-        cleanup.is_some_and(|cleanup| cleanup.ends_valid_lock)
+        cleanup.is_some_and(|cleanup| cleanup.ends_valid_lock())
     }
 
     fn take(&mut self) -> Self {

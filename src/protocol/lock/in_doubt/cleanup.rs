@@ -19,6 +19,19 @@ pub const TRANSIT_MARGIN: Duration = Duration::from_secs(1);
 /// for nodes that never return.
 pub const LONGEST_SILENCE: Duration = Duration::from_secs(600);
 
+/// What a [`Cleanup`] has to remove.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Leftover {
+    /// The key, if it has the owner's value.
+    Key,
+    /// The owner as one of the key's readers, which a compare-and-delete would not find.
+    Reader,
+    /// The key, if it has the tombstone of the owner's lost lock.
+    Tombstone,
+    /// Nothing: the release has deleted the key, and found a waiter who needs a hand-over.
+    HandOver,
+}
+
 /// A pending deletion of one owner on one node.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Cleanup {
@@ -27,13 +40,8 @@ pub struct Cleanup {
     /// The key, including the prefix.
     pub key: Key,
     pub owner: Owner,
-    /// Whether the owner is one of the key's readers, which a compare-and-delete would not find.
-    pub is_reader: bool,
-    /// Whether the value to delete is the owner's tombstone.
-    pub is_tombstone: bool,
-    /// Whether the owner's lock was valid at its release, as opposed to a failed attempt or an
-    /// expired lock.
-    pub ends_valid_lock: bool,
+    leftover: Leftover,
+    ends_valid_lock: bool,
     /// Present if the node may host the key's wait queue, so that the release must hand the key
     /// over. The values are this client's ID and the TTL of the next waiter's reservation.
     queue: Option<(ClientId, Ttl)>,
@@ -71,8 +79,7 @@ impl Cleanup {
             node,
             key,
             owner,
-            is_reader: false,
-            is_tombstone: false,
+            leftover: Leftover::Key,
             ends_valid_lock: false,
             queue: None,
             doubt,
@@ -81,6 +88,28 @@ impl Cleanup {
             key_lifetime,
             has_replied: false,
         }
+    }
+
+    /// Makes the cleanup remove something else than the owner's key.
+    pub fn removing(mut self, leftover: Leftover) -> Self {
+        self.leftover = leftover;
+        self
+    }
+
+    /// Declares that the owner's lock was valid at its release, as opposed to a failed attempt or
+    /// an expired lock.
+    pub fn of_valid_lock(mut self) -> Self {
+        self.ends_valid_lock = true;
+        self
+    }
+
+    pub fn leftover(&self) -> Leftover {
+        self.leftover
+    }
+
+    /// See [`Cleanup::of_valid_lock`].
+    pub fn ends_valid_lock(&self) -> bool {
+        self.ends_valid_lock
     }
 
     /// Makes the cleanup send a hand-over, for a node that may keep the key's queue. The hand-over
@@ -138,11 +167,11 @@ impl Cleanup {
         self.ends.max(self.late_until).max(self.doubt.queued_until.after(TRANSIT_MARGIN))
     }
 
-    /// Returns the reply as it counts for this cleanup. A valid lock's key may be on its group's
-    /// true primary, so the denial of an unconfirmed server settles nothing (rule G2).
+    /// Returns the reply as it counts for this cleanup. A valid lock's key, or a tombstone, may be on
+    /// its group's true primary, so the denial of an unconfirmed server settles nothing (rule G2).
     pub fn weighed(&self, reply: &Reply, eligibility: Eligibility) -> Reply {
-        let refusal =
-            eligibility.discount_denial(reply, self.owner).filter(|_| self.ends_valid_lock);
+        let keeps_rivals_out = self.ends_valid_lock || self.leftover == Leftover::Tombstone;
+        let refusal = eligibility.discount_denial(reply, self.owner).filter(|_| keeps_rivals_out);
         refusal.unwrap_or_else(|| reply.clone())
     }
 
@@ -164,7 +193,7 @@ impl Cleanup {
         // key to that waiter.
         if *reply == Reply::Awaited && self.doubt.is_settled_by(connection, &Reply::Granted) {
             self.doubt.handle_deleted();
-            self.is_reader = false;
+            self.leftover = Leftover::HandOver;
             self.late_until = self.late_until.min(now.after(self.key_lifetime));
         }
         if reply.answers_release() {
@@ -189,17 +218,18 @@ impl Cleanup {
     pub fn operation(&self) -> Operation {
         let key = self.key.clone();
         let owner = self.owner;
-        match self.queue {
-            _ if self.is_tombstone => {
+        match self.leftover {
+            Leftover::Key | Leftover::HandOver => match self.queue {
+                Some((client, hand_over)) => Operation::HandOver { key, owner, client, hand_over },
+                None => Operation::Release { key, owner, asks: false },
+            },
+            Leftover::Reader => {
+                let action = ReaderAction::Release { asks: self.queue.is_some() };
+                Operation::Reader { key, owner, action }
+            }
+            Leftover::Tombstone => {
                 Operation::Auxiliary { key, request: Auxiliary::ClearTombstone(owner) }
             }
-            queue if self.is_reader => Operation::Reader {
-                key,
-                owner,
-                action: ReaderAction::Release { asks: queue.is_some() },
-            },
-            Some((client, hand_over)) => Operation::HandOver { key, owner, client, hand_over },
-            None => Operation::Release { key, owner, asks: false },
         }
     }
 }

@@ -10,7 +10,7 @@ mod doubt;
 #[cfg(test)]
 mod tests;
 
-pub use cleanup::{Cleanup, LONGEST_SILENCE, TRANSIT_MARGIN};
+pub use cleanup::{Cleanup, LONGEST_SILENCE, Leftover, TRANSIT_MARGIN};
 pub use cleanup_queue::{
     CleanupCounts, CleanupId, CleanupQueue, MAX_CLEANUPS_PER_NODE, MAX_IN_FLIGHT, Settled,
     Settlement,

@@ -546,8 +546,7 @@ fn only_a_release_that_checks_for_waiters_on_a_queue_node_is_followed_by_a_hand_
 /// A compare-and-delete would not find a reader.
 #[test]
 fn a_readers_cleanup_leaves_the_readers() {
-    let mut reader = cleanup(unanswered_set(), 1);
-    reader.is_reader = true;
+    let reader = cleanup(unanswered_set(), 1).removing(Leftover::Reader);
     assert!(
         matches!(reader.operation(), Operation::Reader { .. }) && reader.operation().releases()
     );

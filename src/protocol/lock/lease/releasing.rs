@@ -5,7 +5,7 @@
 //! "unconfirmed". So does a resume.
 
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
-use crate::protocol::lock::in_doubt::Cleanup;
+use crate::protocol::lock::in_doubt::{Cleanup, Leftover};
 use crate::protocol::lock::message::{NotSent, Operation, Reply};
 use crate::protocol::lock::round::Tally;
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
@@ -127,8 +127,12 @@ impl Lease {
             self.longest_ttl,
             self.params.drift,
         );
-        cleanup.is_reader = self.reader.is_some();
-        cleanup.ends_valid_lock = self.asks_about_valid_lock();
+        if self.is_reader() {
+            cleanup = cleanup.removing(Leftover::Reader);
+        }
+        if self.asks_about_valid_lock() {
+            cleanup = cleanup.of_valid_lock();
+        }
         Some(match self.queues_on(node) {
             Some(queues) => cleanup.in_queue(queues.client, self.hand_over()),
             None => cleanup,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{Lease, Purpose, ToSend};
 use crate::protocol::lock::answer::Answer;
-use crate::protocol::lock::in_doubt::Cleanup;
+use crate::protocol::lock::in_doubt::{Cleanup, Leftover};
 use crate::protocol::lock::message::{
     Auxiliary, CallId, ConnectionId, HolderValue, NotSent, Operation, Reply,
 };
@@ -113,10 +113,8 @@ impl Lease {
 
         if self.request == Purpose::Release {
             let doubt = *self.doubts.get(node.index())?;
-            let mut cleanup = Cleanup::new(node, key, owner, doubt, ttl, self.params.drift);
-            cleanup.is_tombstone = true;
-            // The tombstone may be on a group's true primary.
-            cleanup.ends_valid_lock = true;
+            let cleanup = Cleanup::new(node, key, owner, doubt, ttl, self.params.drift)
+                .removing(Leftover::Tombstone);
             let operation = cleanup.operation();
             return Some(ToSend { node, call: TOMBSTONE_CALL, operation, cleanup: Some(cleanup) });
         }

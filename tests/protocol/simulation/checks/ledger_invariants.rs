@@ -91,7 +91,7 @@ impl World {
     /// Checks the reply to the release of a valid lock, once the client has weighed it.
     pub fn see_evicted_release(&mut self, call: usize) {
         let Call { owner, ends_evicted_lock, ref cleanup, ref reply, .. } = self.calls[call];
-        if ends_evicted_lock && cleanup.as_ref().is_some_and(|it| it.ends_valid_lock) {
+        if ends_evicted_lock && cleanup.as_ref().is_some_and(|it| it.ends_valid_lock()) {
             let is_denied = reply.as_ref().is_some_and(|reply| reply.denies_ownership());
             self.counters.add(Seen::EvictedLockReleased);
             let finding = require(!is_denied, || format!("the release of o{owner} is denied"));

@@ -115,7 +115,7 @@ impl World {
             (_, Some(reply)) => {
                 let operation = answered.operation.clone();
                 let ends_valid_lock =
-                    answered.cleanup.as_ref().is_some_and(|it| it.ends_valid_lock);
+                    answered.cleanup.as_ref().is_some_and(|it| it.ends_valid_lock());
                 Write::New(Request { operation, may_repeat, ends_valid_lock }, reply)
             }
             (_, None) => return false,

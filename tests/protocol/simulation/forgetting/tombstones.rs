@@ -7,7 +7,7 @@ use std::time::Duration;
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::eligibility::Eligibility;
-use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId, CleanupQueue};
+use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId, CleanupQueue, Leftover};
 use redquorum::protocol::lock::lease::{Asking, Lease, Options, Params, TOMBSTONE_CALL, ToSend};
 use redquorum::protocol::lock::message::{
     Auxiliary, CallId, ConnectionId, HolderValue, Key, Operation, Owner, ReaderAction, Reply,
@@ -340,7 +340,8 @@ impl World {
         };
 
         if let Some(cleanup) = cleanup.and_then(|it| it.after(connection, &reply, now))
-            && !(cleanup.is_tombstone && self.has(Bug::FailedClearingIsForgotten))
+            && !(cleanup.leftover() == Leftover::Tombstone
+                && self.has(Bug::FailedClearingIsForgotten))
         {
             self.cleanups.push(cleanup, now);
         }

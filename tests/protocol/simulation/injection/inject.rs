@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::answer::Answer;
-use redquorum::protocol::lock::in_doubt::Cleanup;
+use redquorum::protocol::lock::in_doubt::{Cleanup, Leftover};
 use redquorum::protocol::lock::lease::End;
 use redquorum::protocol::lock::message::{
     CallId, ConnectionId, NotSent, Operation, Owner, ReaderAction, Reply,
@@ -170,12 +170,17 @@ impl World {
 
     /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats
     /// silence as a reply.
-    pub fn falsify_cleanup(&self, mut cleanup: Cleanup, now: Instant) -> Cleanup {
-        cleanup.is_reader &= self.injected_bug != Some(Bug::ReaderCleanupIsExclusive);
-        if self.injected_bug != Some(Bug::CleanupsEndInSilence) {
-            return cleanup;
+    pub fn falsify_cleanup(&self, cleanup: Cleanup, now: Instant) -> Cleanup {
+        match (self.injected_bug, cleanup.leftover()) {
+            (Some(Bug::ReaderCleanupIsExclusive), Leftover::Reader) => {
+                cleanup.removing(Leftover::Key)
+            }
+            (Some(Bug::CleanupsEndInSilence), _) => cleanup
+                .clone()
+                .after(ConnectionId(u64::MAX), &Reply::Absent, now)
+                .unwrap_or(cleanup),
+            _ => cleanup,
         }
-        cleanup.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(cleanup)
     }
 
     /// Whether a reply counts as one that settles a cleanup.
