@@ -14,6 +14,27 @@ use crate::protocol::lock::message::{
 };
 use crate::protocol::primitives::slots::Semaphore;
 
+/// The replies of the scripts that set, extend or release a key.
+const ABSENT: i64 = 0;
+const DONE: i64 = 1;
+
+/// A fenced claim replies with its token, or else with this.
+const COUNTER_EXHAUSTED: i64 = 0;
+
+/// The reply of a release that has deleted the key, and found that a client may be waiting.
+const AWAITED: i64 = 2;
+
+/// The reply of a hand-over that has served a waiter.
+const HANDED_OVER: i64 = 2;
+
+/// Follows the holder in a hand-over's reply.
+const OTHERS_WAIT: i64 = 1;
+
+/// The replies of a poll that has no position in the queue.
+const RESERVED: i64 = 1;
+const QUEUE_FULL: i64 = 2;
+const SLOT_QUEUES_IN_USE: i64 = 3;
+
 /// Decodes the reply to an operation that was sent in `form`.
 pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply {
     match (form, value) {
@@ -75,9 +96,9 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
 fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
     use Value::{BulkString, Int};
     let parts = match (value, semaphore) {
-        (Int(1), None) => return Some(Reply::Reserved),
-        (Int(2), _) => return Some(Reply::QueueFull),
-        (Int(3), Some(_)) => return Some(Reply::SlotQueuesInUse),
+        (Int(RESERVED), None) => return Some(Reply::Reserved),
+        (Int(QUEUE_FULL), _) => return Some(Reply::QueueFull),
+        (Int(SLOT_QUEUES_IN_USE), Some(_)) => return Some(Reply::SlotQueuesInUse),
         (Value::Array(parts), _) => parts.as_slice(),
         _ => return None,
     };
@@ -117,9 +138,10 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
         (Operation::Auxiliary { request, .. }, _) => {
             primitives::decode(request, value).unwrap_or_else(|| garbled(value))
         }
-        (Operation::Reader { action: ReaderAction::Release { asks: true }, .. }, Value::Int(2)) => {
-            Reply::Awaited
-        }
+        (
+            Operation::Reader { action: ReaderAction::Release { asks: true }, .. },
+            Value::Int(AWAITED),
+        ) => Reply::Awaited,
         (Operation::Queue { key, owner, .. }, _) => {
             decode_poll(Semaphore::of_waiter(key, *owner).as_ref(), value)
                 .unwrap_or_else(|| garbled(value))
@@ -132,16 +154,17 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
             _ => garbled(value),
         },
         (Operation::Inspect { .. }, _) => garbled(value),
-        (Operation::Release { asks: true, .. }, Value::Int(2)) => Reply::Awaited,
-        (Operation::HandOver { .. }, Value::Int(2)) => Reply::HandedOver,
+        (Operation::Release { asks: true, .. }, Value::Int(AWAITED)) => Reply::Awaited,
+        (Operation::HandOver { .. }, Value::Int(HANDED_OVER)) => Reply::HandedOver,
         (Operation::HandOver { .. }, Value::Array(parts))
-            if matches!(parts[..], [_, _, Value::Int(1)]) =>
+            if matches!(parts[..], [_, _, Value::Int(OTHERS_WAIT)]) =>
         {
             holder(&parts[..2]).flatten().map_or_else(|| garbled(value), Reply::HeldWithWaiters)
         }
-        (Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }, Value::Int(0)) => {
-            Reply::CounterExhausted
-        }
+        (
+            Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. },
+            Value::Int(COUNTER_EXHAUSTED),
+        ) => Reply::CounterExhausted,
         (
             Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. },
             Value::Int(number),
@@ -149,9 +172,9 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
             Ok(number) if number < END => Reply::Fenced(FencingToken::new(number)),
             _ => garbled(value),
         },
-        (_, Value::Int(1)) => Reply::Granted,
-        // A claim never replies 0, because it creates a missing key.
-        (_, Value::Int(0)) if !operation.creates() => Reply::Absent,
+        (_, Value::Int(DONE)) => Reply::Granted,
+        // A claim creates a missing key.
+        (_, Value::Int(ABSENT)) if !operation.creates() => Reply::Absent,
         (_, Value::Array(parts)) => match holder(parts) {
             Some(Some(holder)) => Reply::Held(holder),
             _ => garbled(value),
@@ -240,18 +263,29 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
         | Form::Get
         | Form::Record
         | Form::Delete(_) => {
-            let known = ["syntax error", "wrong number of arguments", "invalid expire"];
-            let faulty =
-                error.code == "ERR" && known.iter().any(|text| error.detail.contains(text));
-            refused(error, faulty || error.is_unknown_command(), false)
+            if is_malformed(error) {
+                Reply::Forbidden(error.message())
+            } else {
+                refused(error)
+            }
         }
+        // A script may have written before it failed; servers mark such errors with the script's
+        // name. Scripts report a wrongly typed lock key as a value, so a `WRONGTYPE` error concerns
+        // a counter or a queue.
         Form::Digest | Form::Text | Form::ReleaseAlone | Form::RecordWhenFull => {
-            // A script may have written before it failed; servers mark such errors with the
-            // script's name. Scripts report a wrongly typed lock key as a value, so a `WRONGTYPE`
-            // error concerns a counter or a queue.
-            refused(error, error.is_unknown_command(), error.is_from_script())
+            if error.is_from_script() {
+                Reply::Unknown(Unknown::Error(error.message()))
+            } else {
+                refused(error)
+            }
         }
     }
+}
+
+/// Whether the server does not understand a plain command's arguments.
+fn is_malformed(error: &ServerError) -> bool {
+    let known = ["syntax error", "wrong number of arguments", "invalid expire"];
+    error.code == "ERR" && known.iter().any(|text| error.detail.contains(text))
 }
 
 /// Corrects a reply for what the call may already have written. A fenced set falls back to the
@@ -274,13 +308,14 @@ pub(crate) fn with_earlier_form(operation: &Operation, form: Form, reply: Reply)
 }
 
 /// Classifies an error as a refusal if it proves that nothing was executed, and as unknown
-/// otherwise. `missing` means that the server does not support the command. `inside` means that the
-/// error was raised in a script, which may already have written.
-fn refused(error: &ServerError, missing: bool, inside: bool) -> Reply {
+/// otherwise.
+fn refused(error: &ServerError) -> Reply {
     let message = error.message();
-    if inside || !(missing || REFUSALS.contains(&error.code.as_str())) {
+    if error.is_unknown_command() {
+        Reply::Forbidden(message)
+    } else if !REFUSALS.contains(&error.code.as_str()) {
         Reply::Unknown(Unknown::Error(message))
-    } else if missing || error.is_about_keys() {
+    } else if error.is_about_keys() {
         Reply::Forbidden(message)
     } else {
         Reply::Refused(message)
