@@ -120,6 +120,12 @@ impl Timeouts {
         self.reply.saturating_mul(3).max(Duration::from_millis(100)).min(self.close_after() / 4 * 3)
     }
 
+    /// The time between a connection's ticks, at which it checks its timeouts and asks its judge
+    /// for an action.
+    pub fn tick_interval(self) -> Duration {
+        (self.suspect_after() / 4).min(Duration::from_millis(250))
+    }
+
     /// A connection whose reply is outstanding for this long is closed.
     pub fn close_after(self) -> Duration {
         self.limit.unwrap_or(self.reply.saturating_mul(4)).max(Duration::from_secs(1))

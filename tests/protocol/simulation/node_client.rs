@@ -2,7 +2,8 @@
 //! replies, counts doubts, and decides nothing.
 //!
 //! A world takes each action from [`NodeClient::poll`], lets a server execute it at once or after a
-//! delay, and returns the [`Response`]. Injected bugs falsify what the world carries.
+//! delay, and returns the [`Response`]. It also calls [`NodeClient::tick`], since the shipped task
+//! has no other timer for its judge. Injected bugs falsify what the world carries.
 
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub struct NodeClient {
     doubts: u64,
     stage: Stage,
     running: Option<Running>,
+    /// Whether something has just happened after which the shipped task asks its judge.
+    asks_judge: bool,
     /// The number of the last action, by which a world tells its response from a stale one.
     pub actions: u64,
 }
@@ -80,7 +83,14 @@ impl Peers for UsedBefore {
 impl NodeClient {
     pub fn new(rules: Rules) -> Self {
         let judge = Judge::new(rules);
-        Self { judge, doubts: 0, stage: Stage::Disconnected, running: None, actions: 0 }
+        Self {
+            judge,
+            doubts: 0,
+            stage: Stage::Disconnected,
+            running: None,
+            asks_judge: false,
+            actions: 0,
+        }
     }
 
     pub fn connect(&mut self, now: Instant) {
@@ -114,15 +124,33 @@ impl NodeClient {
         if self.judge.handle_requests(self.verdict(now), self.running.is_some(), now) {
             self.running = None;
         }
+        self.asks_judge |= self.judge.is_probe_due(now);
+    }
+
+    pub fn request_probe(&mut self, now: Instant) {
+        self.judge.request_probe();
+        self.asks_judge |= self.judge.is_probe_due(now);
+    }
+
+    pub fn tick(&mut self) {
+        self.asks_judge = true;
+    }
+
+    /// Whether no tick can lead to an action until something else happens. A world may skip those.
+    pub fn is_dormant(&self, now: Instant) -> bool {
+        let (mut judge, much_later) = (self.judge, now.after(Duration::from_secs(86_400)));
+        let is_idle = self.stage == Stage::Serving && self.running.is_none();
+        !is_idle || judge.poll_action(&mut UsedBefore, much_later).is_none()
     }
 
     /// The next action, unless one is running.
     pub fn poll(&mut self, peers: &mut impl Peers, now: Instant) -> Option<Action> {
+        if self.stage == Stage::Serving && self.is_doubted() {
+            self.request_probe(now);
+        }
+        let asks_judge = std::mem::take(&mut self.asks_judge);
         if self.running.is_some() {
             return None;
-        }
-        if self.stage == Stage::Serving && self.is_doubted() {
-            self.judge.request_probe();
         }
 
         let is_first = self.stage == Stage::Greeting;
@@ -133,7 +161,8 @@ impl NodeClient {
                 Action::Probe
             }
             Stage::Handshake => self.judge.poll_action(peers, now).or_else(|| self.serve(now))?,
-            Stage::Serving => self.judge.poll_action(peers, now)?,
+            Stage::Serving if asks_judge => self.judge.poll_action(peers, now)?,
+            Stage::Serving => return None,
         };
         let plan = self.judge.probe_plan(is_first, peers);
         self.running = Some(Running { sent: now, doubts: self.doubts, is_first, plan });
@@ -148,15 +177,10 @@ impl NodeClient {
         (self.judge.address_check() == AddressCheck::BeforeUse).then_some(Action::CheckAddress)
     }
 
-    /// When to poll again, unless an action is running.
-    pub fn poll_timeout(&self, peers: &impl Peers) -> Option<Instant> {
-        let is_idle = self.stage == Stage::Serving && self.running.is_none();
-        is_idle.then(|| self.judge.poll_timeout(peers)).filter(|due| *due != Instant::FAR_FUTURE)
-    }
-
     /// Ends the running action. If that postpones the node's vote, returns the reason.
     pub fn handle_response(&mut self, response: Response, now: Instant) -> Option<Evidence> {
         let running = self.running.take()?;
+        self.asks_judge = matches!(response, Response::Observed(_) | Response::AddressChecked(_));
         match response {
             Response::Observed(seen) => self.judge.handle_probe(&running.observation(seen, now)),
             Response::FollowedUp { count, ledger } => {
@@ -186,7 +210,7 @@ impl NodeClient {
         let mut cover = Cover::default();
         let operation = std::iter::once(&write.request().operation);
         if cover.handle_readings(&readings.evictions, operation) {
-            self.judge.request_probe();
+            self.request_probe(now);
         }
         let needed = self.judge.readback();
         let reply = match write {

@@ -1,8 +1,11 @@
 //! Histories that are too rare for the fixed seeds, and that a check could mistake for a broken
 //! promise.
+//!
+//! If a change has altered one, `find_a_history` finds its situation again.
 
 use super::checks::invariants::Invariant;
 use super::engine::draw::{Draw, PerMille};
+use super::engine::runner::env_number;
 use super::engine::trace::Trace;
 use super::engine::world::World;
 
@@ -37,13 +40,33 @@ fn assert_passes(seed: u64, steps: &[&str]) {
 /// A change to the code can alter a seed's history, so these steps must still occur.
 fn assert_world_passes(mut world: World, steps: &[&str]) {
     assert_eq!(world.run(), None);
+    let missing = first_missing(&world, steps);
+    assert_eq!(missing, None, "the history has lost its situation");
+}
+
+/// The first of the steps that the trace does not have, in this order.
+fn first_missing<'a>(world: &World, steps: &[&'a str]) -> Option<&'a str> {
     let mut lines = world.trace.lines().iter();
-    for step in steps {
-        assert!(
-            lines.any(|line| line.contains(step)),
-            "the history has lost its situation: {step}"
-        );
-    }
+    steps.iter().copied().find(|step| !lines.any(|line| line.contains(step)))
+}
+
+/// Prints the first history with the steps of `REDQUORUM_STEPS`, which `|` separates. It tries each
+/// seed, or other choices for the plan of `REDQUORUM_SEED`.
+#[test]
+#[ignore = "a tool"]
+fn find_a_history() {
+    let steps = std::env::var("REDQUORUM_STEPS").expect("REDQUORUM_STEPS");
+    let steps: Vec<_> = steps.split('|').collect();
+    let plan = env_number("REDQUORUM_SEED");
+    let has_steps = |number: &u64| {
+        let mut world = plan.map_or_else(|| world(*number), |seed| redrawn(world(seed), *number));
+        world.run();
+        first_missing(&world, &steps).is_none()
+    };
+
+    let first = env_number("REDQUORUM_FROM").unwrap_or(0);
+    let found = (first..first + 100_000).find(has_steps).expect("a history with these steps");
+    println!("found: {found}");
 }
 
 /// One of two granting nodes loses its data before the first renewal, while the third has only
@@ -78,7 +101,7 @@ fn a_lock_that_was_granted_during_an_unnoticed_clock_pause_can_be_resumed() {
 #[test]
 fn a_late_probe_reply_hides_no_rollback() {
     for (seed, fault, prober) in
-        [(1_664, "Restore, c1, n1", "c2: n1"), (2_555, "Restore, c2, n4", "c3: n4")]
+        [(30, "Restore, c2, n3", "c1: n3"), (1_857, "Restore, c0, n1", "c1: n1")]
     {
         let late = format!("{prober} has counted a probe in its last run");
         assert_passes(seed, &[fault, &late, &format!("{prober} is too young: it went back")]);
@@ -105,12 +128,9 @@ fn a_release_skips_a_client_whose_reservation_has_expired() {
 /// A failover has brought back the giver's queue entry.
 #[test]
 fn the_release_of_a_transferred_lock_may_reserve_the_key_for_its_own_owner() {
-    let mut world = redrawn(world(356_452_466_525_855), 8_416);
+    let mut world = redrawn(world(356_452_466_525_855), 14_856);
     world.plan.transfers = PerMille(1_000);
-    assert_world_passes(
-        world,
-        &["is o61 at n3", "n3: Promote", "resumes o61", "hand over o61: HandedOver"],
-    );
+    assert_world_passes(world, &["Promote", "resumes o", "key to its own owner"]);
 }
 
 #[test]

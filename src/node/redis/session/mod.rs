@@ -469,9 +469,7 @@ impl<'a> Session<'a> {
             _ => {}
         }
 
-        self.tick
-            .as_mut()
-            .reset(now + (timeouts.suspect_after() / 4).min(Duration::from_millis(250)));
+        self.tick.as_mut().reset(now + timeouts.tick_interval());
         Ok(())
     }
 

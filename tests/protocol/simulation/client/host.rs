@@ -12,6 +12,7 @@ use redquorum::protocol::lock::message::{
 use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
+use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::request::{Host, NodeStates, RequestEvent};
 use redquorum::protocol::waiting::cohort::Cohorts;
@@ -304,9 +305,10 @@ impl Host for Actor<'_> {
 
     fn verdict(&self, node: NodeId) -> Option<Verdict> {
         let link = &self.world.links[self.world.link_of(self.client, node.index())];
-        let mut verdict = self.world.verdict(self.client, node.index());
+        let mut verdict = self.world.last_verdict(self.client, node.index());
         verdict.refusal.take_if(|_| self.world.injected_bug == Some(Bug::CountsOnRefusedNode));
-        link.connection.map(|_| verdict)
+        (link.connection.is_some() || verdict.eligibility == Eligibility::Unconfirmed)
+            .then_some(verdict)
     }
 
     fn slowest(&self) -> RoundTrip {

@@ -18,7 +18,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::node_client::{NodeClient, Response, UsedBefore};
-use crate::simulation::nodes::network::Connection;
+use crate::simulation::nodes::network::{Connection, Link};
 use crate::simulation::nodes::server::{Presence, ProbeCount};
 use crate::simulation::workload::task::Task;
 
@@ -59,7 +59,7 @@ pub struct Probed {
     /// The node's last known run.
     pub run: Option<u64>,
     pub probe_counter: Option<ProbeCount>,
-    timer: Option<TrueTime>,
+    next_tick: TrueTime,
 }
 
 impl Probes {
@@ -141,6 +141,7 @@ impl World {
 
         let now = self.client_now(client);
         self.links[link].task.connect(now);
+        self.links[link].connected_at = self.now;
         while let Some(job) = self.next_job(link) {
             self.serve(job);
             self.apply(job);
@@ -148,11 +149,11 @@ impl World {
         self.drive_judge(link);
     }
 
-    /// Sends the judge's next action, in order with the requests on its connection, or sets its
-    /// timer. Returns whether there was an action.
+    /// Sends the judge's next action, in order with the requests on its connection, or awaits its
+    /// next tick. Returns whether there was an action.
     pub fn drive_judge(&mut self, link: usize) -> bool {
         let Some(job) = self.next_job(link) else {
-            self.set_judges_timer(link);
+            self.schedule_tick(link);
             return false;
         };
         match self.arrival_in_order(self.probes.jobs[job].connection) {
@@ -173,18 +174,23 @@ impl World {
     }
 
     /// Probes end with the last task, so that the history does.
-    fn set_judges_timer(&mut self, link: usize) {
-        let task = &self.links[link].task;
-        let Some(due) = task.poll_timeout(&UsedBefore) else { return };
-        if !task.is_doubted() && self.tasks.iter().all(Task::is_done) {
+    fn schedule_tick(&mut self, link: usize) {
+        let Link { ref task, probed, connected_at, .. } = self.links[link];
+        let is_over = !task.is_doubted() && self.tasks.iter().all(Task::is_done);
+        let now = self.client_now(link / self.plan.nodes);
+        if probed.next_tick > self.now || is_over || task.is_dormant(now) {
             return;
         }
-        let at = self.client_when(link / self.plan.nodes, due).max(self.now + 1);
-        let timer = &mut self.links[link].probed.timer;
-        if timer.is_none_or(|set| at < set || set <= self.now) {
-            *timer = Some(at);
-            self.schedule(at, Event::JudgesTimer(link));
-        }
+
+        let interval = self.plan.timeouts().tick_interval().as_nanos() as u64;
+        let at = connected_at + (self.now - connected_at + 1).next_multiple_of(interval);
+        self.links[link].probed.next_tick = at;
+        self.schedule(at, Event::Tick(link));
+    }
+
+    pub fn tick(&mut self, link: usize) {
+        self.links[link].task.tick();
+        self.drive_judge(link);
     }
 
     /// When a message that is no call reaches the server. `None` if it is lost.
@@ -307,7 +313,7 @@ impl World {
         self.drive_judge(link);
     }
 
-    /// Called before a command that creates a key, so that a probe can precede it.
+    /// Called before each request, so that a probe can precede it.
     pub fn probe_first(&mut self, client: usize, node: usize) {
         let (link, now) = (self.link_of(client, node), self.client_now(client));
         self.links[link].task.before_requests(now);
@@ -345,7 +351,7 @@ impl World {
             for node in 0..self.plan.nodes {
                 let link = self.link_of(client, node);
                 self.links[link].task.judge.request_probe();
-                self.schedule(self.now, Event::JudgesTimer(link));
+                self.schedule(self.now, Event::Tick(link));
             }
         }
         let quorum = self.plan.quorums[client];

@@ -90,7 +90,8 @@ pub enum Event {
     Lost(usize),
     Watch(usize),
     Connect(usize),
-    JudgesTimer(usize),
+    /// A link's task asks its judge for an action.
+    Tick(usize),
     ProbeAnswered(usize),
     /// A client receives a node's invalidation.
     ToldOfLoss(usize),
@@ -276,6 +277,7 @@ impl World {
             tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client))).collect();
         let link = |draw: &mut Draw, node| Link {
             connection: None,
+            connected_at: 0,
             server: node,
             suspect: false,
             usable_since: Instant::default(),
@@ -399,10 +401,8 @@ impl World {
         while let Some((at, event)) = self.queue.pop() {
             self.now = at;
             is_overdue |= matches!(event, Event::Deadline);
-            let is_probe = matches!(
-                event,
-                Event::JudgesTimer(_) | Event::ProbeArrives(_) | Event::ProbeAnswered(_)
-            );
+            let is_probe =
+                matches!(event, Event::Tick(_) | Event::ProbeArrives(_) | Event::ProbeAnswered(_));
             events += u64::from(is_overdue || !is_probe);
             if events > most_events {
                 let detail = format!("no end after {most_events} events; the next is {event:?}");
@@ -495,7 +495,7 @@ impl World {
             Event::SecondCommand(call) => self.second_command(call),
             Event::ProbeArrives(probe) => self.probe_arrives(probe),
             Event::CoverArrives(call) => self.cover_arrives(call),
-            Event::JudgesTimer(link) => _ = self.drive_judge(link),
+            Event::Tick(link) => self.tick(link),
             Event::ProbeAnswered(probe) => self.probe_answered(probe),
             Event::ToldOfLoss(connection) => self.receive_invalidation(connection),
         }
@@ -513,7 +513,7 @@ impl World {
             Event::ProbeAnswered(probe) => {
                 Some(self.connections[self.probes.connection(probe)].client)
             }
-            Event::Connect(link) | Event::JudgesTimer(link) => Some(link / self.plan.nodes),
+            Event::Connect(link) | Event::Tick(link) => Some(link / self.plan.nodes),
             Event::LeaseTimer(driver) | Event::Drain(driver) | Event::LossAlarm(driver) => {
                 Some(self.drivers[driver].client)
             }

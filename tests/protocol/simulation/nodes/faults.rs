@@ -174,10 +174,10 @@ impl World {
             }
             Fault::Foreign if self.draw.chance(500) => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
-                let longer =
-                    if self.injected_bug.is_some_and(Bug::is_about_moving) { 4 } else { 1 };
-                (0..self.servers.len())
-                    .for_each(|server| self.put_foreign(server, key, longer * duration));
+                // A waiter has 4 s to move.
+                let is_long = self.injected_bug.is_some_and(Bug::is_about_moving);
+                let duration = if is_long { duration + 5_000 * MILLI } else { duration };
+                (0..self.servers.len()).for_each(|server| self.put_foreign(server, key, duration));
             }
             Fault::Foreign => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;

@@ -32,6 +32,7 @@ use crate::simulation::node_client::{NodeClient, Write};
 #[derive(Debug)]
 pub struct Link {
     pub connection: Option<usize>,
+    pub connected_at: TrueTime,
     /// The server of its last connection. It changes only if the node is a group.
     pub server: usize,
     /// The node was silent for some time, and gets no new requests.
@@ -186,9 +187,7 @@ impl World {
     ) -> Result<ConnectionId, NotSent> {
         let connection = self.admit(client, node, operation.creates(), cleanup.is_some())?;
         self.confirm_before_request(connection);
-        if operation.creates() {
-            self.probe_first(client, node);
-        }
+        self.probe_first(client, node);
         if owner != NO_OWNER {
             self.demand(
                 Invariant::OwnerIsRetired,
@@ -507,19 +506,24 @@ impl World {
 
     /// What a node's replies count for, as a client sees it.
     pub fn verdict(&self, client: usize, node: usize) -> Verdict {
-        let mut verdict = self.server_verdict(client, node);
-        if let Some(confirmation) = self.confirmation(client, node) {
-            verdict.eligibility = confirmation.apply(verdict.eligibility, self.client_now(client));
-        }
-        verdict
+        self.verdict_at(client, node, self.client_now(client))
     }
 
-    /// The verdict that the node would have as an independent server.
-    pub fn server_verdict(&self, client: usize, node: usize) -> Verdict {
-        if self.injected_bug == Some(Bug::MemoryLossUnguarded) {
-            return Eligibility::COUNTS.into();
+    /// The verdict as of the last probe and confirmation, however old. A request plans by it, since
+    /// one that sleeps causes no probe.
+    pub fn last_verdict(&self, client: usize, node: usize) -> Verdict {
+        self.verdict_at(client, node, Instant::default())
+    }
+
+    fn verdict_at(&self, client: usize, node: usize, now: Instant) -> Verdict {
+        let mut verdict = match self.injected_bug {
+            Some(Bug::MemoryLossUnguarded) => Eligibility::COUNTS.into(),
+            _ => self.links[self.link_of(client, node)].task.verdict(now),
+        };
+        if let Some(confirmation) = self.confirmation(client, node) {
+            verdict.eligibility = confirmation.apply(verdict.eligibility, now);
         }
-        self.links[self.link_of(client, node)].task.verdict(self.client_now(client))
+        verdict
     }
 
     /// A connection listens for wake-ups, if the node can send them.

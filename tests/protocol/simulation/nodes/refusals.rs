@@ -16,7 +16,7 @@ impl World {
     }
 
     pub fn is_refused(&self, client: usize, node: usize) -> bool {
-        self.server_verdict(client, node).refusal.is_some()
+        self.last_verdict(client, node).refusal.is_some()
     }
 
     /// Whether only the end of a restart delay can give this client a quorum, although its refused
@@ -26,7 +26,7 @@ impl World {
         let (quorum, now) = (self.plan.quorums[client], self.client_now(client));
         let counts_from = |node: NodeId| {
             self.links[self.link_of(client, node.index())].connection?;
-            self.server_verdict(client, node.index()).eligibility.counts_from()
+            self.last_verdict(client, node.index()).eligibility.counts_from()
         };
 
         let connected: NodeSet = quorum.all().filter(|node| counts_from(*node).is_some()).collect();

@@ -532,10 +532,10 @@ impl World {
         self.demand(Invariant::GateRefusesReaders, gate_refuses_readers(is_gated, &reply));
         // A release can hand the key to an entry of its own owner that it cannot remove: that of
         // the giver of a transfer.
-        if carries
-            && carried
-            && !(self.owners[self.calls[call].owner].is_transferred && reply == Reply::HandedOver)
-        {
+        let is_kept = carries && carried;
+        if is_kept && self.owners[owner].is_transferred && reply == Reply::HandedOver {
+            note!(self, "s{server} hands a transferred lock's key to its own owner");
+        } else if is_kept {
             self.demand(
                 Invariant::LivesOnlyGrow,
                 invariants::lives_only_grow(&operation, life.flatten(), left.flatten()),

@@ -104,6 +104,7 @@ impl World {
         if let Some(write) = client.write.take() {
             return self.finish_write(index, server, write);
         }
+        client.task.tick();
 
         // As in the real client, a write follows a probe without waiting for its reply.
         client.task.before_requests(self.now);
