@@ -29,7 +29,7 @@ fi
 run_once() {
     docker run --rm --read-only --cap-drop ALL --network "${REDQUORUM_PROJECT}_default" \
         --env "REDQUORUM_NODES=$(echo redis://redquorum-{1..5})" "$image" \
-        run --once today image-test -- sh -c 'test -s /etc/ssl/certs/ca-certificates.crt && id -u'
+        run --prefix locks: --once today image-test -- sh -c 'test -s /etc/ssl/certs/ca-certificates.crt && id -u'
 }
 
 first=$(run_once)

@@ -29,7 +29,8 @@ done
 cargo new --quiet --vcs none user
 cat >user/src/main.rs <<'END'
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let redlock = redquorum::Redlock::builder().nodes(std::env::args().skip(1)).build_blocking()?;
+    let builder = redquorum::Redlock::builder().nodes(std::env::args().skip(1));
+    let redlock = builder.prefix("locks:").build_blocking()?;
     redlock.acquire("package")?.release()?;
     println!("the packaged library took a lock");
     Ok(())
@@ -41,5 +42,5 @@ END
 cargo build --quiet --manifest-path cli/Cargo.toml --config "patch.crates-io.redquorum.path='$scratch/library'"
 
 cargo install --quiet --locked --debug --root . --git "file://$top" --rev "$(git -C "$top" rev-parse HEAD)" redquorum-cli
-REDQUORUM_NODES="${nodes[*]}" bin/redquorum run package -- echo "the installed CLI took a lock"
+REDQUORUM_NODES="${nodes[*]}" bin/redquorum run --prefix locks: package -- echo "the installed CLI took a lock"
 ls "$CARGO_TARGET_DIR"/package/*.crate

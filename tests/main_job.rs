@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use clients::{connected, held_on_all, ms};
 use futures::future::join_all;
-use harness::{Mode, Proxy, Server, ServerSet};
+use harness::{Mode, PREFIX, Proxy, Server, ServerSet};
 use redquorum::Redlock;
 
 const KEY: &str = "counter";
@@ -16,7 +16,7 @@ const CLIENTS: u32 = 3;
 const UPDATES_PER_CLIENT: u32 = 10;
 
 async fn client(urls: &[String]) -> Redlock {
-    connected(Redlock::builder().nodes(urls.to_vec())).await
+    connected(Redlock::builder().nodes(urls.to_vec()).prefix(PREFIX)).await
 }
 
 /// Lets clients increment a counter under the lock, and injects `fault` in the middle of the tenth

@@ -57,7 +57,7 @@ pub async fn measure<L: Locker>(
     for number in 0..attempts {
         let key = name("refused", number);
         // With and without the prefix that the clients put before the name.
-        for key in [&key, &format!("distributed-lock:{key}")] {
+        for key in [&key, &format!("distributed-lock:{key}"), &harness::prefixed(&key)] {
             for server in &nodes.healthy()[..N / 2 + 1] {
                 server.command(&["SET", key, STRANGER, "PX", "60000"]);
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use harness::{PREFIX};
 use redquorum_bench::locker::Locker;
 
 use crate::Result;
@@ -27,7 +28,7 @@ macro_rules! release {
             type Permit = $library::SemaphorePermit;
 
             async fn connect(urls: &[String]) -> Result<Self> {
-                Ok(Self($library::Redlock::builder().nodes(urls).build().await?))
+                Ok(Self($library::Redlock::builder().nodes(urls).prefix(PREFIX).build().await?))
             }
 
             async fn acquire_permit(&self, name: &str, permits: usize) -> Result<Self::Permit> {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
-use harness::ServerSet;
+use harness::{PREFIX, ServerSet};
 use redquorum::Redlock;
 use redquorum_bench::goal::Goal;
 use redquorum_bench::memory::resident;
@@ -18,7 +18,8 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 #[tokio::main(worker_threads = 2)]
 pub async fn run(settings: &Settings) -> crate::Outcome {
     let (cluster, many) = (ServerSet::start(5), if settings.quick { 1_000 } else { 10_000 });
-    let redlock = Redlock::builder().nodes(cluster.urls()).wait_forever().build().await?;
+    let redlock =
+        Redlock::builder().nodes(cluster.urls()).prefix(PREFIX).wait_forever().build().await?;
     let mut table = Table::new(["measure", "result", "goal"]);
     let mut row = |measure: &str, result: f64, decimals: usize, most: f64| {
         table.push([
@@ -111,8 +112,10 @@ async fn hand_over((holder, tasks): Turns) -> Fallible<Duration> {
 /// The 99th percentile of the time until one of 32 tasks in four clients has a new key that all ask
 /// for at once.
 async fn first_grant(cluster: &ServerSet, rounds: usize) -> Fallible<Duration> {
-    let clients =
-        try_join_all((0..4).map(|_| Redlock::builder().nodes(cluster.urls()).build())).await?;
+    let clients = try_join_all(
+        (0..4).map(|_| Redlock::builder().nodes(cluster.urls()).prefix(PREFIX).build()),
+    )
+    .await?;
     let mut times = Vec::new();
     for round in 0..rounds {
         let (key, began) = (format!("start:{round}"), Instant::now());

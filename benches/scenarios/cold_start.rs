@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use harness::{Server, ServerSet};
+use harness::{PREFIX, Server, ServerSet};
 use redquorum_bench::goal::Goal::{self, AtMost};
 use redquorum_bench::nodes::N;
 use redquorum_bench::settings::Settings;
@@ -90,7 +90,8 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
     };
     let lock = || -> io::Result<Cost> {
         let mut command = Command::new(cli);
-        command.args(["run", "--json", "--nodes", &urls.join(","), "job", "--", "true"]);
+        command.args(["run", "--json", "--nodes", &urls.join(","), "--prefix", PREFIX]);
+        command.args(["job", "--", "true"]);
         command
             .env_clear()
             .env("PATH", "/usr/bin:/bin")

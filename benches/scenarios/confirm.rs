@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use harness::{Mode, Proxy, eventually};
+use harness::{Mode, PREFIX, Proxy, eventually};
 use redquorum::Redlock;
 use redquorum_bench::measure::{Entrant, interleave};
 use redquorum_bench::nodes::Nodes;
@@ -33,7 +33,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     eventually(SETUP_TIMEOUT, "the replicas are in sync", || primary.synced_replicas() == 2).await;
     let mut entrants = Vec::new();
     for query in ["confirm=0", "confirm=1"] {
-        let client = Redlock::connect(format!("{}?{query}", primary.url())).await?;
+        let client = Redlock::connect(format!("{}?{query}", primary.url()), PREFIX).await?;
         eventually(SETUP_TIMEOUT, "the group's first term is old enough", || client.has_quorum())
             .await;
         entrants.push(Entrant::new(OURS, query, 1, Ours::from(client)));

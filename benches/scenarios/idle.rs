@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use harness::Server;
+use harness::{PREFIX, Server};
 use redquorum::Redlock;
 use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
@@ -26,7 +26,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     {
         let server = server.start();
         let empty = number(&server, "memory", "used_memory");
-        let connecting = stream::iter(0..count).map(|_| Redlock::connect(server.url()));
+        let connecting = stream::iter(0..count).map(|_| Redlock::connect(server.url(), PREFIX));
         let clients: Vec<_> = connecting.buffer_unordered(8).try_collect().await?;
         // Until the server has shrunk the buffers of the handshakes, and each client's first probe,
         // which reads more, is over.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{try_join, try_join3};
-use harness::{Group, Server};
+use harness::{Group, PREFIX, Server};
 use redquorum::Redlock;
 use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
@@ -27,7 +27,7 @@ fn cost(usage: Usage) -> Cost {
 /// The cost of a running client's free lock with its release. It is the median of some, since a
 /// probe can fall into one.
 async fn one_lock(server: Server) -> Result<Cost, redquorum::Error> {
-    let redlock = Redlock::builder().node(server.url()).build().await?;
+    let redlock = Redlock::builder().node(server.url()).prefix(PREFIX).build().await?;
     let mut costs = Vec::new();
     for _ in 0..9 {
         let before = Usage::so_far(&server);
@@ -47,7 +47,7 @@ async fn measure(
     let (settle, window) =
         if settings.quick { (Duration::ZERO, WINDOW / 6) } else { (SETTLE, WINDOW) };
     let start = async || {
-        let redlock = Redlock::builder().node(url.clone()).build().await?;
+        let redlock = Redlock::builder().node(url.clone()).prefix(PREFIX).build().await?;
         redlock.acquire("k").await?.release().await?;
         Ok::<_, redquorum::Error>(redlock)
     };

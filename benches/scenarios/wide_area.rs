@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use harness::{Mode, Proxy, ServerSet, eventually};
+use harness::{Mode, PREFIX, Proxy, ServerSet, eventually};
 use redquorum::{Health, Redlock};
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
@@ -75,7 +75,12 @@ async fn connect(
 ) -> Result<(Redlock, Vec<Proxy>), redquorum::BuildError> {
     let proxies = cluster.proxies();
     proxies.iter().zip(links).for_each(|(proxy, link)| proxy.replies(link));
-    let redlock = Redlock::builder().nodes(proxies.iter().map(Proxy::url)).ttl(ttl).build().await?;
+    let redlock = Redlock::builder()
+        .nodes(proxies.iter().map(Proxy::url))
+        .prefix(PREFIX)
+        .ttl(ttl)
+        .build()
+        .await?;
     eventually(ms(10_000), "all nodes connect", || {
         redlock.nodes().iter().all(|node| node.health == Health::Up)
     })

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use harness::PREFIX;
 use redquorum::{LockGuard, Redlock};
 
 use crate::locker::Locker;
@@ -27,7 +28,7 @@ pub struct Ours {
 impl Ours {
     /// Connects to all nodes.
     pub async fn connect(urls: &[String], how: How) -> Result<Self, redquorum::BuildError> {
-        let redlock = Redlock::builder().nodes(urls).build().await?;
+        let redlock = Redlock::builder().nodes(urls).prefix(PREFIX).build().await?;
         Ok(Self { redlock, how })
     }
 

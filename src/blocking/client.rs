@@ -72,12 +72,14 @@ impl RedlockBuilder {
 /// # Connecting
 impl Redlock {
     /// Connects with default settings to a list of nodes, separated by commas or white space.
+    /// The keys of its locks begin with [`prefix`](RedlockBuilder::prefix).
     ///
     /// # Errors
     ///
     /// As with [`RedlockBuilder::build_blocking`].
-    pub fn connect(nodes: impl AsRef<str>) -> Result<Self, BuildError> {
-        Self::builder().nodes(crate::NodeAddress::parse_list(nodes.as_ref())?).build_blocking()
+    pub fn connect(nodes: impl AsRef<str>, prefix: impl AsRef<[u8]>) -> Result<Self, BuildError> {
+        let nodes = crate::NodeAddress::parse_list(nodes.as_ref())?;
+        Self::builder().nodes(nodes).prefix(prefix).build_blocking()
     }
 
     /// Starts building a client. The builder is shared with the async API; end it with

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redquorum::{IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder, Report};
 
-use harness::{Poller, Server, ServerSet, eventually};
+use harness::{PREFIX, Poller, Server, ServerSet, eventually};
 
 /// A timeout that no test outlasts.
 pub const NEVER: Duration = Duration::from_secs(600);
@@ -47,7 +47,7 @@ pub async fn a_moment(longest: Duration) {
 /// It makes no address check. Those connections would disturb a test's counts, or use up the fault
 /// that a proxy has ready for the next reply. `tests/servers/setups` has clients with the check.
 pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL).without_address_check()
+    Redlock::builder().nodes(nodes).prefix(PREFIX).ttl(TTL).max_ttl(2 * TTL).without_address_check()
 }
 
 /// A builder whose reply timeout and TTL are out of reach. A call that waits for a silent node then
@@ -55,6 +55,7 @@ pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilde
 pub fn without_timeouts<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     Redlock::builder()
         .nodes(nodes)
+        .prefix(PREFIX)
         .ttl(4 * NEVER)
         .reply_timeout(NEVER)
         .wait_forever()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use harness::{Server, eventually_blocking};
 
 use crate::releases::BOTH_WAYS;
-use crate::{redquorum, stdout};
+use crate::{redquorum_on, stdout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,8 +31,8 @@ fn an_evicted_lock_excludes_a_rival_of_another_version() {
     for [holder, rival] in BOTH_WAYS {
         let (server, folder) = (cache(), tempfile::tempdir().expect("a folder"));
         let cli = |version, arguments: &str| {
-            let mut command = redquorum(version);
-            command.env("REDQUORUM_NODES", server.url()).current_dir(&folder);
+            let mut command = redquorum_on(version, &server.url());
+            command.current_dir(&folder);
             command.arg("--no-restart-delay").args(arguments.split(' '));
             command
         };
@@ -53,8 +53,8 @@ fn an_evicted_lock_excludes_a_rival_of_another_version() {
 
 /// The CLI of a version, with these arguments and then the script, if there is one.
 fn cli_on(server: &Server, folder: &Path, version: &str, arguments: &str, script: &str) -> Command {
-    let mut command = redquorum(version);
-    command.env("REDQUORUM_NODES", server.url()).current_dir(folder).args(arguments.split(' '));
+    let mut command = redquorum_on(version, &server.url());
+    command.current_dir(folder).args(arguments.split(' '));
     if !script.is_empty() {
         command.args(["--", "sh", "-c", script]);
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::breaks::assert_intended;
 use crate::releases::{CURRENT, PREVIOUS};
 use crate::source::files_below;
-use crate::{folder, redquorum, stdout};
+use crate::{folder, redquorum, redquorum_on, stdout};
 
 /// The other spellings of the previous release's flags, which its help may hide.
 fn aliases() -> BTreeSet<String> {
@@ -261,6 +261,8 @@ const CALLS: &[(&str, i32)] = &[
     ("run -v --once 27-01 y -- true", 0),
     ("run -v z -- nice setsid false", 1),
     ("doctor --only foreign-keys,no-hash-tag", 0),
+    ("--config unprefixed run bare -- true", 0),
+    ("--config unprefixed --prefix= run -v bare -- true", 0),
 ];
 
 fn all_output(version: &str) -> BTreeSet<String> {
@@ -286,8 +288,8 @@ fn group_output(version: &str) -> BTreeSet<String> {
     let (group, mut found) = (Group::start(3, 1), BTreeSet::new());
     let doctor = "doctor --ignore no-append-only-file";
     for arguments in ["run --ttl 1s job -- true", "config", "nodes", doctor, "status job"] {
-        let mut command = redquorum(version);
-        command.env("REDQUORUM_NODES", group.url()).env("REDQUORUM_TTL", "1s");
+        let mut command = redquorum_on(version, &group.url());
+        command.env("REDQUORUM_TTL", "1s");
         command.args(["--json", "--restart-delay", "1s"]);
         let output = command.args(arguments.split(' ')).output().expect("the CLI starts");
         assert!(output.status.success(), "{version} {arguments}: {output:?}");
@@ -322,19 +324,27 @@ fn output(version: &str) -> BTreeSet<String> {
     let closed_url = format!("redis://127.0.0.1:{}", closed.number());
     let folder = tempfile::tempdir().expect("a folder");
     let (durable, cache) = (ServerSet::durable(1), ServerSet::start(1));
-    durable.command(&["SET", "taken", "65a1f3c2d4e5b", "EX", "50"]);
-    durable.command(&["SET", "data", "another", "EX", "50"]);
+    durable.command(&["SET", "locks:taken", "65a1f3c2d4e5b", "EX", "50"]);
+    durable.command(&["SET", "locks:data", "another", "EX", "50"]);
     cache.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     cache.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
     for (name, servers) in [("config", &durable), ("cache", &cache)] {
-        let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", servers.urls());
+        let config = format!(
+            "nodes = {:?}\nprefix = 'locks:'\nno-restart-delay = true\nttl = '60s'",
+            servers.urls()
+        );
         std::fs::write(folder.path().join(name), config).expect("written");
     }
     std::fs::write(folder.path().join("leftover.sh"), "(sleep 60; true) &").expect("written");
     // Some fields of `bench` are null with a single node.
     let three = ServerSet::start(3);
-    std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls()))
-        .expect("written");
+    std::fs::write(
+        folder.path().join("three"),
+        format!("nodes = {:?}\nprefix = 'locks:'", three.urls()),
+    )
+    .expect("written");
+    let unprefixed = format!("nodes = {:?}\nno-restart-delay = true", durable.urls());
+    std::fs::write(folder.path().join("unprefixed"), unprefixed).expect("written");
     let mut found = BTreeSet::new();
     for &(arguments, code) in CALLS {
         let mut command = redquorum(version);

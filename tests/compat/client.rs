@@ -11,7 +11,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn main() {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let [nodes, command, kind, file] = &arguments[..] else { panic!("expected four arguments") };
-    let builder = redquorum::Redlock::builder().nodes(nodes.split(',')).without_restart_delay();
+    // The recorded `LockParts` have an empty prefix.
+    let builder = redquorum::Redlock::builder().nodes(nodes.split(',')).prefix("");
+    let builder = builder.without_restart_delay();
     let builder =
         builder.ttl(TIMEOUT).connect_timeout(TIMEOUT).reply_timeout(Duration::from_secs(2));
     let redlock = builder.build().await.expect("a quorum");

@@ -7,9 +7,9 @@ use harness::ServerSet;
 use tempfile::NamedTempFile;
 
 use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
-use crate::{program, redquorum, stdout};
+use crate::{program, redquorum_on, stdout};
 
-const COUNTER: &str = "{job}:redquorum:fence";
+const COUNTER: &str = "locks:{locks:job}:redquorum:fence";
 
 fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &Path) -> Command {
     let mut client = Command::new(program(version, "compat-client"));
@@ -22,7 +22,8 @@ fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &
 async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
     for kind in ["plain", "fenced"] {
         let (cluster, log) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
-        let redlock = clients::client(cluster.urls()).await;
+        let redlock =
+            clients::connected(clients::undelayed::builder(cluster.urls()).prefix("")).await;
         let gate = clients::held_on_all(&redlock, "job").await;
         let start = |version| {
             client(version, &cluster, "contend", kind, log.path()).spawn().expect("started")
@@ -71,8 +72,8 @@ fn fencing_tokens_increase_across_versions() {
     let cluster = ServerSet::start(5);
     let run = |version| -> u64 {
         let arguments = "run --fenced job -- printenv REDQUORUM_FENCING_TOKEN";
-        let mut command = redquorum(version);
-        command.env("REDQUORUM_NODES", cluster.urls().join(",")).args(arguments.split(' '));
+        let mut command = redquorum_on(version, &cluster.urls().join(","));
+        command.args(arguments.split(' '));
         stdout(&mut command).trim().parse().expect("a token")
     };
     // Tokens follow the clock, so they would rise even if the counters were discarded. Put these a

@@ -79,7 +79,7 @@ impl Site {
     fn new(server: Server, config: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         // Its marker is the harness's own.
-        server.command(&["DEL", "redquorum:node"]);
+        server.command(&["DEL", "locks:redquorum:node"]);
         fs::write(folder.path().join(CONFIG), config.replace("NODE", &server.url()))
             .expect("written");
         Self { running: Vec::new(), server, folder }

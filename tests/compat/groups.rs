@@ -6,20 +6,17 @@ use std::time::Duration;
 use harness::{Group, Server, eventually};
 
 use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
-use crate::{Running, redquorum, stdout};
+use crate::{Running, redquorum_on, stdout};
 
-const TERM: &str = "redquorum:term";
+const TERM: &str = "locks:redquorum:term";
 
 /// Enough for a failover on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// `run` with a short TTL, because each new term waits for it.
 fn run(version: &str, group: &Group, arguments: &[&str]) -> Command {
-    let mut command = redquorum(version);
-    command
-        .env("REDQUORUM_NODES", group.url())
-        .args(["run", "-q", "--ttl", "3s", "--restart-delay", "3s"])
-        .args(arguments);
+    let mut command = redquorum_on(version, &group.url());
+    command.args(["run", "-q", "--ttl", "3s", "--restart-delay", "3s"]).args(arguments);
     command
 }
 

@@ -5,18 +5,14 @@ use harness::ServerSet;
 use serde_json::Value;
 
 use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
-use crate::{redquorum, stdout};
+use crate::{redquorum_on, stdout};
 
 #[test]
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
     for [one, other] in BOTH_WAYS {
         let cluster = ServerSet::durable(3);
-        let cli = |version| {
-            let mut command = redquorum(version);
-            command.env("REDQUORUM_NODES", cluster.urls().join(","));
-            command
-        };
+        let cli = |version| redquorum_on(version, &cluster.urls().join(","));
         for (version, period, command, code) in [
             (one, "day-1", "false", 1),
             (other, "day-1", "false", 1),
@@ -54,8 +50,7 @@ fn a_period_that_a_leftover_has_closed_is_closed_across_versions() {
     for [one, other] in BOTH_WAYS {
         let cluster = ServerSet::durable(3);
         let code = |version, flags: &str, script| {
-            let mut command = redquorum(version);
-            command.env("REDQUORUM_NODES", cluster.urls().join(","));
+            let mut command = redquorum_on(version, &cluster.urls().join(","));
             command.args(["run", "--once", "1"]).args(flags.split_whitespace());
             let output = command.args(["job", "--", "sh", "-c", script]).output();
             output.expect("it starts").status.code()
@@ -75,11 +70,7 @@ fn a_period_that_a_leftover_has_closed_is_closed_across_versions() {
 #[ignore = "make compat"]
 fn a_scheduled_period_runs_once_across_versions() {
     let cluster = ServerSet::durable(3);
-    let cli = |version| {
-        let mut command = redquorum(version);
-        command.env("REDQUORUM_NODES", cluster.urls().join(","));
-        command
-    };
+    let cli = |version| redquorum_on(version, &cluster.urls().join(","));
     for [one, other] in BOTH_WAYS {
         let job = format!("{one}-{other}");
         let run = ["run", "--schedule", "30 2 1 7 *", "--zone", "UTC", &job, "--", "echo", "ran"];

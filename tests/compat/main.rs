@@ -56,6 +56,13 @@ fn redquorum(version: &str) -> Command {
     command
 }
 
+/// The same with these nodes, and the tests' prefix.
+fn redquorum_on(version: &str, nodes: &str) -> Command {
+    let mut command = redquorum(version);
+    command.env("REDQUORUM_NODES", nodes).env("REDQUORUM_PREFIX", harness::PREFIX);
+    command
+}
+
 /// Runs a command that must succeed, and returns what it printed.
 #[track_caller]
 fn stdout(command: &mut Command) -> String {

@@ -23,7 +23,8 @@ async fn take(request: LockRequest<impl Guard>, waits: bool) -> Option<Box<dyn A
 #[tokio::main(worker_threads = 1)]
 async fn main() {
     let nodes = std::env::args().nth(1).expect("the nodes");
-    let builder = Redlock::builder().nodes(nodes.split(',')).ttl(TIMEOUT).connect_timeout(TIMEOUT);
+    let builder = Redlock::builder().nodes(nodes.split(',')).prefix("locks:");
+    let builder = builder.ttl(TIMEOUT).connect_timeout(TIMEOUT);
     let redlock = builder.reply_timeout(Duration::from_secs(5)).build().await.expect("a quorum");
     let mut guards = Vec::new();
     for line in std::io::stdin().lines() {

@@ -127,13 +127,13 @@ async fn semaphores_and_waiting_writers_are_respected_across_versions() {
 async fn stored_records_are_readable_across_versions() {
     for (cluster, mut writer, mut reader) in fleets(&[1]) {
         let until_described =
-            async || cluster.key_on_all("{pool:slot:0}:redquorum:holder", SOON).await;
+            async || cluster.key_on_all("locks:{locks:pool:slot:0}:redquorum:holder", SOON).await;
         writer.expect("once monday", "ran");
         reader.expect("once monday", "done");
         reader.expect("once tuesday", "ran");
         until_free(&cluster).await;
 
-        cluster.command(&["DEL", "{pool:slot:0}:redquorum:holder"]);
+        cluster.command(&["DEL", "locks:{locks:pool:slot:0}:redquorum:holder"]);
         writer.expect("wait lead", "held");
         until_described().await;
         reader.expect("leader", "candidate");
@@ -145,7 +145,7 @@ async fn stored_records_are_readable_across_versions() {
         writer.expect("release", "released");
         until_free(&cluster).await;
 
-        cluster.command(&["DEL", "{pool:slot:0}:redquorum:holder"]);
+        cluster.command(&["DEL", "locks:{locks:pool:slot:0}:redquorum:holder"]);
         writer.expect("wait plain", "held");
         until_described().await;
         reader.expect("list", "Some(\"about\") readers None revoked false");

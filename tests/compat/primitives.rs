@@ -12,7 +12,7 @@ use redquorum::{Guard, LockRequest};
 use tempfile::TempDir;
 
 use self::python::Python;
-use crate::redquorum;
+use crate::redquorum_on;
 use crate::releases::PREVIOUS;
 
 const KEY: &str = "pool:slot:0";
@@ -30,9 +30,8 @@ impl Rival {
             (Self::RedisPy(python), "extend") => python.extend().await,
             (Self::RedisPy(python), _) => python.release().await,
             (Self::Release { nodes, folder }, _) => {
-                let mut command = redquorum(PREVIOUS);
+                let mut command = redquorum_on(PREVIOUS, nodes);
                 command
-                    .env("REDQUORUM_NODES", nodes)
                     .args(["--no-restart-delay", action, "--parts"])
                     .arg(folder.path().join("parts"));
                 if action == "acquire" {
@@ -86,7 +85,8 @@ async fn plain_locks_of_the_previous_release_exclude_every_primitive_on_the_same
 async fn redis_py_locks_exclude_every_primitive_on_the_same_key() {
     let (cluster, packages) =
         (ServerSet::start(1), python::packages().expect("run scripts/languages.sh"));
-    Rival::RedisPy(Python::start(&packages, "lock", KEY, TTL, &cluster.urls()).await)
+    let key = harness::prefixed(KEY);
+    Rival::RedisPy(Python::start(&packages, "lock", &key, TTL, &cluster.urls()).await)
         .meets_every_primitive(&cluster)
         .await;
 }

@@ -7,7 +7,7 @@ use harness::{Mode, Proxy, Server, ServerSet, eventually_blocking};
 
 use crate::peers::{KEY, Peer};
 use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
-use crate::{Running, redquorum, stdout};
+use crate::{Running, redquorum_on, stdout};
 
 /// Enough to measure a slow node, or for several renewals, on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +45,8 @@ fn owners_have_the_same_tag_for_a_slow_node_across_versions() {
 
 /// Whether the queue of `job` has an entry with score 0.
 fn has_holder_in_queue(server: &Server) -> bool {
-    server.command(&["ZCOUNT", "{job}:redquorum:line", "0", "0"]) == redis::Value::Int(1)
+    server.command(&["ZCOUNT", "locks:{locks:job}:redquorum:line", "0", "0"])
+        == redis::Value::Int(1)
 }
 
 /// A holder enters the queue of a node on which a rival has its key. The rival's release must hand
@@ -56,8 +57,8 @@ fn a_holder_in_a_queue_gets_its_key_from_a_rival_of_another_version() {
     for [holder, rival] in BOTH_WAYS {
         let (cluster, folder) = (ServerSet::start(3), tempfile::tempdir().expect("a folder"));
         let cli = |version, urls: &[String], arguments: &str| {
-            let mut command = redquorum(version);
-            command.env("REDQUORUM_NODES", urls.join(",")).env("REDQUORUM_RESTART_DELAY", "5m");
+            let mut command = redquorum_on(version, &urls.join(","));
+            command.env("REDQUORUM_RESTART_DELAY", "5m");
             command.current_dir(&folder).arg("--allow-other-lists").args(arguments.split(' '));
             command
         };
@@ -71,7 +72,7 @@ fn a_holder_in_a_queue_gets_its_key_from_a_rival_of_another_version() {
 
         stdout(&mut cli(rival, &first, "release --parts parts"));
 
-        let owner = cluster[1].get("job").expect("the holder's key");
-        assert_eq!(cluster[0].get("job"), Some(owner), "{holder} holds, {rival} releases");
+        let owner = cluster[1].get("locks:job").expect("the holder's key");
+        assert_eq!(cluster[0].get("locks:job"), Some(owner), "{holder} holds, {rival} releases");
     }
 }

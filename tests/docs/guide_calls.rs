@@ -61,5 +61,5 @@ fn configured(settings: redquorum::Settings) {
 
 fn synchronous(nodes: &str, key: &str) -> Result<()> {
     let work = |_guard: &redquorum::blocking::LockGuard| Ok(());
-    Redlock::builder().node_list(nodes).build_blocking()?.lock(key).run(work)
+    Redlock::builder().node_list(nodes).prefix("locks:").build_blocking()?.lock(key).run(work)
 }

@@ -59,10 +59,7 @@ fn the_path_to_production_stays_short() {
 #[test]
 fn each_sample_that_builds_a_client_gives_it_a_prefix() {
     let mut samples = found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone());
-    // A program that moves from another library must keep its keys.
-    samples.retain(|(path, code)| {
-        !path.ends_with("migrating.md") && regex("Redlock::(builder|connect)").is_match(code)
-    });
+    samples.retain(|(_, code)| code.contains("Redlock::builder"));
 
     assert!(samples.len() > 4, "{samples:?}");
     all(samples, |code| code.contains(".prefix("));

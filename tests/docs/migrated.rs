@@ -4,7 +4,7 @@ use std::io;
 use redquorum::Redlock;
 
 pub async fn connect(url: &str) -> Result<Redlock, Box<dyn Error>> {
-    Ok(Redlock::connect(url).await?)
+    Ok(Redlock::connect(url, "").await?)
 }
 
 pub async fn back_up(locks: &Redlock) -> io::Result<u64> {

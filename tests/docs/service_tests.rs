@@ -48,7 +48,7 @@ async fn new_flushed_and_restarted_servers_grant_at_once() {
 #[tokio::test]
 async fn a_test_client_refuses_the_ttl_that_production_refuses() {
     let servers = ServerSet::start(1);
-    let production = Redlock::connect(servers[0].url()).await.expect("connected");
+    let production = Redlock::connect(servers[0].url(), harness::PREFIX).await.expect("connected");
     let in_memory = MemoryCluster::new(1).builder().build().await.expect("connected");
 
     assert!(refuses_a_long_ttl(&production).await);

@@ -15,8 +15,8 @@ fn the_sample_of_settings_is_read_as_written() {
 
     assert_eq!(settings.nodes.len(), 3);
     assert_eq!(
-        (&*settings.prefix, settings.ttl),
-        ("locks:billing:", Some(Duration::from_secs(30)))
+        (settings.prefix.as_deref(), settings.ttl),
+        (Some("locks:billing:"), Some(Duration::from_secs(30)))
     );
 }
 

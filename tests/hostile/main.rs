@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clients::{SOON, connected, ms, resident};
-use harness::{Proxy, ServerSet, eventually};
+use harness::{Proxy, ServerSet, eventually, prefixed};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redquorum::{AcquireError, IntoNode, Redlock, RedlockBuilder};
@@ -70,7 +70,7 @@ fn assert_blames_the_nodes(error: &AcquireError, key: &str) {
     else {
         panic!("no reply can cause {error:?}");
     };
-    assert_eq!(*named, key);
+    assert_eq!(named.to_string(), prefixed(key));
     assert!(
         !text.contains(|character: char| character.is_control() && character != '\n'),
         "{text:?}"
@@ -399,9 +399,9 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
         for round in 0..10 {
             let key = format!("in sync {round}");
             let guard = redlock.lock(&key).without_waiting().await.expect("granted");
-            assert!(cluster[0].exists(&key), "{key} was said to be held");
+            assert!(cluster[0].exists(&prefixed(&key)), "{key} was said to be held");
             guard.release().await.expect("released");
-            assert!(!cluster[0].exists(&key), "{key} was said to be released");
+            assert!(!cluster[0].exists(&prefixed(&key)), "{key} was said to be released");
         }
         assert!(use_every_call(&redlock, "k").await);
     }

@@ -128,7 +128,7 @@ async fn an_oversized_value_counts_as_a_holder() {
             .reply_timeout(SOON / 2);
         let redlock = builder.connect_timeout(SOON).build_lazy().expect("a client");
         all_vote(&redlock).await;
-        cluster.command(&["SETRANGE", "k", length, "x"]);
+        cluster.command(&["SETRANGE", "locks:k", length, "x"]);
         let connections = || -> Vec<u64> {
             cluster.iter().map(harness::Server::total_connections_received).collect()
         };

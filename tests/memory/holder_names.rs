@@ -164,7 +164,8 @@ async fn a_transfer_passes_metadata_on_but_never_the_givers_name() {
 fn a_blocking_client_takes_its_name_from_the_settings() {
     let settings: Settings = serde_json::from_str(r#"{ "holder-name": "web\n1" }"#).unwrap();
     let server = harness::Server::start();
-    let redlock = settings.builder().node(server.url()).build_blocking().unwrap();
+    let redlock =
+        settings.builder().node(server.url()).prefix(harness::PREFIX).build_blocking().unwrap();
     let mut guard = redlock.acquire("k").unwrap();
 
     guard.extend(TTL).unwrap();

@@ -44,7 +44,7 @@ fn futures_keep_their_released_auto_traits() {
     }
 
     let _compiles = |redlock: Redlock, parts: LockParts| {
-        sync(Redlock::connect(""));
+        sync(Redlock::connect("", ""));
         sync(Redlock::builder().build());
         sync(redlock.inspect("k"));
         sync(redlock.inspect_permits("k"));

@@ -98,7 +98,7 @@ fn command(input: &[u8]) -> Option<(String, usize)> {
         at += length + 2;
         // The client uses this key to check its ACL permissions. The key never exists.
         match word {
-            b"redquorum:none" => name = Some("RIGHTS".to_owned()),
+            b"locks:redquorum:none" => name = Some("RIGHTS".to_owned()),
             word => drop(name.get_or_insert_with(|| String::from_utf8_lossy(word).into_owned())),
         }
     }
@@ -112,7 +112,8 @@ async fn a_refused_set_is_not_retried_after_its_release() {
     let mut server = Refusing::start().await;
     // This server has no INFO.
     let url = format!("{}?confirm=0", server.url);
-    let builder = Redlock::builder().node(url).without_restart_delay().without_wait_queue();
+    let builder =
+        Redlock::builder().node(url).prefix("locks:").without_restart_delay().without_wait_queue();
     let redlock = builder.build().await.expect("a node");
     {
         let mut acquire = std::pin::pin!(redlock.try_acquire("k"));

@@ -16,13 +16,13 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn fail_async(nodes: &str, key: &str) -> Result<(), Box<dyn Error>> {
-    let redlock = redquorum::Redlock::connect(nodes).await?;
+    let redlock = redquorum::Redlock::connect(nodes, "portable:").await?;
     let _guard = redlock.acquire(key).await?;
     Err("the work failed".into())
 }
 
 fn fail_blocking(nodes: &str, key: &str) -> Result<(), Box<dyn Error>> {
-    let redlock = redquorum::blocking::Redlock::connect(nodes)?;
+    let redlock = redquorum::blocking::Redlock::connect(nodes, "portable:")?;
     let _guard = redlock.acquire(key)?;
     Err("the work failed".into())
 }

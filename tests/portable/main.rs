@@ -25,7 +25,7 @@ fn nodes() -> String {
 
 /// A client with the default options, once the restart delay of new servers is over.
 async fn client() -> Redlock {
-    let redlock = Redlock::connect(nodes()).await.expect("a quorum");
+    let redlock = Redlock::connect(nodes(), "portable:").await.expect("a quorum");
     eventually("all nodes vote", async || {
         redlock.nodes().iter().all(|node| node.vote == NodeVote::Counts)
     })
@@ -65,11 +65,11 @@ async fn the_program_of_the_readme_works_and_releases_its_lock() -> TestResult {
 #[ignore = "needs nodes: scripts/portable.sh"]
 async fn a_renewed_lock_outlasts_its_ttl() -> TestResult {
     let (holder, rival) = tokio::join!(client(), client());
-    let guard = holder.lock("portable:renewal").await?;
+    let guard = holder.lock("renewal").await?;
 
     sleep(guard.remaining() + Duration::from_secs(1)).await;
 
-    let refused = rival.try_acquire("portable:renewal").await;
+    let refused = rival.try_acquire("renewal").await;
     assert!(matches!(refused, Err(AcquireError::Held { .. })), "{refused:?}");
     assert!(guard.is_valid());
     Ok(guard.release().await?)
@@ -78,7 +78,7 @@ async fn a_renewed_lock_outlasts_its_ttl() -> TestResult {
 #[tokio::test]
 #[ignore = "needs nodes: scripts/portable.sh"]
 async fn a_waiter_gets_the_lock_after_its_release() -> TestResult {
-    let key = "portable:waiting";
+    let key = "waiting";
     let (holder, waiter) = tokio::join!(client(), client());
     let guard = holder.lock(key).await?;
     eventually("all nodes have the lock", async || {
@@ -111,9 +111,9 @@ fn blocking_clients_lose_no_update() {
     thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {
-                let redlock = blocking::Redlock::connect(nodes()).expect("a quorum");
+                let redlock = blocking::Redlock::connect(nodes(), "portable:").expect("a quorum");
                 for _ in 0..5 {
-                    redlock.run("portable:counter", increment).expect("the work is done");
+                    redlock.run("counter", increment).expect("the work is done");
                 }
             });
         }
@@ -127,11 +127,11 @@ fn blocking_clients_lose_no_update() {
 async fn a_process_that_returns_from_main_releases_its_dropped_guard() -> TestResult {
     let next = client().await;
     for api in ["async", "blocking"] {
-        let output = run_program(env!("CARGO_BIN_EXE_portable-exit"), &[api, "portable:exit"]);
+        let output = run_program(env!("CARGO_BIN_EXE_portable-exit"), &[api, "exit"]);
 
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains("the work failed"), "{output:?}");
-        next.lock("portable:exit").wait(BEFORE_EXPIRY).await.expect(api).release().await?;
+        next.lock("exit").wait(BEFORE_EXPIRY).await.expect(api).release().await?;
     }
     Ok(())
 }

@@ -744,7 +744,7 @@ fn the_framer_tolerates_garbage() {
 #[test]
 fn a_test_server_reports_a_day_of_uptime_until_it_restarts() {
     let (server, day) = (Server::start(), Duration::from_secs(86_400));
-    assert!(server.uptime() >= day && server.exists("redquorum:node"));
+    assert!(server.uptime() >= day && server.exists("locks:redquorum:node"));
     let (seconds, _): (u64, u64) =
         redis::from_redis_value(server.command(&["TIME"])).expect("a time");
     let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();

@@ -219,7 +219,7 @@ impl Servers {
 }
 
 /// The key that names a node and dates its memory.
-const MARKER: &str = "redquorum:node";
+const MARKER: &str = "locks:redquorum:node";
 
 fn begin(kind: Kind, server: &Server) {
     match kind {

@@ -13,7 +13,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::post;
 use clients::{SOON, keys_left};
-use harness::{ServerSet, eventually};
+use harness::{PREFIX, ServerSet, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redquorum::{Error, LockGuard, NodeVote, Redlock};
@@ -167,8 +167,9 @@ impl Instance {
             .enable_all()
             .build()
             .unwrap();
-        let redlock = runtime
-            .block_on(Redlock::builder().nodes(servers.urls()).ttl(ttl).wait_forever().build());
+        let redlock = runtime.block_on(
+            Redlock::builder().nodes(servers.urls()).prefix(PREFIX).ttl(ttl).wait_forever().build(),
+        );
         let service =
             Service { redlock: redlock.expect("a quorum"), witness: witness.clone(), ttl };
         let app = Router::new()

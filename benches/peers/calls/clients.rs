@@ -3,6 +3,7 @@
 use std::error::Error;
 
 use comparison::rslock::{Rslock, Tcp};
+use harness::{PREFIX};
 use redquorum::Redlock;
 use redquorum_bench::baseline::Baseline;
 use redquorum_bench::locker::Locker;
@@ -31,7 +32,7 @@ impl Way {
     }
 
     pub async fn connect(self, urls: &[String]) -> Result<Client, Box<dyn Error>> {
-        let ours = Redlock::builder().nodes(urls);
+        let ours = Redlock::builder().nodes(urls).prefix(PREFIX);
         Ok(match self {
             Self::Baseline => Client::Baseline(Baseline::connect(urls, None).await?),
             Self::Rslock(tcp) => Client::Rslock(Rslock::connect_with(urls, tcp)?),

@@ -48,7 +48,7 @@ pub struct Args {
 }
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
-    let config = Config::find(global)?;
+    let config = Config::find_for_names(global)?;
     note_prefixed_name(&config, &args.key, output);
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;

@@ -154,7 +154,7 @@ impl Named {
 }
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
-    let config = Config::find(global)?;
+    let config = Config::find_for_names(global)?;
     note_prefixed_name(&config, &args.key, output);
     let redlock = connect_reader(&config).await?;
     let mut found = Named::fetch(&redlock, &config, &args.key).await?;

@@ -17,6 +17,13 @@ pub const RESTART: &str = "a restart loses all data that the server has not save
                            --prefix PREFIX --restart-delay TTL`, with your service's values, until \
                            that node's vote says \"counts\". Then wait 3 s more";
 
+/// The cure for a missing prefix.
+pub const GIVE_PREFIX: &str = "do not invent one for a lock or job that is in use: it would get \
+                               two holders, or run again. Give the prefix that its other clients \
+                               have. If it has had none so far, write --prefix '', or prefix = \
+                               \"\" in the file. Only a new lock may get a new prefix, such as \
+                               locks:billing:";
+
 /// The cure for stray text in the prefix.
 pub const CORRECT_PREFIX: &str = "check for quoting and Windows line endings, and stop any clients \
                                   that run with this prefix before you correct it. Only if all \

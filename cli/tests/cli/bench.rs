@@ -206,7 +206,7 @@ fn an_unwritable_html_file_is_refused_before_measuring() {
     let cluster = ServerSet::just_started(1);
     let output = run_to_end(cli(&cluster, &["bench", "--html", "/nonexistent/bench.html"]));
     assert!(code(&output) == exit::SYSTEM && err(&output).contains("bench.html"), "{output:?}");
-    assert!(!cluster[0].exists("redquorum:node"), "it connected");
+    assert!(!cluster[0].exists("locks:redquorum:node"), "it connected");
 }
 
 /// The node that is slowed is one that the quorum needs, and the prediction uses the next one.

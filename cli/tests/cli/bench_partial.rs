@@ -76,7 +76,7 @@ impl Bench {
     fn wait_for_turns(&self, running: &mut Running) {
         let mut holders = BTreeSet::new();
         running.wait_until("contenders take turns", || {
-            for key in bench_keys(&self.cluster[0]).iter().filter(|key| key.split(':').count() == 2)
+            for key in bench_keys(&self.cluster[0]).iter().filter(|key| key.split(':').count() == 3)
             {
                 let holder = self.cluster[0].get(key);
                 if holder == self.cluster[1].get(key) {

@@ -83,7 +83,7 @@ fn the_lock_outlasts_a_worker_whose_shell_dies_of_a_stop_signal() {
         let output = running.end();
         assert_eq!(code(&output), exit::SIGNALLED + signal as i32, "{output:?}");
         assert_events(&output);
-        assert!(!host.cluster[0].exists("job"));
+        assert!(!host.cluster[0].exists("locks:job"));
     }
 }
 
@@ -104,7 +104,7 @@ fn one_stop_signal_ends_processes_outside_the_group() {
 
         assert!(running.ends_within(TIMEOUT) && !host.is_working(), "{line}");
         assert_eq!(code(&running.end()), 3, "{line}");
-        assert!(!host.cluster[0].exists("job"), "{line}");
+        assert!(!host.cluster[0].exists("locks:job"), "{line}");
     }
 }
 
@@ -124,7 +124,9 @@ fn a_daemon_gets_one_signal_after_the_group_has_ended_and_keeps_the_lock() {
     std::fs::remove_file(host.scratch.path("pid")).expect("remove a file");
     eventually("the daemon is signalled", || !signals().is_empty());
     running.signal(Signal::SIGCHLD);
-    assert!(!running.ends_within(Duration::from_millis(500)) && host.cluster[0].exists("job"));
+    assert!(
+        !running.ends_within(Duration::from_millis(500)) && host.cluster[0].exists("locks:job")
+    );
     assert_eq!(signals(), "TERM\n");
 
     running.signal(Signal::SIGINT);
@@ -148,7 +150,8 @@ fn a_worker_whose_shell_died_of_a_reload_can_be_reloaded_again() {
             });
             eventually("the shell has ended", has_leader_ended);
             assert!(
-                !running.ends_within(Duration::from_millis(300)) && host.cluster[0].exists("job")
+                !running.ends_within(Duration::from_millis(300))
+                    && host.cluster[0].exists("locks:job")
             );
             assert_eq!(host.scratch.read("signals"), "HUP\n".repeat(reloads), "{line}");
         }
@@ -190,9 +193,9 @@ fn ctrl_c_keeps_the_lock_for_a_background_worker_and_a_second_one_ends_it() {
 
     terminal.type_in("C-c");
     terminal.shows("keeping the lock");
-    assert!(host.is_working() && host.cluster[0].exists("job"));
+    assert!(host.is_working() && host.cluster[0].exists("locks:job"));
 
     terminal.type_in("C-c");
-    eventually("the lock is released", || !host.cluster[0].exists("job"));
+    eventually("the lock is released", || !host.cluster[0].exists("locks:job"));
     assert!(!host.is_working());
 }

@@ -165,16 +165,19 @@ fn unsafe_settings_are_reported() {
 #[test]
 fn forged_fencing_counters_are_reported() {
     let cluster = good_set();
-    let names =
-        ["{plain}:redquorum:fence", "{it's $(odd)}:redquorum:fence", "{new\nline}:redquorum:fence"];
+    let names = [
+        "locks:{locks:plain}:redquorum:fence",
+        "locks:{locks:it's $(odd)}:redquorum:fence",
+        "locks:{locks:new\nline}:redquorum:fence",
+    ];
     for name in names {
         cluster[1].command(&["ZADD", name, "8999999999999996", "n"]);
         cluster[0].command(&["ZADD", name, "1700000000000000", "n"]);
     }
-    cluster[0].command(&["SET", "{legacy}:redquorum:fence", "1700000000000000 AB"]);
-    cluster[1].command(&["SET", "{legacy}:redquorum:fence", "8999999999999996 AB"]);
-    cluster[1].command(&["SET", "{text}:redquorum:fence", "17"]);
-    cluster[1].command(&["RPUSH", "{list}:redquorum:fence", "17"]);
+    cluster[0].command(&["SET", "locks:{locks:legacy}:redquorum:fence", "1700000000000000 AB"]);
+    cluster[1].command(&["SET", "locks:{locks:legacy}:redquorum:fence", "8999999999999996 AB"]);
+    cluster[1].command(&["SET", "locks:{locks:text}:redquorum:fence", "17"]);
+    cluster[1].command(&["RPUSH", "locks:{locks:list}:redquorum:fence", "17"]);
     let (code, _, value) = diagnose(&cluster.urls(), &[]);
     assert_eq!(code, exit::WARNING, "{value}");
     let findings = value["findings"].as_array().expect("findings");
@@ -231,8 +234,8 @@ fn unreachable_nodes_and_rejected_logins_are_reported() {
 /// does, and so suspends for a moment the vote of another address of the same server.
 fn without_rewrites(server: &Server) -> String {
     harness::command_proxy(server, |mut words| {
-        if words[0] == b"EVAL" && words.len() == 4 && words[3] == b"redquorum:node" {
-            words[3] = b"redquorum:none".to_vec();
+        if words[0] == b"EVAL" && words.len() == 4 && words[3] == b"locks:redquorum:node" {
+            words[3] = b"locks:redquorum:none".to_vec();
         }
         words
     })
@@ -252,11 +255,11 @@ fn invalid_node_lists_are_reported() {
     let fourth = good().start();
     assert_found(&[cluster.urls(), vec![fourth.url()]].concat(), &[], exit::WARNING, &["even"]);
 
-    let marker = cluster[0].get("redquorum:node").expect("a marker");
-    let own = cluster[2].get("redquorum:node").expect("a marker");
-    cluster[2].command(&["SET", "redquorum:node", &marker]);
+    let marker = cluster[0].get("locks:redquorum:node").expect("a marker");
+    let own = cluster[2].get("locks:redquorum:node").expect("a marker");
+    cluster[2].command(&["SET", "locks:redquorum:node", &marker]);
     assert_found(&cluster.urls(), &[], exit::DANGER, &["copied-data"]);
-    cluster[2].command(&["SET", "redquorum:node", &own]);
+    cluster[2].command(&["SET", "locks:redquorum:node", &own]);
 
     let clustered = good().args(["--cluster-enabled", "yes"]).start();
     let (_, found, value) = diagnose(&[first, second, clustered.url()], &[]);
@@ -774,7 +777,7 @@ fn a_reconfiguration_step_does_not_pass_beside_a_client_that_spells_its_nodes_di
     let urls = cluster.urls();
     let by_name: Vec<_> =
         urls[..3].iter().map(|url| url.replace("127.0.0.1", "localhost")).collect();
-    let _service = service_with_one_list(&by_name, "", &cluster[0]);
+    let _service = service_with_one_list(&by_name, PREFIX, &cluster[0]);
 
     let flags = ["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"];
     assert_found(&urls[..3], &flags, exit::WARNING, &["step-open"]);

@@ -84,7 +84,7 @@ const PLANTS: [Plant; 6] = [
     setting("idle-timeout", &[&["CONFIG", "SET", "timeout", "2"]]),
     setting(
         "fencing-counter",
-        &[&["ZADD", "{a *?[b]! c}:redquorum:fence", "8999999999999996", "n"]],
+        &[&["ZADD", "locks:{locks:a *?[b]! c}:redquorum:fence", "8999999999999996", "n"]],
     ),
     setting("memory-full", &[&["CONFIG", "SET", "maxmemory", "512kb"]]),
     setting("few-clients-left", &[&["CONFIG", "SET", "maxclients", "12"]]),
@@ -330,7 +330,10 @@ fn a_chain_of_commands_stops_at_an_error_reply() {
     let chain = value["findings"][0]["commands"][0].as_str().expect("a command");
     let output = Command::new("sh").args(["-c", chain]).output().expect("a shell");
 
-    assert!(!output.status.success() && nodes[1].exists("redquorum:node"), "{chain}: {output:?}");
+    assert!(
+        !output.status.success() && nodes[1].exists("locks:redquorum:node"),
+        "{chain}: {output:?}"
+    );
 }
 
 /// Covers a replica that is not in the node list, and a node with a copy of another's data.
@@ -348,8 +351,8 @@ fn suggested_commands_fix_unlisted_replicas_and_copied_data() {
     replica.command(&["REPLICAOF", "NO", "ONE"]);
     eventually("it has none now", || planted.findings().0.is_empty());
 
-    let marker = nodes[0].get("redquorum:node").expect("a marker");
-    nodes[2].command(&["SET", "redquorum:node", &marker]);
+    let marker = nodes[0].get("locks:redquorum:node").expect("a marker");
+    nodes[2].command(&["SET", "locks:redquorum:node", &marker]);
     let (found, value) = planted.findings();
     assert_eq!(found, BTreeSet::from(["copied-data".to_owned()]), "{value:#}");
     pasted("sh", &value["findings"][0]);

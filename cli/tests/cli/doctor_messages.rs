@@ -79,7 +79,7 @@ fn a_forgotten_prefix_gets_no_command_that_opens_every_key() {
     server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~app:*", "+@all"]);
     let urls = [server.url_with(Some("app"), Some("secret"), 0)];
 
-    let forgotten = doctor(&urls, &[]);
+    let forgotten = doctor(&urls, &["--prefix", ""]);
     assert_in_order(&forgotten.text, &["fix:", "--prefix", "~*", "opens every key"]);
     assert!(forgotten.headlines == 1 && !forgotten.text.contains("SETUSER"), "{}", forgotten.text);
 

@@ -87,7 +87,7 @@ impl Home {
         let nodes = home.cluster.urls().join("\", \"");
         home.write(
             ".config/redquorum/config.toml",
-            &format!("nodes = [\"{nodes}\"]\nno-restart-delay = true\n"),
+            &format!("nodes = [\"{nodes}\"]\nprefix = \"{PREFIX}\"\nno-restart-delay = true\n"),
         );
         home.write("report.sh", "#!/bin/sh\necho report\n");
         assert_eq!(code(&home.shell("chmod +x report.sh")), 0);

@@ -8,7 +8,9 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 use std::thread;
 
-use harness::{Certificate, Lookups, NameServer, Network, Proxy, Server, server_where, skip};
+use harness::{
+    Certificate, Lookups, NameServer, Network, PREFIX, Proxy, Server, server_where, skip,
+};
 use redquorum::{Health, Redlock, RedlockBuilder};
 
 use crate::causes::failing_proxy;
@@ -76,7 +78,7 @@ impl Row {
     }
 
     fn builder(&self) -> RedlockBuilder {
-        let builder = Redlock::builder().node(&self.url);
+        let builder = Redlock::builder().node(&self.url).prefix(PREFIX);
         #[cfg(feature = "tls")]
         let builder = self.roots.iter().fold(builder, RedlockBuilder::tls_root_certificates_file);
         #[cfg(feature = "tls")]

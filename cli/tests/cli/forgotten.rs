@@ -19,7 +19,7 @@ fn a_command_that_is_slow_to_stop_keeps_rivals_out_until_it_has() {
     holder.wait_until("it starts", || started.exists());
 
     cluster[0].command(&["FLUSHDB"]);
-    holder.wait_until("the tombstone", || cluster[0].exists("job"));
+    holder.wait_until("the tombstone", || cluster[0].exists("locks:job"));
     call(&cluster, "run --ttl 2s --wait 4s job -- true", exit::HELD);
     assert!(out(&call(&cluster, "--no-restart-delay status job", 0)).contains("revoked or lost"));
 

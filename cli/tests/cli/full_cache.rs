@@ -105,7 +105,7 @@ fn a_holder_notices_no_eviction_once_the_ledger_has_its_lock() {
     let holder = holding(&cluster, "--ttl 5s job");
     for _ in 0..2 {
         evict(&cluster[0]);
-        eventually("the key is restored", || cluster[0].exists("job"));
+        eventually("the key is restored", || cluster[0].exists("locks:job"));
     }
     stop(holder);
 }
@@ -116,7 +116,7 @@ fn a_holder_is_told_whether_an_eviction_or_a_flush_has_taken_its_ledger() {
         let cluster = evicted_cache();
         cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", policy]);
         let holder = holding(&cluster, "--ttl 5s job");
-        cluster[0].command(&["DEL", "job", "redquorum:ledger"]);
+        cluster[0].command(&["DEL", "locks:job", "locks:redquorum:ledger"]);
 
         let text = err(&holder.end());
         assert!(text.contains(cause), "{text}");

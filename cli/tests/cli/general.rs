@@ -348,7 +348,9 @@ fn subcommand_output_fits_into_80_columns() {
     let cluster = ServerSet::start(3);
     cluster[2].kill9();
     let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
-    eventually("the lock is held", || cluster[0].exists("job") && cluster[1].exists("job"));
+    eventually("the lock is held", || {
+        cluster[0].exists("locks:job") && cluster[1].exists("locks:job")
+    });
     for args in
         [&["nodes"][..], &["status", "job"], &["doctor", "--clocks", "10ms"], &["doctor", "--list"]]
     {
@@ -463,12 +465,12 @@ fn usage_errors_show_values_that_cannot_be_passwords() {
 #[test]
 fn flock_flags_are_accepted_or_get_a_hint() {
     let cluster = ServerSet::start(1);
-    cluster[0].command(&["SET", "müller", "k3q9w1b7y2n8c4v6"]);
+    cluster[0].command(&["SET", "locks:müller", "k3q9w1b7y2n8c4v6"]);
     for (args, expected, text) in [
         (
             &["--nonblock", "müller", "--", "true"][..],
             exit::HELD,
-            "redquorum: the key of lock \"müller\" has a foreign value",
+            "redquorum: the key of lock \"locks:müller\" has a foreign value",
         ),
         (
             &["--timeout", "0.2", "--conflict-exit-code", "1", "müller", "--", "true"],

@@ -179,7 +179,7 @@ fn revoke_does_not_trust_an_unconfirmed_primary() {
     assert_eq!(code(&confirmed), exit::LOST, "{confirmed:?}");
 
     group[1].command(&["REPLICAOF", "NO", "ONE"]);
-    group[1].command(&["SET", "job", "holder", "PX", "60000"]);
+    group[1].command(&["SET", "locks:job", "holder", "PX", "60000"]);
     let replaced = revoke();
     assert!(
         code(&replaced) == exit::NO_QUORUM && text(&replaced).contains("have not confirmed it"),

@@ -89,7 +89,7 @@ async fn doctor_notes_that_all_clients_have_another_prefix() {
     let _service = connect("billing:").await;
     assert!(is_noted());
 
-    let _peer = connect("").await;
+    let _peer = connect(PREFIX).await;
     assert!(!is_noted());
 }
 
@@ -133,10 +133,10 @@ fn the_locks_of_a_refused_node_can_be_seen_revoked_and_released() {
     assert!(call(&refused, "nodes", exit::NO_QUORUM).contains("confirm=1"));
 
     call(&refused, &format!("release --parts {}", parts("one")), 0);
-    assert!(!group[0].exists("one"));
-    let holder = group[0].get("two").expect("held");
+    assert!(!group[0].exists("locks:one"));
+    let holder = group[0].get("locks:two").expect("held");
     call(&refused, &format!("revoke two --holder {holder}"), 0);
-    assert_ne!(group[0].get("two"), Some(holder));
+    assert_ne!(group[0].get("locks:two"), Some(holder));
 }
 
 #[test]

@@ -261,7 +261,7 @@ fn a_forbidden_clock_does_not_make_each_probe_log_a_recovery() {
     call(&cluster, "run --ttl 1s job -- true", 0);
     cluster.command(&["CONFIG", "RESETSTAT"]);
     cluster.command(&["ACL", "SETUSER", "default", "-time"]);
-    cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
+    cluster.command(&["SET", "locks:job", "k3q9w1b7y2n8c4v6"]);
     eventually("the restart delay is over", || cluster[0].uptime().as_secs() >= 3);
     let words = "run -v --ttl 1s --wait forever --probe-interval 100ms job -- true";
     let waiter = spawn(cli(&cluster, &words.split(' ').collect::<Vec<_>>()));

@@ -32,7 +32,7 @@ fn holder_metadata_survives_extensions() {
     assert!(out(&call(&cluster, "status deploy", 0)).contains(": नमस्ते, since"));
     assert_eq!(json(&cluster, "status deploy")["acquired_at"], before["acquired_at"]);
     let is_kept = |node: &harness::Server| {
-        node.pttl("{deploy}:redquorum:holder").is_some_and(|ttl| ttl.as_secs() > 60)
+        node.pttl("locks:{locks:deploy}:redquorum:holder").is_some_and(|ttl| ttl.as_secs() > 60)
     };
     assert!(cluster.iter().any(is_kept));
 }
@@ -58,7 +58,7 @@ fn the_owner_of_a_revoked_lock_can_release_it() {
     let running = holding(&cluster, "--ttl 6s job");
     call(&cluster, "revoke job", 0);
     assert_eq!(code(&running.end()), exit::LOST);
-    assert_eq!(cluster.values("job"), [None, None, None]);
+    assert_eq!(cluster.values("locks:job"), [None, None, None]);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_semaphore_is_shown_by_its_name() {
 fn a_permit_seen_on_too_few_nodes_is_shown_as_unknown() {
     let cluster = ServerSet::start(3);
     for node in &cluster[..2] {
-        node.command(&["SET", "pool:slot:0", &"F".repeat(32), "EX", "600"]);
+        node.command(&["SET", "locks:pool:slot:0", &"F".repeat(32), "EX", "600"]);
     }
     cluster[0].kill9();
 
@@ -155,7 +155,7 @@ fn permits_are_found_on_nodes_that_forbid_exists() {
     for forbidding in [3, 2] {
         let cluster = ServerSet::start(3);
         for node in &cluster[..2] {
-            node.command(&["SET", "pool:slot:200", &"F".repeat(32), "EX", "600"]);
+            node.command(&["SET", "locks:pool:slot:200", &"F".repeat(32), "EX", "600"]);
         }
         for node in &cluster[..forbidding] {
             node.command(&["ACL", "SETUSER", "default", "-exists"]);
@@ -175,9 +175,9 @@ fn unreadable_permits_are_not_reported_as_free() {
         "SETUSER",
         "default",
         "resetkeys",
-        "~pool",
-        "~{pool}*",
-        "~redquorum:*",
+        "~locks:pool",
+        "~locks:{locks:pool}*",
+        "~locks:redquorum:*",
     ]);
 
     call(&cluster, "status --free pool", exit::NO_QUORUM);
@@ -269,7 +269,7 @@ fn nested_calls_that_would_deadlock_fail_at_once() {
 
     let gate = cluster.iter().map(|node| {
         format!(
-            "{} -p {} SET '{{k}}:redquorum:gate' {} EX 60",
+            "{} -p {} SET 'locks:{{locks:k}}:redquorum:gate' {} EX 60",
             client(),
             node.port(),
             "F".repeat(32)

@@ -10,7 +10,7 @@ use crate::schema::assert_events;
 use crate::support::*;
 use crate::terminal::Terminal;
 
-const DONE: &str = "{job}:31:redquorum:done";
+const DONE: &str = "locks:{locks:job}:31:redquorum:done";
 
 /// A job whose command has started, and exits with 0 on a stop signal.
 fn graceful(cluster: &ServerSet, flags: &[&str]) -> Running {
@@ -119,7 +119,9 @@ fn rerunning_with_the_again_flag_does_not_shorten_the_retention() {
     let cluster = ServerSet::durable(1);
     call(&cluster, "run --once 1 --retention 90d job -- true", 0);
     call(&cluster, "run --once 1 --again job -- true", 0);
-    for key in [DONE, "{job}:31:redquorum:attempts", "{job}:redquorum:history"] {
+    for key in
+        [DONE, "locks:{locks:job}:31:redquorum:attempts", "locks:{locks:job}:redquorum:history"]
+    {
         assert!(cluster[0].pttl(key) > Some(Duration::from_secs(89 * 86_400)), "{key}");
     }
 }
@@ -203,7 +205,7 @@ fn periods_of_the_every_flag_use_the_local_time_zone() {
     let record = cluster[0]
         .keys()
         .into_iter()
-        .find(|key| key.starts_with("{month}") && key.ends_with("done"));
+        .find(|key| key.starts_with("locks:{locks:month}") && key.ends_with("done"));
     assert!(cluster[0].pttl(record.unwrap()) > Some(Duration::from_secs(62 * 86_400)));
     assert_eq!(out(&call(&cluster, "run --once 7 job -- printenv REDQUORUM_PERIOD", 0)), "7\n");
 }
@@ -438,16 +440,17 @@ fn status_reports_whether_the_latest_period_succeeded() {
 async fn the_job_of_a_named_client_counts_as_running() {
     let cluster = ServerSet::durable(1);
     call(&cluster, "run --once 1 job -- true", 0);
-    let builder = redquorum::Redlock::builder().nodes(cluster.urls()).holder_name("web-1");
+    let builder =
+        redquorum::Redlock::builder().nodes(cluster.urls()).prefix(PREFIX).holder_name("web-1");
     let redlock = builder.build().await.expect("connected");
     let job = redlock.lock("job").once_per("2", Duration::from_secs(3_600));
     let Ok(redquorum::OnceStart::Due(_job)) = job.begin().await else { panic!("it is not due") };
 
     // By the second renewal of a later lock, the job's lock has been renewed too.
     let _later = redlock.lock("later").await.expect("free");
-    let is_named = || cluster[0].exists("{later}:redquorum:holder");
+    let is_named = || cluster[0].exists("locks:{locks:later}:redquorum:holder");
     eventually("the first renewal", is_named);
-    cluster[0].command(&["DEL", "{later}:redquorum:holder"]);
+    cluster[0].command(&["DEL", "locks:{locks:later}:redquorum:holder"]);
     eventually("the second renewal", is_named);
 
     assert!(out(&call(&cluster, "status job", 0)).contains("running"));

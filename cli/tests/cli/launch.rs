@@ -55,7 +55,7 @@ impl Slow {
         let program = self.scratch.path("slow");
         let args = ["run", "--ttl", "5s", "job", "--", program.to_str().expect("a path")];
         let running = spawn(cli(cluster, &args));
-        eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+        eventually("the lock is held", || cluster.iter().all(|server| server.exists("locks:job")));
         running
     }
 
@@ -82,7 +82,7 @@ fn the_lock_is_renewed_while_a_slow_executable_loads() {
     let running = slow.run(&cluster);
 
     sleep(TTL + TTL / 5);
-    assert!(cluster.iter().all(|server| server.exists("job")) && !slow.ran());
+    assert!(cluster.iter().all(|server| server.exists("locks:job")) && !slow.ran());
     slow.load();
 
     let output = running.end();
@@ -97,7 +97,7 @@ fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
     sleep(TTL / 4);
 
     running.signal(Signal::SIGKILL);
-    eventually("the lock ends", || cluster.iter().all(|server| !server.exists("job")));
+    eventually("the lock ends", || cluster.iter().all(|server| !server.exists("locks:job")));
     slow.load();
 
     // The time that it would need.
@@ -120,7 +120,7 @@ fn a_command_does_not_start_after_its_lock_has_expired() {
         std::fs::read_to_string(&status).expect("it runs").contains("T (stopped)")
     });
 
-    eventually("the lock ends", || !cluster[0].exists("job"));
+    eventually("the lock ends", || !cluster[0].exists("locks:job"));
     running.signal(Signal::SIGCONT);
 
     let output = running.end();

@@ -40,7 +40,7 @@ fn a_standby_takes_over_with_renewed_certificates() {
         return harness::skip("needs TLS");
     }
     let server = good().tls().args(["--tls-auth-clients", "yes"]).start();
-    server.command(&["SET", "job", "another", "EX", "600"]);
+    server.command(&["SET", "locks:job", "another", "EX", "600"]);
     let flags = ["--tls-roots", "ca.pem", "--tls-cert", "server.pem", "--tls-key", "server.key"];
     let mut command = cli_with(&[server.url()], &flags);
     command
@@ -51,7 +51,7 @@ fn a_standby_takes_over_with_renewed_certificates() {
 
     server.renew_certificates();
     server.restart();
-    server.command(&["DEL", "job"]);
+    server.command(&["DEL", "locks:job"]);
 
     let output = standby.end();
     assert_eq!(code(&output), 0, "{output:?}");
@@ -102,9 +102,9 @@ fn a_running_job_survives_the_rotation_of_its_password() {
 
     rotate("Zebra/2");
     assert_ne!(server.command(&["CLIENT", "KILL", "USER", "app"]), redis::Value::Int(0));
-    let mut before = server.pttl("job");
+    let mut before = server.pttl("locks:job");
     eventually("the lock is renewed", || {
-        std::mem::replace(&mut before, server.pttl("job")) < before
+        std::mem::replace(&mut before, server.pttl("locks:job")) < before
     });
     std::fs::remove_file(scratch.path("running")).expect("it is there");
 

@@ -58,7 +58,7 @@ const LOSSES: [Loss; 9] = [
 /// When the key expires on each server, on its wall clock, which is this machine's.
 fn expiries(servers: &[Server]) -> Vec<Option<Duration>> {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
-    servers.iter().map(|server| server.pttl("job").map(|left| now() + left)).collect()
+    servers.iter().map(|server| server.pttl("locks:job").map(|left| now() + left)).collect()
 }
 
 /// The time at which the key expires on a quorum. Read right after an extension, so that the next
@@ -116,8 +116,8 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
                 majority.iter().for_each(Server::kill9);
                 majority.iter().for_each(Server::restart);
             }
-            Loss::KeysDeleted => each(&["DEL", "job"]),
-            Loss::KeysTaken => each(&["SET", "job", "thief"]),
+            Loss::KeysDeleted => each(&["DEL", "locks:job"]),
+            Loss::KeysTaken => each(&["SET", "locks:job", "thief"]),
             Loss::Flushed => each(&["FLUSHALL"]),
             Loss::ToolKilled => running.signal(Signal::SIGKILL),
             Loss::ToolHangs => running.signal(Signal::SIGSTOP),
@@ -130,7 +130,7 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
         }
     };
     if matches!(loss, Loss::ToolKilled | Loss::ToolHangs) {
-        eventually("the keys expire", || cluster.iter().all(|server| !server.exists("job")));
+        eventually("the keys expire", || cluster.iter().all(|server| !server.exists("locks:job")));
         if loss == Loss::ToolHangs {
             running.signal(Signal::SIGCONT);
         }

@@ -31,6 +31,7 @@ mod kubernetes;
 mod launch;
 mod login;
 mod loss;
+mod missing_prefix;
 mod network;
 mod observations;
 mod outages;

@@ -51,7 +51,7 @@ fn a_node_with_180_ms_latency_connects() {
     assert_eq!(shown.matches("counts").count(), 3, "{shown}");
 
     // The near nodes disagree, so `status` has to wait for it.
-    cluster[1..].iter().for_each(|server| drop(server.command(&["SET", "job", "somebody"])));
+    cluster[1..].iter().for_each(|server| drop(server.command(&["SET", "locks:job", "somebody"])));
     assert_eq!(code(&run_to_end(cli_with(&urls, &["status", "--free", "job"]))), exit::HELD);
 }
 

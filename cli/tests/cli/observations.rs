@@ -165,11 +165,11 @@ fn an_applications_key_is_not_described_as_a_held_lock() {
     let server = Server::start();
     let urls = [server.url()];
 
-    server.command(&["SET", "cart", "{\"items\":3}", "EX", "3600"]);
+    server.command(&["SET", "locks:cart", "{\"items\":3}", "EX", "3600"]);
     let data = text(&urls, "status cart");
     assert!(data.contains("no lock") && !data.contains("held by"), "{data}");
 
-    server.command(&["SET", "session", SESSION_TOKEN, "EX", "86400"]);
+    server.command(&["SET", "locks:session", SESSION_TOKEN, "EX", "86400"]);
     for command in ["status session", "run --wait 2s session -- true"] {
         let text = text(&urls, command);
         assert!(text.contains("redquorum did not write"), "{text}");
@@ -182,11 +182,11 @@ fn revoke_repeats_no_foreign_value() {
     let server = Server::start();
 
     for format in ["--color=never", "--json"] {
-        server.command(&["SET", "session", SESSION_TOKEN, "EX", "60"]);
+        server.command(&["SET", "locks:session", SESSION_TOKEN, "EX", "60"]);
         let text =
             text(&[server.url()], &format!("{format} revoke session --holder {SESSION_TOKEN}"));
 
-        assert_eq!(server.get("session"), Some(format!("revoked:{SESSION_TOKEN}")), "{text}");
+        assert_eq!(server.get("locks:session"), Some(format!("revoked:{SESSION_TOKEN}")), "{text}");
         assert!(!text.contains(SESSION_TOKEN), "{text}");
     }
 }
@@ -196,7 +196,7 @@ fn monitoring_counts_a_refused_node_as_not_voting() {
     let group = Group::stable(2, 0);
     let (without_info, without_marker) = (Server::start(), Server::start());
     without_info.command(&["ACL", "SETUSER", "default", "-info"]);
-    without_marker.command(&["ACL", "SETUSER", "default", "resetkeys", "~job*"]);
+    without_marker.command(&["ACL", "SETUSER", "default", "resetkeys", "~locks:job*"]);
     let (first, second) = (Server::start(), Server::start());
     let balancer = Proxy::balancer(&[&first, &second]);
     let large = Group::stable(4, 1);

@@ -33,7 +33,7 @@ impl Steps {
     }
 
     fn is_held(&self) -> bool {
-        self.running().filter(|server| server.exists("job")).count() > 1
+        self.running().filter(|server| server.exists("locks:job")).count() > 1
     }
 }
 
@@ -61,12 +61,14 @@ fn a_lock_passes_from_process_to_process() {
 
     // A shorter extension does not lower the TTL of the next.
     assert_eq!(code(&steps.step(&["extend", "--ttl", "30s"])), 0);
-    steps.running().for_each(|server| drop(server.command(&["EXPIRE", "job", "30"])));
+    steps.running().for_each(|server| drop(server.command(&["EXPIRE", "locks:job", "30"])));
     let extended = steps.step(&["--json", "extend"]);
     assert_eq!(code(&extended), 0, "{extended:?}");
     let value: serde_json::Value = serde_json::from_str(&out(&extended)).expect("JSON");
     assert!(value["validity_ms"].as_f64() > Some(500_000.0), "{value}");
-    assert!(steps.running().all(|server| server.pttl("job") > Some(Duration::from_secs(500))));
+    assert!(
+        steps.running().all(|server| server.pttl("locks:job") > Some(Duration::from_secs(500)))
+    );
 
     assert_eq!(code(&steps.step(&["release"])), 0);
     assert!(!steps.is_held() && !steps.scratch.path("lock").exists());
@@ -94,7 +96,9 @@ fn extend_refuses_a_longer_ttl_than_that_of_acquire_and_keeps_the_lock() {
     let refused = steps.step(&["extend", "--ttl", "10m"]);
 
     assert!(code(&refused) == exit::USAGE && err(&refused).contains("`acquire`"), "{refused:?}");
-    assert!(steps.running().all(|server| server.pttl("job") <= Some(Duration::from_secs(60))));
+    assert!(
+        steps.running().all(|server| server.pttl("locks:job") <= Some(Duration::from_secs(60)))
+    );
     assert_eq!(code(&steps.step(&["extend", "--ttl", "1m"])), 0);
 }
 
@@ -105,17 +109,21 @@ fn a_lost_lock_is_reported() {
     let steps = Steps::new();
     for step in ["extend", "release"] {
         assert_eq!(code(&steps.step(&["acquire", "--ttl", "3s", "job"])), 0);
-        eventually("the lock expires", || steps.cluster.iter().all(|server| !server.exists("job")));
+        eventually("the lock expires", || {
+            steps.cluster.iter().all(|server| !server.exists("locks:job"))
+        });
         let late = steps.step(&[step]);
         assert!(code(&late) == exit::LOST && err(&late).contains("was lost"), "{late:?}");
         assert!(!steps.is_held());
 
         assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "job"])), 0);
-        steps.cluster.command(&["SET", "job", "thief"]);
+        steps.cluster.command(&["SET", "locks:job", "thief"]);
         let taken = steps.step(&[step]);
         assert!(code(&taken) == exit::LOST && err(&taken).contains("was lost"), "{taken:?}");
-        assert!(steps.cluster.iter().all(|server| server.get("job").as_deref() == Some("thief")));
-        steps.cluster.command(&["DEL", "job"]);
+        assert!(
+            steps.cluster.iter().all(|server| server.get("locks:job").as_deref() == Some("thief"))
+        );
+        steps.cluster.command(&["DEL", "locks:job"]);
     }
     assert!(!steps.scratch.path("lock").exists(), "a file of nothing is no use");
 }
@@ -148,7 +156,7 @@ fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
     let mut full = Command::new("sh");
     let script = "trap '' XFSZ; ulimit -f 0; exec \"$0\" --no-restart-delay extend --parts \"$1\"";
     full.args(["-c", script, env!("CARGO_BIN_EXE_redquorum"), &steps.file()]);
-    full.env("REDQUORUM_NODES", steps.cluster.urls().join(","));
+    full.env("REDQUORUM_NODES", steps.cluster.urls().join(",")).env("REDQUORUM_PREFIX", PREFIX);
     let full = run_to_end(full);
 
     assert!(code(&full) == exit::SYSTEM && err(&full).contains("cannot be written"), "{full:?}");
@@ -211,12 +219,14 @@ fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     assert_eq!(code(&steps.step(&["release"])), 0);
 
     let holder = spawn(cli(&steps.cluster, &["run", "job", "--", "sleep", "60"]));
-    eventually("the lock is held", || steps.cluster.iter().all(|server| server.exists("job")));
+    eventually("the lock is held", || {
+        steps.cluster.iter().all(|server| server.exists("locks:job"))
+    });
     let waiting = spawn(cli(
         &steps.cluster,
         &["acquire", "--ttl", "10s", "--wait", "forever", "job", "--parts", &steps.file()],
     ));
-    let line = "{job}:redquorum:line";
+    let line = "locks:{locks:job}:redquorum:line";
     eventually("it waits in the queue", || steps.cluster.iter().any(|server| server.exists(line)));
     waiting.signal(Signal::SIGTERM);
     assert_eq!(code(&waiting.end()), exit::TERMINATED);
@@ -267,10 +277,10 @@ fn acquire_and_extend_leave_the_key_on_a_distant_node() {
     };
 
     step(&["acquire", "--ttl", "1m", "job"]);
-    assert!(steps.cluster[2].exists("job"), "after acquire");
-    steps.cluster[2].command(&["DEL", "job"]);
+    assert!(steps.cluster[2].exists("locks:job"), "after acquire");
+    steps.cluster[2].command(&["DEL", "locks:job"]);
     step(&["extend"]);
-    assert!(steps.cluster[2].exists("job"), "after extend");
+    assert!(steps.cluster[2].exists("locks:job"), "after extend");
 
     steps.cluster[0].kill9();
     step(&["extend"]);

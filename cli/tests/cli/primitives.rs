@@ -11,9 +11,9 @@ fn multiple_keys_are_acquired_and_lost_together() {
     let holder = holding(&cluster, "b --also c");
     assert!(
         err(&call(&cluster, "run --wait 0 a --also c -- true", exit::HELD))
-            .contains("\"c\" is held")
+            .contains("\"locks:c\" is held")
     );
-    assert_eq!(cluster.values("a"), [None, None, None]);
+    assert_eq!(cluster.values("locks:a"), [None, None, None]);
     call(&cluster, "revoke c", 0);
     let lost = holder.end();
     assert!(
@@ -30,7 +30,9 @@ fn multiple_keys_are_acquired_and_lost_together() {
     let counter = |key| {
         cluster
             .iter()
-            .filter_map(|server| server.fencing_counter(format!("{{{key}}}:redquorum:fence")))
+            .filter_map(|server| {
+                server.fencing_counter(format!("locks:{{locks:{key}}}:redquorum:fence"))
+            })
             .max()
     };
     let [z, y] = ["z", "y"].map(|key| counter(key).unwrap());
@@ -134,9 +136,10 @@ fn list_and_revoke_report_as_json() {
     call(&cluster, "revoke job", exit::LOST);
     // Its first renewal would notice the revocation, and clear it.
     let _holder = holding(&cluster, "--ttl 1h job");
-    let stored = || cluster.iter().filter(|node| node.exists("{job}:redquorum:holder")).count();
+    let stored =
+        || cluster.iter().filter(|node| node.exists("locks:{locks:job}:redquorum:holder")).count();
     eventually("a quorum has its metadata", || stored() >= 2);
-    cluster[0].command(&["SET", "stray", &"A".repeat(32), "EX", "600"]);
+    cluster[0].command(&["SET", "locks:stray", &"A".repeat(32), "EX", "600"]);
 
     let locks = json(&cluster, "list")["locks"].take();
     assert!(

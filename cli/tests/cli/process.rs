@@ -80,7 +80,10 @@ fn the_first_process_ends(runs: u64) {
         let output = running.end();
         assert_eq!(code(&output), exit::TERMINATED, "run {run}: {output:?}");
 
-        assert!(cluster.iter().all(|server| !server.exists("job")), "run {run}: the lock is left");
+        assert!(
+            cluster.iter().all(|server| !server.exists("locks:job")),
+            "run {run}: the lock is left"
+        );
     }
 }
 
@@ -131,7 +134,7 @@ fn an_unrelated_orphan_does_not_hold_up_the_end() {
     assert!(brought.status.success(), "{brought:?}");
     eventually("it is up", || !scratch.read("stranger").is_empty());
 
-    cluster.command(&["DEL", "job"]);
+    cluster.command(&["DEL", "locks:job"]);
     let output = running.end();
 
     assert_eq!(code(&output), exit::LOST, "{output:?}");
@@ -212,7 +215,7 @@ fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
 #[test]
 fn a_watchdog_that_is_killed_early_is_replaced() {
     let cluster = ServerSet::start(1);
-    cluster[0].command(&["SET", "job", "another"]);
+    cluster[0].command(&["SET", "locks:job", "another"]);
     let running = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "sleep", "60"]));
     eventually("there is a guardian", || watchdog(running.pid()).is_some());
     let first = watchdog(running.pid()).expect("a guardian");
@@ -221,7 +224,7 @@ fn a_watchdog_that_is_killed_early_is_replaced() {
     kill(first, Signal::SIGKILL).expect("it is there");
     eventually("the guardian is gone", || !is_alive(first));
 
-    cluster[0].command(&["DEL", "job"]);
+    cluster[0].command(&["DEL", "locks:job"]);
 
     eventually("it has a successor", || watchdog(running.pid()).is_some_and(|pid| pid != first));
     running.signal(Signal::SIGTERM);
@@ -267,7 +270,10 @@ fn file_descriptor_exhaustion_is_an_error() {
             );
             refused += u32::from(code == exit::SYSTEM);
         }
-        assert!(cluster.iter().all(|server| !server.exists("job")), "{files}: the lock is left");
+        assert!(
+            cluster.iter().all(|server| !server.exists("locks:job")),
+            "{files}: the lock is left"
+        );
     }
     assert!(refused > 0, "no limit was too low");
 }
@@ -303,6 +309,7 @@ fn thread_exhaustion_is_an_error() {
             command
                 .args(args)
                 .env("REDQUORUM_NODES", nodes.join(","))
+                .env("REDQUORUM_PREFIX", PREFIX)
                 .env("XDG_CONFIG_HOME", "/nonexistent");
             let output = run_to_end(command);
             let (code, message) = (code(&output), err(&output));
@@ -316,7 +323,10 @@ fn thread_exhaustion_is_an_error() {
             );
             refused += u32::from(code == exit::SYSTEM);
         }
-        assert!(cluster.iter().all(|server| !server.exists("job")), "{threads}: the lock is left");
+        assert!(
+            cluster.iter().all(|server| !server.exists("locks:job")),
+            "{threads}: the lock is left"
+        );
     }
     assert!(refused > 0, "no limit was too low");
 }

@@ -34,7 +34,7 @@ fn doctor_fails_wherever_a_new_client_is_refused() {
     let (restricted, new) = (Server::start(), Server::builder().just_started().start());
     let sentinel = format!("127.0.0.1:{}", large.sentinels()[0].port());
     let holder = spawn(cli_with(&plain.urls()[..3], &["run", "k", "--", "sleep", "600"]));
-    eventually("the service holds its lock", || plain[2].exists("k"));
+    eventually("the service holds its lock", || plain[2].exists("locks:k"));
     let twice = vec![plain[4].url(), format!("redis://localhost:{}", plain[4].port())];
 
     let cases: [(&str, Vec<String>, &[&str]); 13] = [
@@ -43,7 +43,7 @@ fn doctor_fails_wherever_a_new_client_is_refused() {
         ("has-replicas", vec![placeholder.url()], &[]),
         ("too-many-replicas", vec![format!("redis+sentinel://{sentinel}/{}", Group::NAME)], &[]),
         ("several-servers", vec![balancer.url()], &[]),
-        ("no-majority", vec![user(&restricted, &["~k", "+@all"])], &[]),
+        ("no-majority", vec![user(&restricted, &["~locks:k", "+@all"])], &[]),
         ("no-majority", vec![user(&new, &["~*", "+@all", "-time"])], &[]),
         ("no-primary", vec![format!("redis://{sentinel}")], &[]),
         ("no-primary", vec![pair[0].url(), pair[1].url()], &[]),

@@ -29,7 +29,7 @@ fn environment_streams_and_exit_code_pass_through() {
     assert!(words[3].parse::<u64>().is_ok_and(|token| token > 0), "{first}");
     assert_eq!(second, "oops\n", "the tool itself has nothing to say");
     for server in cluster.iter() {
-        eventually("the lock is released", || !server.exists("job"));
+        eventually("the lock is released", || !server.exists("locks:job"));
     }
 }
 
@@ -71,7 +71,7 @@ fn each_outcome_has_its_exit_code() {
     assert_eq!(code(&none), exit::CONFIG);
     assert!(err(&none).contains("REDQUORUM_NODES"), "{}", err(&none));
 
-    cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
+    cluster.command(&["SET", "locks:job", "k3q9w1b7y2n8c4v6"]);
     let held = run(&["--wait", "0", "job", "--", "true"]);
     assert_eq!(code(&held), exit::HELD);
     assert!(err(&held).contains("another library's lock"), "{}", err(&held));
@@ -136,10 +136,10 @@ fn signals_reach_the_whole_process_group() {
 fn ctrl_c_while_waiting_ends_the_wait() {
     let cluster = ServerSet::start(3);
     let mut holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
-    eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    eventually("the lock is held", || cluster.iter().all(|server| server.exists("locks:job")));
     let waiter = spawn(cli(&cluster, &["--json", "run", "--wait", "forever", "job", "--", "true"]));
     eventually("it waits in the queue", || {
-        cluster.iter().any(|server| server.exists("{job}:redquorum:line"))
+        cluster.iter().any(|server| server.exists("locks:{locks:job}:redquorum:line"))
     });
 
     waiter.signal(Signal::SIGINT);
@@ -147,7 +147,7 @@ fn ctrl_c_while_waiting_ends_the_wait() {
 
     assert_eq!(code(&output), exit::INTERRUPTED, "{output:?}");
     eventually("the queue is empty", || {
-        !cluster.iter().any(|server| server.exists("{job}:redquorum:line"))
+        !cluster.iter().any(|server| server.exists("locks:{locks:job}:redquorum:line"))
     });
     holder.signal(Signal::SIGINT);
     holder = spawn(cli(&cluster, &["run", "job", "--", "true"]));
@@ -172,7 +172,7 @@ fn ctrl_c_while_holding_ends_the_command() {
     assert_eq!(code(&running.end()), 5);
     assert!(scratch.read("trace").contains("cleaned"));
     for server in cluster.iter() {
-        eventually("the lock is released", || !server.exists("job"));
+        eventually("the lock is released", || !server.exists("locks:job"));
     }
 }
 
@@ -184,7 +184,7 @@ fn ctrl_c_also_ends_the_calling_script() {
     for is_held in [false, true] {
         let scratch = Scratch::new();
         let holder = is_held.then(|| spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"])));
-        eventually("the lock is held, or not", || cluster[0].exists("job") == is_held);
+        eventually("the lock is held, or not", || cluster[0].exists("locks:job") == is_held);
         let script = "cd $0; echo $$ > pid; for step in 1 2; do echo $step >> steps; \"$@\"; done";
         let run = cli(&cluster, &["run", "--wait", "forever", "job", "--", "sleep", "30"]);
         let mut shell = std::process::Command::new("bash");
@@ -203,7 +203,7 @@ fn ctrl_c_also_ends_the_calling_script() {
         eventually("the script ends", || !is_alive(pid));
         assert_eq!(scratch.read("steps"), "1\n", "held by another: {is_held}");
         drop(holder);
-        cluster[0].command(&["DEL", "job"]);
+        cluster[0].command(&["DEL", "locks:job"]);
     }
 }
 
@@ -274,7 +274,7 @@ fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
     eventually("the second daemon is up", || scratch.read("trace") == "up\nup\n");
     // The command itself has long ended then.
     std::thread::sleep(std::time::Duration::from_millis(300));
-    assert!(cluster[0].exists("two"));
+    assert!(cluster[0].exists("locks:two"));
     std::fs::write(&go, "").expect("write a file");
     assert_eq!(code(&kept.end()), 4);
 }
@@ -346,6 +346,7 @@ fn inherited_children_are_neither_awaited_nor_killed() {
         command.args(["--", "sh", "-c", script]).arg(&gone);
         command
             .env("REDQUORUM_NODES", cluster.urls().join(","))
+            .env("REDQUORUM_PREFIX", PREFIX)
             .env("XDG_CONFIG_HOME", "/nonexistent");
         command.stdin(Stdio::null());
         let output = spawn(command).end();
@@ -385,6 +386,7 @@ fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
     command.args(["--no-restart-delay", "run", "--wait-for-all", "--max-hold", "3s", "job", "--"]);
     command.args(["perl", "-MPOSIX", "-e", daemon]).arg(scratch.path("pid")).stdin(Stdio::null());
     command.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+    command.env("REDQUORUM_PREFIX", PREFIX);
 
     let output = spawn(command).end();
 
@@ -456,7 +458,7 @@ fn a_crash_leaves_no_core_dump_with_passwords() {
         let mut command = Command::new("sh");
         let script = "ulimit -c unlimited 2>/dev/null; exec \"$@\"";
         command.args(["-c", script, "sh", program]).args(args).current_dir(folder.path());
-        command.env("REDQUORUM_NODES", cluster.urls().join(","));
+        command.env("REDQUORUM_NODES", cluster.urls().join(",")).env("REDQUORUM_PREFIX", PREFIX);
         command
     };
     let crash = with_dumps("sh", &["-c", "kill -ABRT $$"]).status().expect("a shell");
@@ -466,7 +468,7 @@ fn a_crash_leaves_no_core_dump_with_passwords() {
     let args = ["--no-restart-delay", "run", "job", "--", "sleep", "60"];
     let mut child =
         with_dumps(env!("CARGO_BIN_EXE_redquorum"), &args).spawn().expect("the tool runs");
-    eventually("it holds the lock", || cluster[0].exists("job"));
+    eventually("it holds the lock", || cluster[0].exists("locks:job"));
 
     let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
     nix::sys::signal::kill(pid, Signal::SIGABRT).expect("a signal");
@@ -543,14 +545,14 @@ fn max_hold_is_not_shortened_by_the_grace_period() {
         err(&output).contains("--max-hold allows") && !err(&output).contains("lost"),
         "{output:?}"
     );
-    assert!(cluster.iter().all(|server| !server.exists("job")), "it is released at once");
+    assert!(cluster.iter().all(|server| !server.exists("locks:job")), "it is released at once");
 }
 
 /// A held lock is reported in one line. -v adds the nodes, and -q leaves only the exit code.
 #[test]
 fn verbosity_controls_how_a_held_lock_is_reported() {
     let cluster = ServerSet::start(3);
-    cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
+    cluster.command(&["SET", "locks:job", "k3q9w1b7y2n8c4v6"]);
     let message = |flags: &[&str], expected: i32| {
         let output = run_to_end(cli(
             &cluster,
@@ -562,14 +564,14 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
     let usual = message(&[], exit::HELD);
     assert_eq!(
         usual,
-        "redquorum: the key of lock \"job\" has a foreign value of 16 bytes, which redquorum did not \
+        "redquorum: the key of lock \"locks:job\" has a foreign value of 16 bytes, which redquorum did not \
          write: it is another library's lock, or an application's data\n"
     );
     assert_eq!(message(&["-q", "-E", "0"], 0), "");
     let port = cluster[0].port().to_string();
     assert!(message(&["-v"], exit::HELD).contains(&port) && !usual.contains(&port));
 
-    cluster.command(&["SET", "job", "private data"]);
+    cluster.command(&["SET", "locks:job", "private data"]);
     let hinted = message(&[], exit::CONFIG);
     assert!(hinted.contains("if the key holds data") && !hinted.contains("private"), "{hinted}");
 }
@@ -604,7 +606,7 @@ fn sigtstp_suspends_only_run_and_its_command() {
     let mut shell = std::process::Command::new("bash");
     wrap(shell.args(["-c", script]).arg(scratch.dir()), &inner);
     let shell = spawn(shell);
-    eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    eventually("the lock is held", || cluster.iter().all(|server| server.exists("locks:job")));
     // Until its command starts, the CLI is a standby, which is suspended only on a terminal.
     eventually("the command is up", || scratch.path("up").exists());
     let pid = scratch.pid("pid");
@@ -756,13 +758,13 @@ fn a_restart_delay_error_also_names_failed_nodes() {
 fn no_longer_ttl_is_suggested_when_another_client_removes_the_key() {
     let cluster = ServerSet::start(3);
     for (spoil, expected) in
-        [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")]
+        [(&["SET", "locks:job", "thief"][..], "prefix"), (&["DEL", "locks:job"], "deleted")]
     {
         let run = spawn(cli(&cluster, &["run", "--ttl", "3s", "job", "--", "sleep", "60"]));
-        eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+        eventually("the lock is held", || cluster.iter().all(|server| server.exists("locks:job")));
         cluster.command(spoil);
         let output = run.end();
-        cluster.command(&["DEL", "job"]);
+        cluster.command(&["DEL", "locks:job"]);
         assert_eq!(code(&output), exit::LOST, "{output:?}");
         assert!(
             err(&output).contains(expected) && !err(&output).contains("--ttl"),

@@ -254,7 +254,10 @@ fn a_wrong_clock_is_refused_only_if_it_gives_another_period() {
 
     assert_eq!(start("2030-01-11T23:57Z", &[]), Refused);
     assert_eq!(start("2030-01-09T23:57Z", &[]), Refused);
-    assert!(!hosts.cluster[0].exists("{job}:redquorum:history"), "a refusal is no attempt");
+    assert!(
+        !hosts.cluster[0].exists("locks:{locks:job}:redquorum:history"),
+        "a refusal is no attempt"
+    );
 
     assert_eq!(start("2030-01-10T20:00Z", &[]), Runs, "the same period");
     assert_eq!(start("2030-01-11T00:02Z", &[]), Runs, "only five minutes early");
@@ -281,7 +284,7 @@ fn a_standby_is_refused_if_the_run_ahead_of_it_succeeds_under_another_id() {
     let output = standby.end();
     assert_eq!(Start::of(&output), Refused);
     assert!(err(&output).contains("--once 2020-01-01T00:00:00Z"), "{output:?}");
-    assert!(!cluster[0].exists("job"));
+    assert!(!cluster[0].exists("locks:job"));
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn command_output_matches_the_schema() {
     checked(Some("status"), &call(&["status", "job"]));
     assert_eq!(checked(None, &call(&["run", "--wait", "0", "job", "--", "true"])), ["error"]);
     checked(Some("release"), &call(&["release", "--parts", parts]));
-    cluster[0].command(&["SET", "job", "somebody"]);
+    cluster[0].command(&["SET", "locks:job", "somebody"]);
     checked(Some("status"), &call(&["status", "job"]));
 
     cluster[2].kill9();
@@ -118,7 +118,7 @@ fn events_match_the_schema() {
     assert_eq!(checked(None, &left), ["acquired", "left", "released"]);
 
     let losing = spawn(run(&["job", "--", "sleep", "60"]));
-    eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    eventually("the lock is held", || cluster.iter().all(|server| server.exists("locks:job")));
     let mut waiting = spawn(run(&["job", "--", "true"]));
     waiting.wait_for_stderr("waiting");
     waiting.signal(Signal::SIGTERM);

@@ -12,15 +12,15 @@ fn revoke_leaves_an_applications_value_alone_unless_it_is_named() {
     let servers = ServerSet::start(3);
     for value in ["17", "550e8400-e29b-41d4-a716-446655440000", "9f86d081884c7d659a2feaa0c55ad015"]
     {
-        servers.command(&["SET", "session:7", value, "EX", "600"]);
+        servers.command(&["SET", "locks:session:7", value, "EX", "600"]);
 
         let refused = err(&call(&servers, "revoke session:7", exit::USAGE));
         assert!(refused.contains("--prefix") && refused.contains("--holder"), "{refused}");
         assert!(!refused.contains(value), "{refused}");
-        assert_eq!(servers.values("session:7"), vec![Some(value.to_owned()); 3]);
+        assert_eq!(servers.values("locks:session:7"), vec![Some(value.to_owned()); 3]);
 
         call(&servers, &format!("revoke --holder {value} session:7"), 0);
-        assert_eq!(servers.values("session:7"), vec![Some(format!("revoked:{value}")); 3]);
+        assert_eq!(servers.values("locks:session:7"), vec![Some(format!("revoked:{value}")); 3]);
     }
 }
 
@@ -29,10 +29,10 @@ fn revoke_leaves_an_applications_value_alone_unless_it_is_named() {
 fn revoke_shows_how_to_restore_a_value_that_may_be_no_lock() {
     let servers = ServerSet::start(3);
     let token = "9f86d081884c7d659a2feaa0c55ad015";
-    servers.command(&["SET", "session", token, "EX", "600"]);
+    servers.command(&["SET", "locks:session", token, "EX", "600"]);
 
     let printed = out(&call(&servers, &format!("revoke --holder {token} session"), 0));
-    assert_eq!(servers.values("session"), vec![Some(format!("revoked:{token}")); 3]);
+    assert_eq!(servers.values("locks:session"), vec![Some(format!("revoked:{token}")); 3]);
     let again = json(&servers, &format!("revoke --holder revoked:{token} session"));
     assert_eq!(again["restore_commands"].as_array().unwrap().len(), 3);
 
@@ -40,10 +40,12 @@ fn revoke_shows_how_to_restore_a_value_that_may_be_no_lock() {
     assert!(before.contains("a foreign value") && !printed.contains(token), "{printed}");
     for _ in 0..2 {
         paste(restoring);
-        assert_eq!(servers.values("session"), vec![Some(token.to_owned()); 3]);
+        assert_eq!(servers.values("locks:session"), vec![Some(token.to_owned()); 3]);
     }
     assert!(
-        servers.iter().all(|server| server.pttl("session").is_some_and(|ttl| ttl.as_secs() <= 600))
+        servers
+            .iter()
+            .all(|server| server.pttl("locks:session").is_some_and(|ttl| ttl.as_secs() <= 600))
     );
 }
 
@@ -51,7 +53,7 @@ fn revoke_shows_how_to_restore_a_value_that_may_be_no_lock() {
 fn status_doubts_an_applications_value_before_it_shows_how_to_delete_it() {
     let servers = ServerSet::start(3);
     for (value, is_doubted) in [("17", true), (&"F".repeat(32), false)] {
-        servers.command(&["SET", "total", value]);
+        servers.command(&["SET", "locks:total", value]);
         assert_eq!(
             out(&call(&servers, "status total", 0)).contains("application's data"),
             is_doubted
@@ -63,6 +65,7 @@ fn status_doubts_an_applications_value_before_it_shows_how_to_delete_it() {
 fn no_command_changes_an_applications_key() {
     harness::no_late_node("dozens of processes in a row, each of which would wait for that node");
     let (servers, scratch) = (ServerSet::durable(3), Scratch::new());
+    servers.iter().for_each(|server| server.set_old_marker(""));
     let data = ApplicationData::fill(&servers);
     let parts = scratch.path("parts").display().to_string();
 
@@ -79,6 +82,7 @@ fn no_command_changes_an_applications_key() {
         let commands = runs
             .iter()
             .chain(&others)
+            .map(|words| format!("--prefix= {words}"))
             .map(|words| cli(&servers, &words.split(' ').collect::<Vec<_>>()));
         for output in commands.map(spawn).collect::<Vec<_>>().into_iter().map(Running::end) {
             assert!(
@@ -90,7 +94,7 @@ fn no_command_changes_an_applications_key() {
     for (words, code) in
         [("list", 0), ("nodes", 0), ("doctor", 1), ("bench --count 20", 0), ("demo --real", 0)]
     {
-        call(&servers, words, code);
+        call(&servers, &format!("--prefix= {words}"), code);
     }
 
     data.assert_unchanged();
@@ -105,7 +109,7 @@ fn documented_user(server: &Server, more: &[&str]) -> Vec<String> {
         &[&["ACL", "SETUSER", "app", "reset"], &rules.split(' ').collect::<Vec<_>>()[..], more]
             .concat(),
     );
-    server.command(&["COPY", "redquorum:node", "app:redquorum:node"]);
+    server.command(&["COPY", "locks:redquorum:node", "app:redquorum:node"]);
     vec![server.url_with(Some("app"), Some("secret"), 0)]
 }
 
@@ -165,7 +169,9 @@ fn list_leaves_the_eviction_order_of_a_full_cache_alone_or_is_refused() {
     let servers = ServerSet::start_with(1, |_| Server::builder().binary(&program));
     let server = &servers[0];
     let set = |name, value| drop(server.command(&["CONFIG", "SET", name, value]));
-    let list = |more: &str, code| call(&servers, &format!("list --no-restart-delay{more}"), code);
+    let list = |more: &str, code| {
+        call(&servers, &format!("list --prefix= --no-restart-delay{more}"), code)
+    };
     let allow_no_touch = |rule| drop(server.command(&["ACL", "SETUSER", "default", rule]));
 
     // A cache with room loses nothing.
@@ -189,7 +195,7 @@ fn list_leaves_the_eviction_order_of_a_full_cache_alone_or_is_refused() {
         assert!(said.contains("allkeys-lfu") && !said.contains("eviction=allow"), "{said}");
     }
     list(" job*", 0);
-    list(" --prefix app:", 0);
+    call(&servers, "list --no-restart-delay", 0);
     allow_no_touch("+client|no-touch");
     list("", 0);
     assert_eq!(uses(), before);
@@ -217,12 +223,12 @@ fn doctor_reads_the_connections_of_a_busy_server() {
     let long = "x".repeat(1 << 20);
     let mut connections: Vec<_> = (0..12).map(|_| connect(&long)).collect();
     connections.extend(["worker@host", "worker@3f9a1c0b77de"].map(connect));
-    assert!(!out(&call(&servers, "doctor --only other-lists", 0)).contains("worker"));
+    assert!(!out(&call(&servers, "doctor --prefix= --only other-lists", 0)).contains("worker"));
 
     connections.push(connect("billing@0badcafe"));
-    assert!(out(&call(&servers, "doctor --only other-lists", 0)).contains("billing"));
+    assert!(out(&call(&servers, "doctor --prefix= --only other-lists", 0)).contains("billing"));
 
     connections.extend((0..24).map(|_| connect(&long)));
-    let shown = out(&call(&servers, "doctor --only other-lists", exit::WARNING));
+    let shown = out(&call(&servers, "doctor --prefix= --only other-lists", exit::WARNING));
     assert!(shown.contains("MiB") && !shown.contains("+client|list"), "{shown}");
 }

@@ -26,10 +26,10 @@ fn status_distinguishes_free_from_held() {
     assert!(out(&free).contains("free"), "{}", out(&free));
 
     let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
-    eventually("the lock is held", || cluster[..2].iter().all(|server| server.exists("job")));
+    eventually("the lock is held", || cluster[..2].iter().all(|server| server.exists("locks:job")));
     let waiter = spawn(cli(&cluster, &["run", "job", "--", "true"]));
     eventually("it waits in the queue", || {
-        cluster[..2].iter().any(|server| server.exists("{job}:redquorum:line"))
+        cluster[..2].iter().any(|server| server.exists("locks:{locks:job}:redquorum:line"))
     });
 
     let held = run_to_end(cli(&cluster, &["--json", "status", "job"]));
@@ -53,7 +53,7 @@ fn status_distinguishes_free_from_held() {
 fn a_node_that_refuses_locks_is_reported_while_clients_run() {
     let cluster = ServerSet::start(3);
     let _holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
-    let list = "redquorum:lists";
+    let list = "locks:redquorum:lists";
     eventually("a client has written down its nodes", || {
         cluster.iter().all(|server| server.exists(list))
     });
@@ -94,7 +94,8 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     };
     assert_is("free", false.into(), 0);
     // Two for each, as when two clients ask at once.
-    let put = |node: usize, holder: &str| drop(cluster[node].command(&["SET", "job", holder]));
+    let put =
+        |node: usize, holder: &str| drop(cluster[node].command(&["SET", "locks:job", holder]));
     [(0, "one"), (1, "one"), (2, "other"), (3, "other")]
         .into_iter()
         .for_each(|(node, holder)| put(node, holder));
@@ -104,7 +105,7 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     // The node that is down may have been the holder's third.
     cluster[4].kill9();
     assert_is("unknown", Value::Null, exit::NO_QUORUM);
-    cluster.iter().take(4).for_each(|server| drop(server.command(&["DEL", "job"])));
+    cluster.iter().take(4).for_each(|server| drop(server.command(&["DEL", "locks:job"])));
     assert_is("free", false.into(), 0);
     cluster[0].kill9();
     cluster[1].kill9();
@@ -135,7 +136,7 @@ fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
         cluster
             .iter()
             .take(nodes)
-            .for_each(|server| drop(server.command(&["SET", key, "somebody"])));
+            .for_each(|server| drop(server.command(&["SET", &prefixed(key), "somebody"])));
         let shown = out(&run_to_end(cli(&cluster, &["status", key])));
         assert!(shown.contains("never expires") && !shown.contains('\u{7}'), "{shown}");
         let commands: Vec<_> =
@@ -149,10 +150,11 @@ fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
         };
         assert_eq!(deleted(), nodes);
         // Pasted again, the same commands leave the lock of the next holder alone.
-        let next = |server: &Server| drop(server.command(&["SET", key, "next", "PX", "60000"]));
+        let next =
+            |server: &Server| drop(server.command(&["SET", &prefixed(key), "next", "PX", "60000"]));
         cluster.iter().take(nodes).for_each(next);
         assert_eq!(deleted(), 0);
-        cluster[..3].iter().for_each(|server| drop(server.command(&["DEL", key])));
+        cluster[..3].iter().for_each(|server| drop(server.command(&["DEL", &prefixed(key)])));
         assert!(out(&run_to_end(cli(&cluster, &["status", key]))).contains("free"));
     }
 }
@@ -161,7 +163,7 @@ fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
 #[test]
 fn application_data_under_a_lock_name_is_not_deleted() {
     let cluster = ServerSet::start(3);
-    cluster.command(&["LPUSH", "job", "work"]);
+    cluster.command(&["LPUSH", "locks:job", "work"]);
     let shown = out(&run_to_end(cli(&cluster, &["status", "job"])));
     assert!(shown.contains("data that is no lock") && !shown.contains("redis-cli"), "{shown}");
 }
@@ -245,7 +247,7 @@ fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_dela
     // Of two nodes, each command waits for both.
     let servers = ServerSet::start_with(2, |_| good());
     let five_minutes_ago = jiff::Timestamp::now().as_microsecond() - 300_000_000;
-    servers[1].command(&["SET", "redquorum:node", &format!("abc:{five_minutes_ago}")]);
+    servers[1].command(&["SET", "locks:redquorum:node", &format!("abc:{five_minutes_ago}")]);
 
     for (words, ages) in
         [("nodes", "nodes"), ("status job", "nodes"), ("doctor --only too-young", "data_ages_ms")]

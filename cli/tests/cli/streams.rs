@@ -90,7 +90,10 @@ fn streams_change_nothing(runs: u32) {
         let message = format!("run {run} {states:?} {volume} {seconds}");
         assert_eq!(with(states, &command), 7, "{message}");
         assert_eq!(scratch.read("trace").trim(), number, "{message}: the command did not run");
-        assert!(cluster.iter().all(|server| !server.exists("job")), "{message}: the lock is left");
+        assert!(
+            cluster.iter().all(|server| !server.exists("locks:job")),
+            "{message}: the lock is left"
+        );
     }
 }
 
@@ -134,7 +137,7 @@ fn broken_streams_do_not_affect_a_parts_file_lock() {
     // A caller that asks for a token and does not read it blocks the CLI, as it would any program.
     for output in STATES.into_iter().filter(|state| *state != State::Unread) {
         for error in STATES {
-            let is_held = || cluster[0].exists("job");
+            let is_held = || cluster[0].exists("locks:job");
             let step = |args: &[&str]| {
                 let code =
                     with([State::Closed, output, error], &cli(&cluster, &[args, &parts].concat()));

@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 
+pub use harness::{PREFIX, prefixed};
 use harness::{Poller, Server, ServerBuilder, ServerSet};
 
 pub(crate) use crate::exit;
@@ -28,7 +29,7 @@ const PROCESS_TIMEOUT: Duration = Duration::from_secs(150);
 /// socket table, which takes seconds beside the other tests and their thousands of sockets.
 pub const PROXY_TIMEOUT: [&str; 2] = ["--connect-timeout", "30s"];
 
-/// The CLI with these nodes and none of the user's configuration.
+/// The CLI with these nodes, the tests' prefix, and none of the user's configuration.
 pub fn cli(cluster: &ServerSet, args: &[&str]) -> Command {
     cli_with(&cluster.urls(), args)
 }
@@ -58,7 +59,8 @@ pub fn cli_at(program: &str, args: &[&str]) -> Command {
     for name in settings.chain(["RUST_LOG", "NO_COLOR", "COLUMNS"].map(Into::into)) {
         command.env_remove(name);
     }
-    command.args(args).env("XDG_CONFIG_HOME", "/nonexistent").stdin(Stdio::null());
+    command.env("REDQUORUM_PREFIX", PREFIX).env("XDG_CONFIG_HOME", "/nonexistent");
+    command.args(args).stdin(Stdio::null());
     command
 }
 

@@ -17,7 +17,8 @@ fn waiters_are_not_known_while_the_queues_node_does_not_reply() {
     for flags in ["job", "--permits 1 job"] {
         let cluster = ServerSet::start(3);
         let _holder = holding(&cluster, flags);
-        let has_lock = |server: &Server| server.exists("job") || server.exists("job:slot:0");
+        let has_lock =
+            |server: &Server| server.exists("locks:job") || server.exists("locks:job:slot:0");
         eventually("each node has the lock", || cluster.iter().all(has_lock));
         let mut waiter = cli(&cluster, &["run", "--wait", "forever"]);
         waiter.args(flags.split(' ')).args(["--", "true"]);

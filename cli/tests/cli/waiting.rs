@@ -11,7 +11,7 @@ use crate::support::*;
 #[test]
 fn a_standby_warns_once_of_a_long_outage_with_its_cause() {
     let nodes = durable_node();
-    nodes.command(&["SET", "job", "another", "EX", "600"]);
+    nodes.command(&["SET", "locks:job", "another", "EX", "600"]);
     let mut standby = spawn(cli(&nodes, &["run", "--ttl", "1s", "job", "--", "true"]));
     standby.wait_for_stderr("waiting for lock");
 
@@ -82,8 +82,8 @@ fn a_standby_takes_over_a_long_run_that_fails() {
 #[test]
 fn no_command_prints_an_applications_value() {
     let cluster = durable_node();
-    cluster.command(&["SET", "session", "9f86d081884c7d659a2feaa0c55ad015", "EX", "600"]);
-    cluster.command(&["SET", "cart", r#"{"card":"9f86d081"}"#, "EX", "600"]);
+    cluster.command(&["SET", "locks:session", "9f86d081884c7d659a2feaa0c55ad015", "EX", "600"]);
+    cluster.command(&["SET", "locks:cart", r#"{"card":"9f86d081"}"#, "EX", "600"]);
 
     // The refusals of Redis 6.2 name no value, so a job's try cannot tell data from a lock.
     let names_values = cluster[0].version().at_least((7, 0), (0, 0));

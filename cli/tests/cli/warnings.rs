@@ -47,7 +47,7 @@ fn the_error_names_eviction_as_the_cause_after_the_marker_is_evicted() {
     };
     assert_eq!(code(&run(&[])), 0);
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
-    eventually("the marker is evicted", || !server.exists("redquorum:node"));
+    eventually("the marker is evicted", || !server.exists("locks:redquorum:node"));
     server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
 
     let output = run(&["--wait", "1s"]);
@@ -93,7 +93,7 @@ fn run_warns_about_a_minority_with_an_unwritable_disk() {
 #[test]
 fn a_key_ttl_above_the_restart_delay_causes_a_warning() {
     let server = Server::start();
-    server.command(&["SET", "job", "9F86D081884C7D659A2FEAA0C55AD015", "EX", "3600"]);
+    server.command(&["SET", "locks:job", "9F86D081884C7D659A2FEAA0C55AD015", "EX", "3600"]);
     let call = |args: &[&str]| cli_without_nodes(&[&["-n", &server.url()], args].concat());
     assert_eq!(err(&run_to_end(call(&["status", "job"]))), "", "it takes no lock");
     spawn(call(&["run", "job", "--", "true"])).wait_for_stderr("set --restart-delay");
@@ -125,7 +125,7 @@ fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
 fn nodes_check_flag_does_not_record_a_node_list() {
     let cluster = ServerSet::start(3);
     assert_eq!(code(&run_to_end(cli(&cluster, &["nodes", "--check"]))), 0);
-    assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
+    assert!(cluster.iter().all(|server| !server.exists("locks:redquorum:lists")));
 }
 
 #[test]
@@ -137,7 +137,8 @@ fn a_node_list_that_shares_one_node_with_a_running_job_is_refused() {
     let first = spawn(cli_with(&urls[..3], &["run", "job", "--", "sleep", "600"]));
     let all_named =
         regex::Regex::new("([0-9a-f]{16}@[0-9.:]+,){2}[0-9a-f]{16}@").expect("a pattern");
-    let record = || format!("{:?}", cluster[2].command(&["ZRANGE", "redquorum:lists", "0", "-1"]));
+    let record =
+        || format!("{:?}", cluster[2].command(&["ZRANGE", "locks:redquorum:lists", "0", "-1"]));
     eventually("its list is recorded", || all_named.is_match(&record()));
 
     // The second job's quorum needs the shared node.

@@ -192,6 +192,14 @@ pub enum BuildError {
         #[doc(hidden)]
         refusals: Vec<ServerMessage>,
     },
+    /// No [prefix](crate::RedlockBuilder::prefix) was given, not even an empty one.
+    #[error(
+        "no prefix given. Do not invent one for a lock or job that is in use: it would get two \
+         holders, or run again. Give the prefix that its other clients have, and `.prefix(\"\")` \
+         if it has had none so far. Only a new lock may get a new prefix, such as \
+         \"locks:billing:\""
+    )]
+    NoPrefix,
 }
 
 fn not_connected(

@@ -47,6 +47,10 @@ impl RedlockBuilder {
         let lists =
             Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
         self.config.check(lists.quorum)?;
+        // No other program can share the locks of in-memory nodes.
+        if !self.has_prefix && lists.addresses.iter().any(Address::is_remote) {
+            return Err(BuildError::NoPrefix);
+        }
         lists.check_prefix(&self.config.prefix)?;
         if !self.config.allow_unusual_prefix {
             refuse_stray_text(&self.config.prefix)?;

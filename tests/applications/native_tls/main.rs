@@ -14,13 +14,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = redis::Client::open(url.as_str())?;
     let mut data = client.get_multiplexed_async_connection_with_config(&config).await?;
 
-    let redlock = redquorum::Redlock::connect(&url).await?;
+    let redlock = redquorum::Redlock::connect(&url, "locks:").await?;
     let guard = redlock.acquire("lock").await?;
     assert_eq!(data.get("lock").await?, guard.value());
     guard.release().await?;
 
     // The application's own client is a node too.
-    let redlock = redquorum::Redlock::builder().node(client).build().await?;
+    let redlock = redquorum::Redlock::builder().node(client).prefix("locks:").build().await?;
     let guard = redlock.acquire("lock").await?;
     data.set("invoice", "paid").await?;
     Ok(guard.release().await?)

@@ -1,7 +1,8 @@
 //! Real servers and fault injection for the integration tests.
 //!
 //! The harness deals in server processes, sockets and bytes. It knows nothing of locks except the
-//! marker, and does not use the library, so that a bug in the library cannot mask itself.
+//! prefix and the marker, and does not use the library, so that a bug in the library cannot mask
+//! itself.
 //!
 //! Calls need no runtime, and block for milliseconds; only forming or changing a [`Group`] or a
 //! [`Sharded`] cluster takes seconds. A [`Proxy`] runs on its own thread, so neither a busy test
@@ -22,6 +23,7 @@ mod name_server;
 mod network;
 mod polling;
 mod port;
+mod prefix;
 mod proxy;
 mod replies;
 mod server;
@@ -49,6 +51,7 @@ pub use name_server::{Lookups, NameServer};
 pub use network::{Network, PacketLoss};
 pub use polling::{Poller, ends, eventually, eventually_blocking, while_repeating};
 pub use port::Port;
+pub use prefix::{PREFIX, prefixed};
 pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;
 pub use server::{Server, ServerBuilder, Version, server_binary};

@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clients::{SOON, acquired, all_vote, builder, connected, ms, soon};
-use harness::{ServerSet, eventually, faketime, set_clock, with_clock_in};
+use harness::{PREFIX, ServerSet, eventually, faketime, set_clock, with_clock_in};
 use redquorum::{AcquireError, IntoNode, Lost, Redlock};
 use rustix::fs::{FlockOperation, flock};
 use rustix::time::{ClockId, clock_gettime};
@@ -263,7 +263,7 @@ const YOUNG: Duration = Duration::from_secs(4);
 
 /// A client with the restart delay on.
 async fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
-    clients::settled(Redlock::builder().nodes(nodes).ttl(YOUNG).max_ttl(YOUNG)).await
+    clients::settled(Redlock::builder().nodes(nodes).prefix(PREFIX).ttl(YOUNG).max_ttl(YOUNG)).await
 }
 
 /// Bytes of a line in the file of tokens.

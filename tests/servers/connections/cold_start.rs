@@ -75,7 +75,7 @@ async fn checks_pipelined_with_the_first_request_take_effect() {
 
     assert!(server.commandstats("hincrby") > counts);
     if server.version().at_least((7, 0), (0, 0)) {
-        let owner = server.get("k").expect("an owner");
+        let owner = server.get("locks:k").expect("an owner");
         assert!(format!("{refused:?}").contains(&owner[..8]), "{refused:?}");
     }
     guard.release().await.expect("released");
@@ -198,7 +198,7 @@ async fn a_client_that_is_dropped_while_it_reconnects_still_releases() {
 
     drop((guard, redlock));
 
-    eventually(SOON, "the key is deleted", || !server.exists("k")).await;
+    eventually(SOON, "the key is deleted", || !server.exists("locks:k")).await;
 }
 
 /// A holder that never waited wakes the first waiter without waiting for any reply.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clients::{SOON, all_connected, held_on_all, keys_left, ms};
-use harness::{Mode, Proxy, ServerSet, eventually};
+use harness::{Mode, PREFIX, Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, BuildError, Health, Redlock, RedlockBuilder};
 
 fn defaults(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
-    Redlock::builder().nodes(urls)
+    Redlock::builder().nodes(urls).prefix(PREFIX)
 }
 
 fn distant(cluster: &ServerSet, round_trips: &[u64]) -> Vec<Proxy> {
@@ -37,8 +37,10 @@ async fn locks_work_on_distant_nodes() {
     let at = async |round_trip: u64| {
         let cluster = ServerSet::start(3);
         let proxies = distant(&cluster, &[round_trip; 3]);
-        let redlock =
-            all_up(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).ttl(ms(3_000))).await;
+        let redlock = all_up(
+            Redlock::builder().nodes(proxies.iter().map(Proxy::url)).prefix(PREFIX).ttl(ms(3_000)),
+        )
+        .await;
         let mut guard = redlock.lock("k").wait(SOON).await.expect("granted");
         guard.extend(ms(3_000)).await.expect("extended");
         assert!(redlock.try_acquire("k").await.is_err_and(|error| error.is_contention()));
@@ -55,7 +57,7 @@ async fn an_acquire_waits_for_a_distant_node_if_a_near_one_refuses() {
     let cluster = ServerSet::start(3);
     let proxies = distant(&cluster, &[0, 0, 300]);
     let redlock = all_up(defaults(proxies.iter().map(Proxy::url))).await;
-    cluster[0].command(&["SET", "k", "left over"]);
+    cluster[0].command(&["SET", "locks:k", "left over"]);
 
     drop(redlock.try_acquire("k").await.expect("granted by two nodes"));
 }
@@ -84,7 +86,7 @@ async fn replies_received_while_the_runtime_is_blocked_do_not_time_out() {
         all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000)).on_current_runtime()).await;
     proxies[0].replies(Mode::Hold);
     let block = async {
-        eventually(SOON, "the key is set", || cluster[0].exists("k")).await;
+        eventually(SOON, "the key is set", || cluster[0].exists("locks:k")).await;
         proxies[0].pass();
         std::thread::sleep(ms(1_500));
     };
@@ -120,7 +122,8 @@ async fn a_failed_acquire_releases_its_grants_before_returning() {
     let proxies = cluster.proxies();
     proxies[0].requests(Mode::Delay(ms(100)));
     let ttl = Duration::from_secs(300);
-    let redlock = all_up(Redlock::builder().node(proxies[0].url()).max_ttl(ttl)).await;
+    let redlock =
+        all_up(Redlock::builder().node(proxies[0].url()).prefix(PREFIX).max_ttl(ttl)).await;
 
     let error = redlock.lock("k").ttl(ttl).wait(SOON).await.expect_err("the node is new");
 

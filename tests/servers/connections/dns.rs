@@ -5,7 +5,7 @@
 use std::net::Ipv4Addr;
 
 use clients::{connected, ms, sets, until_votes};
-use harness::{Network, Server, ServerSet};
+use harness::{Network, Server, ServerSet, prefixed};
 use redquorum::Outcome;
 
 const NAME: &str = "node.redquorum.test";
@@ -54,7 +54,7 @@ async fn each_ip_address_of_a_host_name_is_used_as_a_seed() {
     for key in ["stale", "hung"] {
         let redlock = connected(clients::undelayed::builder([url.clone()])).await;
         let _guard = redlock.acquire(key).await.expect("free");
-        assert!(ours.exists(key), "{key}");
+        assert!(ours.exists(&prefixed(key)), "{key}");
         if key == "stale" {
             first.freeze();
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clients::{SOON, TTL, all_vote, builder, connected, held_on_all, ms, undelayed};
-use harness::{Group, Lookups, NameServer, Proxy, Server, Sharded, eventually};
+use harness::{Group, Lookups, NameServer, PREFIX, Proxy, Server, Sharded, eventually};
 use redquorum::{Credentials, Health, Redlock};
 
 use super::dns_outages::{
@@ -129,7 +129,10 @@ async fn a_connection_without_an_answer_ends_once_the_name_is_known_to_be_delete
 async fn a_connection_that_never_broke_outlasts_its_name_but_is_not_replaced() {
     let Some(dns) = name_server() else { return };
     let server = Server::start();
-    let builder = redquorum::Redlock::builder().node(by_name(server.url())).without_restart_delay();
+    let builder = redquorum::Redlock::builder()
+        .node(by_name(server.url()))
+        .prefix(PREFIX)
+        .without_restart_delay();
     let redlock = clients::connected(builder).await;
     let connections = server.total_connections_received();
 

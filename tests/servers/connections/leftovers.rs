@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{NEVER, SOON, acquired, builder, client, connected, lock_keys, ms, sets, soon};
-use harness::{ServerSet, eventually};
+use harness::{ServerSet, eventually, prefixed};
 use redquorum::{LockGuard, Redlock};
 
 /// Long enough for a cleanup to come before the expiry of a leftover key.
@@ -89,8 +89,10 @@ async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
     eventually(SOON, "the sets are executed", || sets(&cluster[0]) >= before + keys.len() as u64)
         .await;
     // Unlike `KEYS`, `EXISTS` makes the server count a key that has expired.
-    eventually(SOON, "no key is left", || keys.iter().all(|(_, key)| !cluster[0].exists(key)))
-        .await;
+    eventually(SOON, "no key is left", || {
+        keys.iter().all(|(_, key)| !cluster[0].exists(&prefixed(key)))
+    })
+    .await;
     assert_eq!(
         cluster[0].info("stats", "expired_keys").as_deref(),
         Some("0"),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clients::{NEVER, SOON, TTL, builder, connected, ms};
 use futures::StreamExt;
 use futures::future::join_all;
-use harness::{Miscount, Proxy, Server, eventually};
+use harness::{Miscount, Proxy, Server, eventually, prefixed};
 use redquorum::{Health, LockGuard, LockState, Once, Redlock};
 
 /// Long enough for an extension to show in a key's TTL.
@@ -52,6 +52,10 @@ impl Scenario<'_> {
         format!("{}:{name}", self.name)
     }
 
+    fn is_locked(&self, name: &str) -> bool {
+        self.server.exists(&prefixed(&self.key(name)))
+    }
+
     fn is_stored(&self, guard: &LockGuard) -> bool {
         self.server.get(&String::from_utf8_lossy(guard.key())) == guard.value()
     }
@@ -76,7 +80,7 @@ impl Scenario<'_> {
         for guard in [free, fenced, after_wait] {
             self.outcomes.expect(guard.ok().map(|guard| self.is_stored(&guard)), "a free lock");
         }
-        let has_both = |_| ["a", "b"].iter().all(|name| self.server.exists(&self.key(name)));
+        let has_both = |_| ["a", "b"].iter().all(|name| self.is_locked(name));
         self.outcomes.expect(both.as_ref().ok().map(has_both), "two free locks");
     }
 
@@ -107,7 +111,7 @@ impl Scenario<'_> {
             (permit.is_ok(), "empty:slot:0"),
             (leader.is_ok(), "unled"),
         ] {
-            self.outcomes.expect(is_granted.then(|| self.server.exists(&self.key(key))), key);
+            self.outcomes.expect(is_granted.then(|| self.is_locked(key)), key);
         }
     }
 
@@ -132,7 +136,7 @@ impl Scenario<'_> {
                 self.outcomes.forbid(result.is_ok(), "an extension of a lost lock");
             } else {
                 self.outcomes.expect(
-                    result.is_ok().then(|| self.server.pttl(key) > Some(TTL)),
+                    result.is_ok().then(|| self.server.pttl(prefixed(key)) > Some(TTL)),
                     "an extension",
                 );
             }
@@ -154,9 +158,13 @@ impl Scenario<'_> {
         for (number, (result, key)) in releases.iter().zip(&keys[count / 2..]).enumerate() {
             if number % 2 == 0 {
                 self.outcomes.forbid(result.is_ok() && !was_repeated, "a release of a lost lock");
-                self.outcomes.forbid(!self.server.exists(key), "a deletion of another's key");
+                self.outcomes
+                    .forbid(!self.server.exists(&prefixed(key)), "a deletion of another's key");
             } else {
-                self.outcomes.expect(result.is_ok().then(|| !self.server.exists(key)), "a release");
+                self.outcomes.expect(
+                    result.is_ok().then(|| !self.server.exists(&prefixed(key))),
+                    "a release",
+                );
             }
         }
     }
@@ -171,7 +179,8 @@ impl Scenario<'_> {
         };
         assert!(matches!(run(self.rival, "done").await, Ok(Once::Ran { .. })));
         let (due, done) = tokio::join!(run(&self.redlock, "due"), run(&self.redlock, "done"));
-        let has_record = self.server.exists(&format!("{{{}}}:31:redquorum:done", self.key("due")));
+        let has_record =
+            self.server.exists(&format!("locks:{{locks:{}}}:31:redquorum:done", self.key("due")));
 
         self.outcomes.forbid(matches!(done, Ok(Once::Ran { .. })), "a repeated job");
         self.outcomes.forbid(matches!(due, Ok(Once::AlreadyDone)), "a skipped job");
@@ -196,7 +205,8 @@ impl Scenario<'_> {
         self.outcomes
             .forbid(free.is_ok_and(|it| it.value().is_some()), "a free lock shown as held");
         self.outcomes.forbid(wrongly.is_ok(), "a revocation of another value");
-        let is_revoked = || self.server.get(&revoked) == Some(format!("revoked:{value}"));
+        let is_revoked =
+            || self.server.get(&prefixed(&revoked)) == Some(format!("revoked:{value}"));
         self.outcomes.expect(rightly.is_ok().then(is_revoked), "a revocation");
     }
 }
@@ -227,11 +237,8 @@ async fn run(
     proxy.pass();
     // The client must recover, and delete what it may have written.
     drop(clients::acquired(&scenario.redlock, &scenario.key("last"), 3 * SOON).await);
-    let are_gone = || {
-        ["free", "fenced", "a", "b", "c", "d"]
-            .iter()
-            .all(|name| !server.exists(&scenario.key(name)))
-    };
+    let are_gone =
+        || ["free", "fenced", "a", "b", "c", "d"].iter().all(|name| !scenario.is_locked(name));
     eventually(SOON, "no key is left", are_gone).await;
     scenario.outcomes.failed.extend((!is_reached).then_some(NOT_REACHED));
     scenario.outcomes

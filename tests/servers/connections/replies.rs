@@ -43,7 +43,7 @@ async fn lost_replies_leave_no_key() {
     assert_eq!((report.granted(), count(&report, is_unknown)), (1, 2), "{report}");
     assert!(report.to_string().contains("no answer within"), "{report}");
     assert_eq!(sets(&cluster[0]), before + 1, "the set arrived, only its reply did not");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// A release goes to every node that may have the key, also to one that does not reply. It waits
@@ -56,9 +56,9 @@ async fn release_reaches_the_node_whose_reply_was_lost() {
     proxies[2].replies(Mode::Drop);
 
     let guard = soon(redlock.try_acquire("k")).await.expect("two nodes grant");
-    eventually(SOON, "the silent node has the key", || cluster[2].exists("k")).await;
+    eventually(SOON, "the silent node has the key", || cluster[2].exists("locks:k")).await;
     soon(guard.release()).await.expect("two nodes confirm");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// While a client believes that it holds the lock, a quorum of the nodes has its value, and no
@@ -91,15 +91,15 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
                     holders.iter().flatten().filter(|until| **until > now).count()
                 };
                 assert!(valid <= 1, "two holders at once");
-                let first = quorum_value(&cluster, "k");
+                let first = quorum_value(&cluster, "locks:k");
                 tokio::time::sleep(ms(5)).await;
-                let second = quorum_value(&cluster, "k");
+                let second = quorum_value(&cluster, "locks:k");
                 // Only values that were read while the lock was valid count.
                 if guard.is_valid() {
                     assert!(
                         first.is_some(),
                         "no quorum carries the holder: {:?}",
-                        cluster.values("k")
+                        cluster.values("locks:k")
                     );
                     assert_eq!(first, second, "another value in the middle of a hold");
                     held.fetch_add(1, Ordering::Relaxed);
@@ -116,7 +116,7 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
 
     let held = held.load(Ordering::Relaxed);
     assert!(held > (CLIENTS * rounds / 2) as u64, "only {held} holds were looked at");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// A grant may arrive long after the quorum was reached and the lock was released. It is undone.
@@ -134,7 +134,7 @@ async fn late_grant_is_released() {
     assert_eq!(sets(&cluster[4]), before, "nothing has arrived at the slow node yet");
     proxies[4].pass();
     eventually(SOON, "the set arrives at the slow node", || sets(&cluster[4]) == before + 1).await;
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// An acquire that is dropped at any moment leaves no key.
@@ -179,7 +179,7 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
     let Err(ReleaseError::Unconfirmed { report, .. }) = &released else { panic!("{released:?}") };
     assert_eq!((report.granted(), count(report, is_unknown)), (1, 2), "{report}");
     proxies.iter().for_each(|proxy| proxy.drop_next_replies(0));
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     let (guard, _) = acquired(&redlock, "k", SOON).await;
     guard.release().await.expect("released");
 }
@@ -202,9 +202,9 @@ async fn a_set_executed_after_a_node_unfreezes_is_released() {
 
         assert!(matches!(failed, Err(AcquireError::NoQuorum { .. })), "{failed:?}");
         eventually(SOON, "the set is executed late", || sets(&cluster[0]) > before).await;
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
         drop(acquired(&redlock, "k", SOON).await);
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
     }
 }
 
@@ -224,7 +224,7 @@ async fn a_pending_release_reaches_a_node_that_recovers() {
         cluster[2].thaw();
 
         eventually(SOON, "the set is executed late", || sets(&cluster[2]) > before).await;
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
     }
 }
 
@@ -248,7 +248,7 @@ async fn a_release_that_overtook_its_set_is_repeated() {
     assert_eq!(sets(&cluster[2]), before.0, "its set has not arrived yet");
     slow.pass();
     eventually(SOON, "the set arrives", || sets(&cluster[2]) > before.0).await;
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// A connection breaks before the reply to a set. The next connection carries the undo, and an
@@ -266,18 +266,21 @@ async fn a_reset_connection_leaves_no_key() {
         let redlock = redlock.clone();
         async move { redlock.try_acquire("k").await }
     });
-    eventually(SOON, "the set has arrived", || cluster[0].exists("k") && cluster[1].exists("k"))
-        .await;
-    let first = cluster[0].get("k");
+    eventually(SOON, "the set has arrived", || {
+        cluster[0].exists("locks:k") && cluster[1].exists("locks:k")
+    })
+    .await;
+    let first = cluster[0].get("locks:k");
     for proxy in &proxies[..2] {
         proxy.reset();
         proxy.pass();
     }
 
     let guard = attempt.await.expect("no panic").expect("granted after the reconnect");
-    eventually(SOON, "the first owner is gone", || !cluster.values("k").contains(&first)).await;
+    eventually(SOON, "the first owner is gone", || !cluster.values("locks:k").contains(&first))
+        .await;
     guard.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 #[test]
@@ -290,11 +293,11 @@ fn a_guard_dropped_on_a_plain_thread_releases() {
         let guard = redlock.try_acquire("k").await.expect("acquired");
         (redlock, guard)
     });
-    assert!(quorum_value(&cluster, "k").is_some());
+    assert!(quorum_value(&cluster, "locks:k").is_some());
 
     std::thread::spawn(move || drop(guard)).join().expect("no panic");
 
-    runtime.block_on(cluster.no_key("k", SOON));
+    runtime.block_on(cluster.no_key("locks:k", SOON));
     drop(redlock);
 }
 
@@ -313,11 +316,11 @@ async fn guards_of_panicking_and_aborted_tasks_release() {
         let _guard = aborted.lock("aborted").ttl(TTL).await.expect("acquired");
         std::future::pending::<()>().await;
     });
-    eventually(SOON, "held", || quorum_value(&cluster, "aborted").is_some()).await;
+    eventually(SOON, "held", || quorum_value(&cluster, "locks:aborted").is_some()).await;
     task.abort();
 
-    cluster.no_key("unwound", SOON).await;
-    cluster.no_key("aborted", SOON).await;
+    cluster.no_key("locks:unwound", SOON).await;
+    cluster.no_key("locks:aborted", SOON).await;
 }
 
 /// Calls that are sent together each get their own reply: granted, held by a named client, or an
@@ -330,7 +333,7 @@ async fn pipelined_commands_get_their_own_replies() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for key in 0..KEYS {
-        let (name, other) = (format!("k{key}"), other_holder(key));
+        let (name, other) = (format!("locks:k{key}"), other_holder(key));
         for server in cluster.iter() {
             match key % 3 {
                 0 => {}
@@ -349,7 +352,7 @@ async fn pipelined_commands_get_their_own_replies() {
     for (key, result) in futures::future::join_all(attempts).await.into_iter().enumerate() {
         match (key % 3, result) {
             (0, Ok(guard)) => {
-                assert_eq!(guard.key(), format!("k{key}").as_bytes());
+                assert_eq!(guard.key(), format!("locks:k{key}").as_bytes());
                 guards.push(guard);
             }
             (1, Err(error)) if named => {
@@ -372,7 +375,7 @@ async fn pipelined_commands_get_their_own_replies() {
         released.expect("every node confirms, by text if the digest is unknown");
     }
     for key in 0..KEYS {
-        let name = format!("k{key}");
+        let name = format!("locks:k{key}");
         match key % 3 {
             0 => cluster.no_key(&name, SOON).await,
             1 => assert!(cluster.iter().all(|server| server.get(&name) == Some(other_holder(key)))),

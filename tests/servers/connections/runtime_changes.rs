@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use clients::{NEVER, SOON, acquired, builder, client, connected, ms, soon, without_timeouts};
-use harness::{ServerSet, eventually};
+use harness::{ServerSet, eventually, prefixed};
 use redquorum::AcquireError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -26,7 +26,7 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
     assert!(renewed.is_valid(), "it is renewed on two nodes");
 
     cluster.command(&["ACL", "SETUSER", "app", "-@all"]);
-    cluster.no_key(KEY, 2 * SOON).await;
+    cluster.no_key(&prefixed(KEY), 2 * SOON).await;
     assert!(!renewed.is_valid(), "valid after its keys have expired");
     soon(renewed.lost()).await;
     drop(renewed);

@@ -5,7 +5,7 @@ use clients::{SOON, TTL, all_vote, builder, connected, without_timeouts};
 use harness::{Group, Mode, Proxy, Server, eventually};
 use redquorum::{AcquireError, RedlockBuilder};
 
-const MARKER: &str = "redquorum:node";
+const MARKER: &str = "locks:redquorum:node";
 
 fn statistic(server: &Server, section: &str, field: &str) -> u64 {
     server.info(section, field).expect("reported").parse().expect("a number")
@@ -53,8 +53,10 @@ async fn after_a_rewrite_all_clients_notice_a_loss_before_the_next_grant() {
         proxy.replies(Mode::Hold);
         server.command(loss);
         let deliver = async {
-            eventually(SOON, "both keys are set", || server.exists("a") && server.exists("b"))
-                .await;
+            eventually(SOON, "both keys are set", || {
+                server.exists("locks:a") && server.exists("locks:b")
+            })
+            .await;
             proxy.pass();
         };
         let (first, second, ()) =
@@ -79,7 +81,7 @@ async fn a_rewrite_fails_no_try_and_ends_no_lock() {
     proxy.replies(Mode::Hold);
     take_one_lock(builder([server.url()]).always_rewrite_marker()).await;
     let deliver = async {
-        eventually(SOON, "the key is set", || server.exists("k")).await;
+        eventually(SOON, "the key is set", || server.exists("locks:k")).await;
         proxy.pass();
     };
     let (tried, extended, ()) = tokio::join!(bystander.try_acquire("k"), held.extend(TTL), deliver);
@@ -91,7 +93,8 @@ async fn a_rewrite_fails_no_try_and_ends_no_lock() {
 async fn a_rewrite_keeps_a_groups_term_and_also_clears_its_replicas() {
     let group = Group::start(2, 0);
     let on_primary = builder([group[0].url() + "?confirm=1"]);
-    let records = || [MARKER, "redquorum:term"].map(|key| group[0].get(key).expect("written"));
+    let records =
+        || [MARKER, "locks:redquorum:term"].map(|key| group[0].get(key).expect("written"));
     let connect_once =
         async |builder: RedlockBuilder| builder.build().await.expect("connected").close(SOON).await;
     connect_once(on_primary.clone()).await;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use clients::{SOON, builder, connected, ms};
 use harness::Quirk::Reports;
-use harness::{Server, StandIn, command_proxy, eventually};
+use harness::{PREFIX, Server, StandIn, command_proxy, eventually};
 use redquorum::{Redlock, RedlockBuilder};
 
 /// The commands that a client has sent, each as its words joined by spaces.
@@ -72,7 +72,7 @@ fn statistic(server: &Server, field: &str) -> u64 {
 /// The commands and the cache misses of a start with one lock, on a server that has had one.
 async fn cost_of_a_start(server: &Server) -> (u64, u64) {
     let start = async || {
-        let builder = Redlock::builder().node(server.url()).ttl(ms(2_000));
+        let builder = Redlock::builder().node(server.url()).prefix(PREFIX).ttl(ms(2_000));
         let redlock = builder.probe_interval(clients::NEVER).build().await.expect("connected");
         redlock.acquire("k").await.expect("free").release().await.expect("released");
         redlock.close(SOON).await;
@@ -121,7 +121,7 @@ async fn a_probe_takes_13_commands_of_which_two_write() {
 
 #[tokio::test]
 async fn a_record_of_node_lists_that_was_lost_comes_back_with_its_ttl() {
-    const LISTS: &str = "redquorum:lists";
+    const LISTS: &str = "locks:redquorum:lists";
     let server = Arc::new(Server::start());
     let (deleter, is_armed) = (server.clone(), Arc::new(Mutex::new(false)));
     let trap = is_armed.clone();
@@ -155,9 +155,9 @@ async fn a_probe_sends_the_ledgers_script_only_if_the_server_has_lost_it() {
     assert_eq!(statistic(&server, "keyspace_misses"), misses);
 
     server.command(&["SCRIPT", "FLUSH"]);
-    server.command(&["DEL", "redquorum:ledger"]);
+    server.command(&["DEL", "locks:redquorum:ledger"]);
     sent.probes(1).await;
-    assert!(server.exists("redquorum:ledger"), "the next probe begins it again");
+    assert!(server.exists("locks:redquorum:ledger"), "the next probe begins it again");
 }
 
 #[tokio::test]

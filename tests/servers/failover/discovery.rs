@@ -63,7 +63,7 @@ async fn a_stale_sentinel_is_outvoted() {
     let redlock = sentinel_builder(&seeds, 1).build().await.expect("connected");
 
     let _guard = redlock.acquire("k").await.expect("free");
-    assert!(ours[0].exists("k") && theirs[0].dbsize() == 0);
+    assert!(ours[0].exists("locks:k") && theirs[0].dbsize() == 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

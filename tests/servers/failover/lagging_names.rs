@@ -13,7 +13,7 @@ fn fail_over(group: &Group) {
 }
 
 fn marker(server: &Server) -> Option<String> {
-    server.get("redquorum:node")
+    server.get("locks:redquorum:node")
 }
 
 async fn until_connected_to(redlock: &Redlock, server: &Server) {
@@ -42,7 +42,7 @@ async fn a_late_client_keeps_the_new_marker(query: &str) {
     // client would.
     group[1].command(&[
         "SET",
-        "redquorum:node",
+        "locks:redquorum:node",
         &format!("prompt:{}", seconds * 1_000_000 + micros),
     ]);
     let _prompt = builder(group[1].url() + "?confirm=0").build().await.expect("connected");
@@ -89,7 +89,7 @@ async fn after_a_failback_a_late_client_replaces_the_successors_marker() {
         redis::from_redis_value(group[1].command(&["TIME"])).expect("a time");
     group[1].command(&[
         "SET",
-        "redquorum:node",
+        "locks:redquorum:node",
         &format!("prompt:{}", seconds * 1_000_000 + micros),
     ]);
     let successors = marker(&group[1]);
@@ -112,7 +112,7 @@ async fn with_confirm_0_a_client_keeps_trying_the_name_and_keeps_its_lock() {
     let builder = builder(name.url() + "?confirm=0").ttl(TIMEOUT).without_restart_delay();
     let holder = builder.clone().probe_interval(ms(200)).build().await.expect("connected");
     let mut guard = holder.try_acquire("k").await.expect("free");
-    eventually(SOON, "the lock is replicated", || group[1].exists("k")).await;
+    eventually(SOON, "the lock is replicated", || group[1].exists("locks:k")).await;
 
     fail_over(&group);
     let starting =

@@ -5,14 +5,14 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 use clients::SOON;
-use harness::{Group, Port, Proxy, Server, eventually};
+use harness::{Group, PREFIX, Port, Proxy, Server, eventually};
 use redquorum::{BuildError, InvalidRequest, Redlock};
 
 use super::{builder, confirmed, endpoint};
 
 /// The message of the error, which must come long before the connect timeout.
 async fn topology_error(urls: impl IntoIterator<Item = String>) -> String {
-    let building = Redlock::builder().nodes(urls).connect_timeout(10 * SOON).build();
+    let building = Redlock::builder().nodes(urls).prefix(PREFIX).connect_timeout(10 * SOON).build();
     match tokio::time::timeout(SOON, building).await.expect("a prompt error") {
         Err(error @ BuildError::Topology { .. }) => error.to_string(),
         other => panic!("{other:?}"),

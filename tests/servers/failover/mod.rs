@@ -16,7 +16,7 @@ mod stray_primary;
 
 use std::time::Duration;
 
-use harness::{Server, eventually};
+use harness::{PREFIX, Server, eventually};
 use redquorum::{GroupStatus, Redlock, RedlockBuilder};
 
 /// Short, because each new term waits for it. The restart delay stays on, and is as short.
@@ -26,7 +26,7 @@ const TTL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn builder(url: impl Into<String>) -> RedlockBuilder {
-    Redlock::builder().node(url.into()).ttl(TTL).restart_delay(TTL).wait(TIMEOUT)
+    Redlock::builder().node(url.into()).prefix(PREFIX).ttl(TTL).restart_delay(TTL).wait(TIMEOUT)
 }
 
 async fn client(url: impl Into<String>) -> Redlock {

@@ -33,7 +33,7 @@ async fn a_client_behind_a_proxy_leaves_a_primary_that_was_cut_off() {
     .await;
     let _other = first.acquire("other").await.expect("new locks resume");
     tokio::time::sleep(ms(1_000)).await;
-    assert!(group[1].exists("k") && !contenders.overlapped());
+    assert!(group[1].exists("locks:k") && !contenders.overlapped());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,7 +102,7 @@ async fn restarting_one_of_two_replicas_does_not_pause_locks() {
     let group = Group::start(3, 0);
     let redlock = client(confirmed(group[0].url())).await;
     let _guard = redlock.acquire("other").await.expect("the first term is old enough");
-    let term = || group[0].get("redquorum:term").expect("a record");
+    let term = || group[0].get("locks:redquorum:term").expect("a record");
     let before = term();
 
     group[2].restart();
@@ -178,7 +178,7 @@ async fn the_primary_is_confirmed_periodically_and_not_per_lock() {
         (group[0].commandstats("wait") - waits, started.elapsed().as_secs())
     };
     assert_eq!(cycles(format!("{}?confirm=0", group[0].url())).await.0, 0);
-    assert!(!group[0].exists("redquorum:term"));
+    assert!(!group[0].exists("locks:redquorum:term"));
     let (waits, seconds) = cycles(confirmed(group[0].url())).await;
     assert!((2..=seconds + 3).contains(&waits), "{waits} in {seconds} s");
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clients::ms;
-use harness::{Group, Port, Server, ServerSet, eventually};
+use harness::{Group, PREFIX, Port, Server, ServerSet, eventually};
 use redquorum::Redlock;
 
 use super::contender::Contenders;
@@ -200,7 +200,7 @@ async fn dead_and_stale_seeds_are_skipped() {
             .await;
 
     let _guard = redlock.acquire("k").await.expect("granted by the successor");
-    assert!(group[group.primary()].exists("k"));
+    assert!(group[group.primary()].exists("locks:k"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -274,14 +274,20 @@ async fn tls_applies_to_sentinels_and_servers() {
     assert!(format!("{error:#}").contains("certificate"), "{error:#}");
     let redlock = builder.tls_root_certificates(ca(&server)).build().await.expect("connected");
     let _guard = redlock.acquire("k").await.expect("free");
-    assert!(server.exists("k"));
+    assert!(server.exists("locks:k"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_can_be_changed_to_and_from_a_group() {
     let (group, nodes) = (Group::start(3, 1), ServerSet::start(3));
     let (independent, replicated, none) = (nodes.urls(), vec![group.url()], Vec::new());
-    let redlock = Redlock::builder().nodes(&independent).ttl(TTL).build().await.expect("connected");
+    let redlock = Redlock::builder()
+        .nodes(&independent)
+        .prefix(PREFIX)
+        .ttl(TTL)
+        .build()
+        .await
+        .expect("connected");
 
     for (present, next, on_group, on_nodes) in [
         (&independent, &replicated, true, true),
@@ -293,7 +299,7 @@ async fn nodes_can_be_changed_to_and_from_a_group() {
         let guard = redlock.acquire("k").await.expect("free");
         let value = guard.value();
         assert_eq!(
-            (group[0].get("k") == value, clients::quorum_value(&nodes, "k") == value),
+            (group[0].get("locks:k") == value, clients::quorum_value(&nodes, "locks:k") == value),
             (on_group, on_nodes)
         );
         guard.release().await.expect("released");

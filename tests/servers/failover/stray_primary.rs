@@ -78,7 +78,7 @@ async fn a_release_that_meets_a_stray_primary_is_no_loss_and_reaches_the_true_on
     eventually(SOON, "the release is repeated", || clients::scripts(&stray) > releases + 1).await;
     redirect(&proxy, &group[0], &redlock).await;
 
-    eventually(SOON, "the key is deleted", || !group[0].exists("k")).await;
+    eventually(SOON, "the key is deleted", || !group[0].exists("locks:k")).await;
 }
 
 /// The key stands for a standby's attempt, whose grant cannot count yet.
@@ -95,7 +95,7 @@ async fn anothers_key_on_a_restarted_primary_is_not_reported_as_a_takeover() {
 
     group[1].kill9();
     group[0].restart();
-    group[0].command(&["SET", "k", &"5".repeat(32)]);
+    group[0].command(&["SET", "locks:k", &"5".repeat(32)]);
     eventually(TIMEOUT, "the client finds no replica", || {
         super::group_of(&redlock).unconfirmed.is_some()
     })

@@ -26,8 +26,10 @@ use rand::RngExt;
 use redquorum::{Redlock, ReleaseError};
 use wire::{Manner, Wire};
 
-/// The name on the servers, which every client here can use.
+/// The name on the servers, which every client here can use. Ours takes it in two parts.
 const KEY: &str = "redlock:shared";
+const PREFIX: &str = "redlock:";
+const NAME: &str = "shared";
 
 /// A kind of client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -157,7 +159,7 @@ async fn contend(cluster: Arc<ServerSet>, length: Duration) -> Vec<(String, usiz
         tasks.push(tokio::spawn(async move {
             while !witness.is_over() {
                 // Other libraries ignore the queue, so they may win until the contest is over.
-                let guard = redlock.lock(KEY).wait(length + 3 * SOON).await.expect("in the end");
+                let guard = redlock.lock(NAME).wait(length + 3 * SOON).await.expect("in the end");
                 witness.visit(&cluster, ours).await;
                 guard.release().await.expect("still ours");
                 pause().await;
@@ -207,7 +209,7 @@ async fn contend(cluster: Arc<ServerSet>, length: Duration) -> Vec<(String, usiz
 
 /// A client with timeouts that are long enough for a busy machine.
 async fn patient(cluster: &ServerSet) -> Redlock {
-    connected(builder(cluster.urls()).reply_timeout(SOON)).await
+    connected(builder(cluster.urls()).prefix(PREFIX).reply_timeout(SOON)).await
 }
 
 /// Long enough that clients which try again and again find the lock free at times.
@@ -220,7 +222,7 @@ async fn pause() {
 /// no client removes another's lock, all of them get the lock, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn different_libraries_exclude_each_other_on_five_servers() {
-    let counts = contend(Arc::new(ServerSet::start(5)), ms(4_000)).await;
+    let counts = contend(Arc::new(ServerSet::with_prefix(5, PREFIX)), ms(4_000)).await;
     println!("{counts:?}");
     assert!(counts.iter().all(|(_, visits)| *visits > 0), "{counts:?}");
 }
@@ -228,7 +230,7 @@ async fn different_libraries_exclude_each_other_on_five_servers() {
 /// The same with one server, which is how the lock of the `redis` package for Python is used.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn different_libraries_exclude_each_other_on_one_server() {
-    let counts = contend(Arc::new(ServerSet::start(1)), ms(3_000)).await;
+    let counts = contend(Arc::new(ServerSet::with_prefix(1, PREFIX)), ms(3_000)).await;
     println!("{counts:?}");
     assert!(counts.iter().all(|(_, visits)| *visits > 0), "{counts:?}");
 }
@@ -239,7 +241,7 @@ async fn with_each(
     ttl: Duration,
 ) {
     for nodes in [5, 1] {
-        let cluster = ServerSet::start(nodes);
+        let cluster = ServerSet::with_prefix(nodes, PREFIX);
         let redlock = patient(&cluster).await;
         // Only the lock of Python's `redis` behaves differently with one server. One other client
         // shows that the rest do not.
@@ -257,7 +259,7 @@ async fn with_each(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_different_libraries_respect_each_others_locks() {
     let check = async |kind: Kind, cluster: &ServerSet, redlock: &Redlock, other: &mut Other| {
-        let guard = redlock.lock(KEY).wait(SOON).await.expect("free");
+        let guard = redlock.lock(NAME).wait(SOON).await.expect("free");
         let everywhere = || cluster.iter().all(|server| server.exists(KEY));
         eventually(SOON, "on all nodes", everywhere).await;
         let ours = quorum_value(cluster);
@@ -274,8 +276,8 @@ async fn clients_of_different_libraries_respect_each_others_locks() {
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
         eventually(SOON, "on all nodes", everywhere).await;
         let theirs = quorum_value(cluster);
-        let refused = redlock.try_acquire(KEY).await;
-        let waited = redlock.lock(KEY).wait(ms(50)).await;
+        let refused = redlock.try_acquire(NAME).await;
+        let waited = redlock.lock(NAME).wait(ms(50)).await;
         for refused in [refused, waited] {
             let error = refused.expect_err("it is held");
             assert!(error.is_contention(), "{kind:?}: {error}");
@@ -284,7 +286,7 @@ async fn clients_of_different_libraries_respect_each_others_locks() {
         tokio::time::sleep(ms(20)).await;
         assert!(everywhere() && quorum_value(cluster) == theirs, "{kind:?}'s lock was touched");
         assert!(theirs != ours && other.extend().await && other.release().await, "{kind:?}");
-        let guard = redlock.try_acquire(KEY).await;
+        let guard = redlock.try_acquire(NAME).await;
         guard.expect("it is free").release().await.expect("still ours");
     };
     with_each(check, TTL).await;
@@ -301,10 +303,10 @@ async fn a_waiter_acquires_after_another_library_releases() {
     let check = async |kind: Kind, cluster: &ServerSet, redlock: &Redlock, other: &mut Other| {
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
         eventually(SOON, "on all nodes", || cluster.iter().all(|server| server.exists(KEY))).await;
-        let waiting = tokio::spawn(redlock.lock(KEY).into_future());
-        until_waiting(redlock, KEY, 1).await;
+        let waiting = tokio::spawn(redlock.lock(NAME).into_future());
+        until_waiting(redlock, NAME, 1).await;
         // A value that is known to be another library's is polled every 100 ms.
-        let found = redlock.inspect(KEY).await.expect("a key");
+        let found = redlock.inspect(NAME).await.expect("a key");
         assert!(
             found.holder().is_some_and(|holder| holder.contains("foreign value")),
             "{kind:?}: {found}"
@@ -324,7 +326,7 @@ async fn an_expired_lock_passes_between_libraries() {
     let life = ms(2_000);
     let check = async |kind: Kind, cluster: &ServerSet, redlock: &Redlock, other: &mut Other| {
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
-        let guard = redlock.lock(KEY).wait(SOON).await.expect("it runs out");
+        let guard = redlock.lock(NAME).wait(SOON).await.expect("it runs out");
         let ours = quorum_value(cluster);
         assert!(!other.release().await && !other.extend().await, "{kind:?} has it still");
         assert!(
@@ -333,9 +335,9 @@ async fn an_expired_lock_passes_between_libraries() {
         );
         guard.release().await.expect("still ours");
 
-        let guard = clients::client(cluster.urls())
+        let guard = connected(builder(cluster.urls()).prefix(PREFIX))
             .await
-            .lock(KEY)
+            .lock(NAME)
             .ttl(life)
             .without_keep_alive()
             .wait(SOON)

@@ -6,7 +6,7 @@
 
 use clients::{SOON, builder, connected, keys_left, ms, scripts};
 use futures::future::{join_all, try_join_all};
-use harness::{Mode, Server, ServerSet, eventually};
+use harness::{Mode, PREFIX, Server, ServerSet, eventually};
 use redquorum::{ExtendError, LockGuard, Redlock, ReleaseError};
 
 const LOCKS: usize = 20;
@@ -35,9 +35,9 @@ async fn each_extension_in_a_batch_has_its_own_outcome() {
     let server = Server::start();
     let redlock = connect(server.url()).await;
     let mut guards = lock_many(&redlock, true).await;
-    server.command(&["DEL", "k0", "{k2}:redquorum:fence"]);
-    server.command(&["SET", "k1", "another's"]);
-    server.command(&["LPUSH", "{k2}:redquorum:fence", "no counter"]);
+    server.command(&["DEL", "locks:k0", "locks:{locks:k2}:redquorum:fence"]);
+    server.command(&["SET", "locks:k1", "another's"]);
+    server.command(&["LPUSH", "locks:{locks:k2}:redquorum:fence", "no counter"]);
     let before = scripts(&server);
 
     let results = extend_all(&mut guards).await;
@@ -62,12 +62,12 @@ async fn each_plain_extension_has_its_own_outcome() {
     let server = Server::start();
     let redlock = connect(server.url()).await;
     let mut guards = lock_many(&redlock, false).await;
-    server.command(&["DEL", "k0", "k2"]);
-    server.command(&["SET", "k1", "another's", "PX", "7000"]);
-    server.command(&["LPUSH", "k2", "no lock"]);
-    server.command(&["PEXPIRE", "k3", "900000"]);
-    server.command(&["PERSIST", "k4"]);
-    (5..LOCKS).for_each(|key| _ = server.command(&["PEXPIRE", &format!("k{key}"), "7000"]));
+    server.command(&["DEL", "locks:k0", "locks:k2"]);
+    server.command(&["SET", "locks:k1", "another's", "PX", "7000"]);
+    server.command(&["LPUSH", "locks:k2", "no lock"]);
+    server.command(&["PEXPIRE", "locks:k3", "900000"]);
+    server.command(&["PERSIST", "locks:k4"]);
+    (5..LOCKS).for_each(|key| _ = server.command(&["PEXPIRE", &format!("locks:k{key}"), "7000"]));
     let ttl_reads = server.commandstats("pttl");
 
     let results = extend_all(&mut guards).await;
@@ -80,7 +80,7 @@ async fn each_plain_extension_has_its_own_outcome() {
     if server.version().at_least((7, 0), (0, 0)) {
         assert_eq!(server.commandstats("pttl") - ttl_reads, 2, "only for k3 and k4");
     }
-    let left = |key: usize| server.pttl(format!("k{key}"));
+    let left = |key: usize| server.pttl(format!("locks:k{key}"));
     assert!(
         left(1) <= Some(ms(7_000))
             && left(2) == Some(std::time::Duration::MAX)
@@ -103,7 +103,7 @@ async fn a_new_fencing_counter_gets_a_ttl_even_if_the_reply_is_never_read() {
 
     tokio::select! {
         result = redlock.lock("k").fenced().into_future() => panic!("{result:?}"),
-        () = eventually(SOON, "a TTL", || cluster[0].pttl("{k}:redquorum:fence").is_some_and(expires)) => {}
+        () = eventually(SOON, "a TTL", || cluster[0].pttl("locks:{locks:k}:redquorum:fence").is_some_and(expires)) => {}
     }
 }
 
@@ -112,11 +112,11 @@ async fn each_release_in_a_batch_has_its_own_outcome() {
     let server = Server::start();
     let redlock = connect(server.url()).await;
     let guards = lock_many(&redlock, false).await;
-    server.command(&["DEL", "k0", "k2"]);
-    server.command(&["SET", "k1", "another's"]);
-    server.command(&["LPUSH", "k2", "no lock"]);
+    server.command(&["DEL", "locks:k0", "locks:k2"]);
+    server.command(&["SET", "locks:k1", "another's"]);
+    server.command(&["LPUSH", "locks:k2", "no lock"]);
     // As while a client waits for k3.
-    server.command(&["HSET", "{k3}:redquorum:lives", "client", "w0"]);
+    server.command(&["HSET", "locks:{locks:k3}:redquorum:lives", "client", "w0"]);
     let before = scripts(&server);
 
     let results = release_all(guards).await;
@@ -130,7 +130,7 @@ async fn each_release_in_a_batch_has_its_own_outcome() {
     );
     assert!(results[3..].iter().all(Result::is_ok), "{results:?}");
     eventually(SOON, "one batch and one hand-over", || scripts(&server) == before + 2).await;
-    assert_eq!(clients::lock_keys(&server), ["k1", "k2"]);
+    assert_eq!(clients::lock_keys(&server), ["locks:k1", "locks:k2"]);
 }
 
 /// A set is not sent ahead of the batched release of its key.
@@ -146,7 +146,8 @@ async fn commands_for_a_key_keep_their_order() {
 
 #[tokio::test]
 async fn each_fencing_counter_in_a_batch_has_its_own_outcome() {
-    let (server, counter) = (Server::start(), |key: usize| format!("{{k{key}}}:redquorum:fence"));
+    let (server, counter) =
+        (Server::start(), |key: usize| format!("locks:{{locks:k{key}}}:redquorum:fence"));
     let redlock = connect(server.url()).await;
     let token = |guard: &LockGuard| guard.fencing_token().expect("a token").as_u64();
     let before = scripts(&server);
@@ -236,7 +237,7 @@ async fn releases_of_separate_tasks_share_a_script() {
 #[tokio::test]
 async fn renewals_of_many_locks_share_scripts() {
     let server = Server::start();
-    let redlock = connected(Redlock::builder().node(server.url())).await;
+    let redlock = connected(Redlock::builder().node(server.url()).prefix(PREFIX)).await;
     let _guards =
         try_join_all((0..500).map(|key| redlock.acquire(format!("k{key}")))).await.expect("free");
     let before = scripts(&server);

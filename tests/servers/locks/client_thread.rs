@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clients::{SOON, all_connected, builder, client, keys_left, ms};
-use harness::{LogCapture, Mode, Proxy, Server, ServerSet, eventually};
+use harness::{LogCapture, Mode, PREFIX, Proxy, Server, ServerSet, eventually};
 use redquorum::{Credentials, Redlock};
 use tokio::runtime::{Builder, Runtime};
 
@@ -77,7 +77,7 @@ fn a_client_needs_no_tokio_runtime() {
     drop(redlock);
     drop(guard);
 
-    assert!(!server.exists("k"), "the last drop waits for the release");
+    assert!(!server.exists("locks:k"), "the last drop waits for the release");
 }
 
 /// The thread of a dropped client waits 500 ms for a frozen node. If the task waited too, no drop
@@ -158,7 +158,8 @@ async fn a_healthy_client_logs_only_at_debug_level() {
 async fn the_first_vote_of_a_new_server_is_logged_at_debug_level() {
     let cluster = ServerSet::just_started(1);
     let (logs, _listening) = LogCapture::start();
-    let _redlock = Redlock::builder().nodes(cluster.urls()).ttl(TTL).build().await.unwrap();
+    let _redlock =
+        Redlock::builder().nodes(cluster.urls()).prefix(PREFIX).ttl(TTL).build().await.unwrap();
     let vote =
         || logs.text().lines().find(|line| line.contains("this node votes")).map(str::to_owned);
 

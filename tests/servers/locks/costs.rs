@@ -78,7 +78,7 @@ async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
 async fn a_refused_try_sends_one_set_per_node() {
     let cluster = ServerSet::start(3);
     let redlock = connected(without_timeouts(cluster.urls())).await;
-    cluster.command(&["SET", "k", "9f86d081884c7d659a2feaa0c55ad015", "EX", "600"]);
+    cluster.command(&["SET", "locks:k", "9f86d081884c7d659a2feaa0c55ad015", "EX", "600"]);
     let expected: Vec<_> = cluster.iter().map(|server| sets(server) + 1).collect();
 
     assert!(redlock.try_acquire("k").await.is_err_and(|error| error.is_contention()));

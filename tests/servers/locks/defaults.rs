@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, all_count, ms};
-use harness::{Mode, Proxy, ServerSet, eventually};
+use harness::{Mode, PREFIX, Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, Once, Redlock};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
@@ -88,7 +88,9 @@ async fn all_at_once(redlock: &Redlock) {
 }
 
 async fn connect(urls: impl IntoIterator<Item = String>) -> Redlock {
-    Redlock::connect(urls.into_iter().collect::<Vec<_>>().join(",")).await.expect("connected")
+    Redlock::connect(urls.into_iter().collect::<Vec<_>>().join(","), PREFIX)
+        .await
+        .expect("connected")
 }
 
 async fn until_all_vote(redlock: &Redlock) {
@@ -147,6 +149,7 @@ async fn defaults_work_after_an_idle_period() {
     // Blocking the runtime then pauses the client.
     let redlock = Redlock::builder()
         .nodes(cluster.urls())
+        .prefix(PREFIX)
         .on_current_runtime()
         .build()
         .await

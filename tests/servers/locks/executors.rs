@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clients::{NEVER, SOON, without_timeouts};
-use harness::{ends, eventually_blocking};
+use harness::{PREFIX, ends, eventually_blocking, prefixed};
 use redquorum::{
     AcquireError, BuildError, ChangeError, ExtendError, Lost, Redlock, RedlockBuilder,
     ReleaseError, ResumeError,
@@ -56,7 +56,7 @@ async fn client(server: &harness::Server) -> Redlock {
 }
 
 fn builder(server: &harness::Server) -> RedlockBuilder {
-    Redlock::builder().node(server.url()).without_restart_delay()
+    Redlock::builder().node(server.url()).prefix(PREFIX).without_restart_delay()
 }
 
 /// Every public async function, with the lock free and with the lock held by another client.
@@ -293,7 +293,10 @@ fn a_stalled_runtime_does_not_block_guard_calls() {
     home.block_on(async {
         assert!(redlock.close(SOON).await);
     });
-    assert_eq!([KEY, "own", "transferred"].map(|key| server.exists(key)), [false, false, true]);
+    assert_eq!(
+        [KEY, "own", "transferred"].map(|key| server.exists(&prefixed(key))),
+        [false, false, true]
+    );
 }
 
 #[test]

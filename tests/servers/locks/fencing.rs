@@ -16,7 +16,7 @@ const YEAR: i64 = 365 * 86_400 * 1_000_000;
 /// Close to 2^53.
 const END: u64 = 9_000_000_000_000_000;
 
-const COUNTER: &str = "{k}:redquorum:fence";
+const COUNTER: &str = "locks:{locks:k}:redquorum:fence";
 
 async fn take(redlock: &Redlock, key: &str) -> (LockGuard, FencingToken) {
     let guard = redlock.lock(key).fenced().await.expect("a quorum grants");
@@ -177,12 +177,14 @@ async fn exhausted_counters_are_an_error() {
         let Err(AcquireError::TokensExhausted { key, report }) = refused else {
             panic!("{refused:?}")
         };
-        assert!(key == "k" && report.granted() == 0, "{report}");
+        assert!(key == "locks:k" && report.granted() == 0, "{report}");
         let names_counter =
             |outcome: &Outcome| matches!(outcome, Outcome::Refused(why) if why.contains("counter"));
         assert!(clients::count(&report, names_counter) >= 2, "{report}");
-        eventually(SOON, "nothing is left", || cluster.iter().all(|server| !server.exists("k")))
-            .await;
+        eventually(SOON, "nothing is left", || {
+            cluster.iter().all(|server| !server.exists("locks:k"))
+        })
+        .await;
     }
 
     // Waiting does not help, so the client does not wait, nor enter the queue.
@@ -363,11 +365,11 @@ async fn extensions_renew_and_restore_the_counter() {
     };
 
     let (mut guard, first) = take(&redlock, "k").await;
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
 
     // One node loses the counter, and another the key too.
     cluster[0].command(&["DEL", COUNTER]);
-    cluster[1].command(&["DEL", "k", COUNTER]);
+    cluster[1].command(&["DEL", "locks:k", COUNTER]);
     // An extension returns with the second reply. A node that replies later is repaired by the next
     // one.
     let started = std::time::Instant::now();

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{MethodRouter, post};
 use clients::{SOON, connected, keys_left, ms, until_waiting};
-use harness::{ServerSet, eventually};
+use harness::{PREFIX, ServerSet, eventually, prefixed};
 use redquorum::{Error, Redlock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -96,7 +96,7 @@ async fn lost_credits(handler: MethodRouter<Arc<Service>>) -> u64 {
     let (servers, store) = (ServerSet::start(3), Store::default());
     let mut services = Vec::new();
     for _ in 0..2 {
-        let redlock = connected(Redlock::builder().nodes(servers.urls())).await;
+        let redlock = connected(Redlock::builder().nodes(servers.urls()).prefix(PREFIX)).await;
         let service = Arc::new(Service { redlock, store: store.clone(), handlers: Arc::default() });
         let app =
             Router::new().route("/credit/{amount}", handler.clone()).with_state(service.clone());
@@ -111,7 +111,7 @@ async fn lost_credits(handler: MethodRouter<Arc<Service>>) -> u64 {
         store.0.send_modify(|account| account.is_stalled = true);
         let impatient = send_credit(*first_address).await;
         store.until(|account| account.reads == 2 * round + 1).await;
-        servers.key_on_all(KEY, SOON).await;
+        servers.key_on_all(&prefixed(KEY), SOON).await;
         let mut patient = send_credit(*second_address).await;
         until_waiting(&first.redlock, KEY, 1).await;
 

@@ -5,7 +5,7 @@ use std::future::{Future, IntoFuture};
 use std::time::Duration;
 
 use clients::{SOON, builder, client, held_on_all, lock_commands, ms};
-use harness::{Server, ServerSet};
+use harness::{PREFIX, Server, ServerSet};
 use redquorum::{AcquireError, BuildError, ExtendError, InvalidRequest, LockGuard, Redlock};
 
 /// This server would see everything that the library sends. It sees nothing.
@@ -33,6 +33,7 @@ async fn zero_or_too_many_nodes_are_refused() {
 
     let many = Redlock::builder()
         .nodes((0..1_000).map(|i| format!("redis://127.0.0.1:{}", 10_000 + i)))
+        .prefix(PREFIX)
         .build()
         .await;
     let Err(BuildError::TooManyNodes { given, maximum }) = many else { panic!("{many:?}") };
@@ -136,7 +137,7 @@ async fn out_of_range_ttls_are_refused() {
     }
     assert_eq!(lock_commands(&cluster[0]), before, "nothing was sent");
     assert!(guard.is_valid() && guard.remaining() <= remaining, "the lock is held as before");
-    assert!(cluster[0].pttl("held").is_some());
+    assert!(cluster[0].pttl("locks:held").is_some());
 }
 
 /// A wait may have any length, also the longest `Duration`.
@@ -160,7 +161,7 @@ async fn extremely_long_waits_are_accepted() {
 async fn timeouts_that_contradict_the_ttl_are_refused() {
     let (untouched, url) = Untouched::start();
     let before = untouched.0.total_connections_received();
-    let base = || Redlock::builder().node(&url).ttl(ms(1_000));
+    let base = || Redlock::builder().node(&url).prefix(PREFIX).ttl(ms(1_000));
 
     let slow = base().reply_timeout(ms(2_000)).build().await.expect_err("longer than the TTL");
     assert!(
@@ -239,9 +240,9 @@ fn connect_accepts_a_node_list_in_one_string() -> Result<(), redquorum::Error> {
     let list: String =
         cluster.iter().map(|server| format!("127.0.0.1:{}, ", server.port())).collect();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    assert_eq!(runtime.block_on(redquorum::Redlock::connect(&list))?.nodes().len(), 3);
+    assert_eq!(runtime.block_on(redquorum::Redlock::connect(&list, PREFIX))?.nodes().len(), 3);
 
-    let redlock = redquorum::blocking::Redlock::connect(list)?;
+    let redlock = redquorum::blocking::Redlock::connect(list, PREFIX)?;
     assert!(redlock.run("k", |guard| Ok::<_, redquorum::Error>(guard.is_valid()))?);
     assert!(redlock.has_quorum());
     redlock.close(Duration::ZERO);

@@ -204,7 +204,7 @@ async fn renewal_never_shortens_a_keys_ttl() {
         assert!(guard.remaining() > MOSTLY, "{:?}", guard.remaining());
         for server in cluster.iter() {
             // Read the key's TTL first, since it only decreases.
-            let left = server.pttl(KEY).expect("it is there");
+            let left = server.pttl(harness::prefixed(KEY)).expect("it is there");
             assert!(left + ms(50) > guard.remaining(), "{left:?} on a node, without {denied:?}");
         }
         tokio::time::sleep(ms(3_100)).await;
@@ -241,7 +241,7 @@ async fn extensions_request_at_least_the_remaining_validity() {
 }
 
 fn owner_in(server: &Server) -> String {
-    server.get(KEY).expect("held")
+    server.get(&harness::prefixed(KEY)).expect("held")
 }
 
 /// The commands in a reply to SLOWLOG GET.

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use clients::{SOON, builder, client, connected, keys_left, lock_commands, ms};
-use harness::{Server, ServerSet, eventually};
+use harness::{PREFIX, Server, ServerSet, eventually};
 use redis::Value;
 use redquorum::{AcquireError, InvalidRequest};
 
@@ -18,11 +18,11 @@ fn exists(server: &Server, key: &[u8]) -> bool {
 async fn application_data_is_never_touched() {
     let cluster = ServerSet::start(3);
     let data: [&[&str]; 5] = [
-        &["HSET", "hash", "field", "data"],
-        &["RPUSH", "list", "data"],
-        &["ZADD", "sorted", "1", "data"],
-        &["SET", "string", "data"],
-        &["SET", "almost", "0123456789abcdef0123456789abcdef"],
+        &["HSET", "locks:hash", "field", "data"],
+        &["RPUSH", "locks:list", "data"],
+        &["ZADD", "locks:sorted", "1", "data"],
+        &["SET", "locks:string", "data"],
+        &["SET", "locks:almost", "0123456789abcdef0123456789abcdef"],
     ];
     for server in cluster.iter() {
         data.iter().for_each(|command| drop(server.command(command)));
@@ -32,7 +32,7 @@ async fn application_data_is_never_touched() {
 
     for command in data {
         let redlock = client(cluster.urls()).await;
-        let (key, before) = (command[1], dump(command[1]));
+        let (key, before) = (&command[1][PREFIX.len()..], dump(command[1]));
         let refused = redlock.try_acquire(key).await;
         assert!(
             matches!(refused, Err(AcquireError::Held { .. } | AcquireError::NotALock { .. })),
@@ -47,7 +47,7 @@ async fn application_data_is_never_touched() {
         }
         assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
         assert_eq!(redlock.pending_cleanups(), 0, "{key}");
-        assert_eq!(dump(key), before, "{key}");
+        assert_eq!(dump(command[1]), before, "{key}");
     }
 }
 
@@ -56,14 +56,17 @@ async fn application_data_is_never_touched() {
 async fn application_data_on_one_node_blocks_only_that_nodes_vote() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    cluster[0].command(&["HSET", "k", "field", "data"]);
+    cluster[0].command(&["HSET", "locks:k", "field", "data"]);
 
     let mut guard = redlock.try_acquire("k").await.expect("two nodes grant");
     guard.extend(clients::TTL).await.expect("two nodes confirm");
     guard.release().await.expect("two nodes confirm");
 
     eventually(SOON, "the others are free", || keys_left(&cluster) == 1).await;
-    assert_eq!(cluster[0].command(&["HGET", "k", "field"]), Value::BulkString(b"data".into()));
+    assert_eq!(
+        cluster[0].command(&["HGET", "locks:k", "field"]),
+        Value::BulkString(b"data".into())
+    );
 }
 
 /// A prefix keeps locks apart from data: the key on the servers is prefix and name, and nothing
@@ -103,9 +106,9 @@ async fn the_lock_keys_value_is_the_owner_id() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
 
-    let values: HashSet<_> = cluster.values("k").into_iter().flatten().collect();
+    let values: HashSet<_> = cluster.values("locks:k").into_iter().flatten().collect();
 
     assert_eq!(values.len(), 1, "{values:?}");
     for value in values {
@@ -121,7 +124,7 @@ async fn binary_keys_round_trip() {
     let modern = ServerSet::start(3);
     let resp2 =
         ServerSet::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
-    let longest = vec![b'x'; 64 * 1024];
+    let longest = vec![b'x'; 64 * 1024 - PREFIX.len()];
     let keys: [&[u8]; 9] = [
         b"\x00\xff\r\n",
         b"\0",
@@ -139,6 +142,7 @@ async fn binary_keys_round_trip() {
             let name = key[..key.len().min(20)].escape_ascii();
             let mut guard =
                 redlock.try_acquire(key).await.unwrap_or_else(|error| panic!("{name}: {error}"));
+            let key = &[PREFIX.as_bytes(), key].concat()[..];
             assert_eq!(guard.key(), key);
             let there = || cluster.iter().filter(|server| exists(server, key)).count();
             assert!(there() >= 2, "{name}");
@@ -161,11 +165,11 @@ async fn invalid_keys_are_refused_before_sending() {
 
     let empty = redlock.try_acquire("").await.map(drop);
     let huge = redlock.acquire(vec![b'x'; 1024 * 1024]).await.map(drop);
-    let above = redlock.acquire(vec![b'x'; 64 * 1024 + 1]).await.map(drop);
+    let above = redlock.acquire(vec![b'x'; 64 * 1024 + 1 - PREFIX.len()]).await.map(drop);
     let own = redlock.try_acquire("jobs:redquorum:line").await.map(drop);
 
     assert!(matches!(empty, Err(AcquireError::Invalid(InvalidRequest::EmptyKey))), "{empty:?}");
-    for (result, given) in [(huge, 1024 * 1024), (above, 64 * 1024 + 1)] {
+    for (result, given) in [(huge, 1024 * 1024 + PREFIX.len()), (above, 64 * 1024 + 1)] {
         let Err(AcquireError::Invalid(InvalidRequest::KeyTooLong { length, maximum })) = result
         else {
             panic!("{result:?}");

@@ -84,7 +84,7 @@ async fn batched_sets_use_one_command_and_keep_their_own_owners_and_ttls() {
             (0..LOCKS).map(|key| redlock.lock(format!("k{key}")).ttl(ttl(key)).into_future());
         for (key, guard) in join_all(requests).await.into_iter().enumerate() {
             let guard = guard.expect("free");
-            let left = server.pttl(format!("k{key}")).expect("a TTL");
+            let left = server.pttl(format!("locks:k{key}")).expect("a TTL");
             assert!(guard.remaining() <= left && left <= ttl(key), "k{key}: {left:?}");
             guard.release().await.expect("the key has this guard's owner");
         }
@@ -95,8 +95,8 @@ async fn batched_sets_use_one_command_and_keep_their_own_owners_and_ttls() {
 async fn a_held_key_fails_only_its_own_set_and_pauses_batching() {
     for server in servers(&[]) {
         let redlock = busy_client(server.url()).await;
-        server.command(&["SET", "k0", "another's"]);
-        server.command(&["LPUSH", "k1", "no lock"]);
+        server.command(&["SET", "locks:k0", "another's"]);
+        server.command(&["LPUSH", "locks:k1", "no lock"]);
         let batches = server.commandstats("msetex");
 
         let results = try_many(&redlock).await;
@@ -107,9 +107,9 @@ async fn a_held_key_fails_only_its_own_set_and_pauses_batching() {
             "{results:?}"
         );
         assert!(results[2..].iter().all(Result::is_ok), "{results:?}");
-        assert_eq!(server.get("k0").as_deref(), Some("another's"));
+        assert_eq!(server.get("locks:k0").as_deref(), Some("another's"));
         drop(results);
-        server.command(&["DEL", "k0", "k1"]);
+        server.command(&["DEL", "locks:k0", "locks:k1"]);
         assert_eq!(sets_for_many(&server, &redlock).await, [LOCKS as u64, 0]);
         lock_free_keys(&redlock).await;
         assert_eq!(sets_for_many(&server, &redlock).await, [0, 1]);
@@ -156,14 +156,17 @@ async fn a_set_is_not_repeated_after_its_release() {
     for server in servers(&[]) {
         let proxy = Proxy::start(&server);
         let redlock = busy_client(proxy.url()).await;
-        server.command(&["SET", "k0", "another's"]);
+        server.command(&["SET", "locks:k0", "another's"]);
         let sets = clients::sets(&server);
 
         drop_during_batch(&server, &proxy, &redlock, Mode::Pass).await;
         proxy.pass();
 
         assert!(redlock.close(SOON).await, "no cleanup is left");
-        assert_eq!((lock_keys(&server), clients::sets(&server)), (vec!["k0".to_owned()], sets));
+        assert_eq!(
+            (lock_keys(&server), clients::sets(&server)),
+            (vec!["locks:k0".to_owned()], sets)
+        );
     }
 }
 
@@ -205,7 +208,14 @@ async fn without_the_permission_sets_are_sent_alone() {
 async fn a_forbidden_key_fails_only_its_own_set() {
     for server in servers(&[]) {
         let redlock = busy_client(server.url()).await;
-        server.command(&["ACL", "SETUSER", "default", "resetkeys", "~k[^0]*", "~*redquorum*"]);
+        server.command(&[
+            "ACL",
+            "SETUSER",
+            "default",
+            "resetkeys",
+            "~locks:k[^0]*",
+            "~*redquorum*",
+        ]);
 
         let results = try_many(&redlock).await;
 

@@ -6,7 +6,7 @@ use clients::{
     NEVER, SOON, acquired, builder, client, connected, count, ms, quorum_value, soon,
     without_timeouts,
 };
-use harness::{Proxy, Server, ServerSet, eventually};
+use harness::{Proxy, Server, ServerSet, eventually, prefixed};
 use redquorum::{AcquireError, Health, Outcome, ReleaseError};
 
 const SHORT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ async fn a_release_in_time_is_confirmed() {
 
     guard.release().await.expect("released");
 
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,14 +39,14 @@ async fn a_late_release_reports_expired() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(SHORT).without_keep_alive().await.expect("acquired");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 
     let released = guard.release().await;
 
     let Err(ReleaseError::Expired { key, report }) = &released else { panic!("{released:?}") };
     assert_eq!(
         (key.as_bytes(), count(report, |outcome| *outcome == Outcome::NotOurs) >= 2),
-        (&b"k"[..], true),
+        (&b"locks:k"[..], true),
         "{report}"
     );
 }
@@ -56,15 +56,15 @@ async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.lock("k").ttl(SHORT).without_keep_alive().await.expect("acquired");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     let (theirs, _) = acquired(&rival, "k", SOON).await;
-    cluster.key_on_all("k", SOON).await;
-    let values = cluster.values("k");
+    cluster.key_on_all("locks:k", SOON).await;
+    let values = cluster.values("locks:k");
 
     let released = guard.release().await;
 
     assert!(is_taken_over(&cluster[0], &released), "{released:?}");
-    assert_eq!(cluster.values("k"), values);
+    assert_eq!(cluster.values("locks:k"), values);
     assert!(theirs.is_valid());
     theirs.release().await.expect("released");
 }
@@ -84,15 +84,20 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
     for key in ["released", "dropped"] {
         // Waits until the key has expired on every node. Otherwise the next holder may get only a
         // quorum of them.
-        cluster.no_key(key, SOON).await;
+        cluster.no_key(&prefixed(key), SOON).await;
         theirs.push(acquired(&rival, key, SOON).await.0);
-        cluster.key_on_all(key, SOON).await;
+        cluster.key_on_all(&prefixed(key), SOON).await;
     }
     let seen = Instant::now();
     let view = || {
-        let lives =
-            cluster.iter().flat_map(|server| [server.pttl("released"), server.pttl("dropped")]);
-        (cluster.values("released"), cluster.values("dropped"), lives.collect::<Vec<_>>())
+        let lives = cluster
+            .iter()
+            .flat_map(|server| [server.pttl("locks:released"), server.pttl("locks:dropped")]);
+        (
+            cluster.values("locks:released"),
+            cluster.values("locks:dropped"),
+            lives.collect::<Vec<_>>(),
+        )
     };
     let before = view();
 
@@ -119,12 +124,12 @@ async fn a_failed_release_does_not_block_the_same_client() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let late = redlock.lock("k").ttl(SHORT).without_keep_alive().await.expect("acquired");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     let guard = redlock.try_acquire("k").await.expect("free at the first attempt");
 
     let released = late.release().await;
     assert!(released.is_err(), "{released:?}");
-    assert!(guard.is_valid() && quorum_value(&cluster, "k").is_some());
+    assert!(guard.is_valid() && quorum_value(&cluster, "locks:k").is_some());
     guard.release().await.expect("released");
 }
 
@@ -178,7 +183,7 @@ async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     let cluster = ServerSet::start(3);
     let redlock = connected(builder(cluster.urls()).reply_timeout(SOON / 4)).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
     cluster[0].freeze();
     cluster[1].freeze();
 
@@ -188,7 +193,7 @@ async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     assert_eq!(report.granted(), 1, "{report}");
     cluster[0].thaw();
     cluster[1].thaw();
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     eventually(SOON, "no outcome is open", || redlock.pending_cleanups() == 0).await;
 }
 
@@ -205,7 +210,7 @@ async fn close_waits_for_guards_and_pending_requests() {
     guard.release().await.expect("released");
 
     assert!(soon(closing).await);
-    cluster.no_key("k", ms(0)).await;
+    cluster.no_key("locks:k", ms(0)).await;
     let gone = || cluster.iter().all(|server| server.connected_clients() == 0);
     eventually(SOON, "no connection is left", gone).await;
     let closed = redlock.try_acquire("k").await;
@@ -225,7 +230,7 @@ async fn close_ends_at_its_deadline() {
     cluster[2].thaw();
     // Commands that were sent before the end are executed. The release was sent on the same
     // connection as the set.
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     eventually(SOON, "no connection is left", || {
         cluster.iter().all(|server: &Server| server.connected_clients() == 0)
     })
@@ -256,6 +261,6 @@ async fn a_release_is_confirmed_although_its_connections_close() {
             }
         };
         tokio::join!(guard.release(), close).0.expect("released");
-        assert_eq!(quorum_value(&cluster, "k"), None);
+        assert_eq!(quorum_value(&cluster, "locks:k"), None);
     }
 }

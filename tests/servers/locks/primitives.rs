@@ -76,8 +76,9 @@ async fn the_documented_acl_allows_every_primitive_except_listing() {
 #[tokio::test]
 async fn a_missing_permission_is_a_typed_error_and_changes_nothing() {
     let cluster = ServerSet::durable(3);
-    let holder = client(cluster.urls()).await;
-    let mut guard = held_on_all(&holder, "app:k").await;
+    cluster.iter().for_each(|server| server.set_old_marker("app:"));
+    let holder = clients::connected(builder(cluster.urls()).prefix("app:")).await;
+    let mut guard = held_on_all(&holder, "k").await;
     let value = guard.value().unwrap();
 
     for rules in [&["-set"][..], &["-eval", "-evalsha"], &["resetkeys", "~app:redquorum:*"]] {
@@ -108,19 +109,19 @@ async fn a_reader_whose_reply_was_lost_is_removed() {
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(|proxy| proxy.url())).await;
     let _loads_script = redlock.rw_lock("other").read().await.unwrap();
-    eventually(SOON, "the script is loaded", || cluster[0].exists("other")).await;
+    eventually(SOON, "the script is loaded", || cluster[0].exists("locks:other")).await;
 
     proxies[0].replies(Mode::Drop);
     let reader = redlock.rw_lock("k").read().await.unwrap();
-    eventually(SOON, "the claim arrives", || cluster[0].exists("k")).await;
+    eventually(SOON, "the claim arrives", || cluster[0].exists("locks:k")).await;
     proxies[0].refuse();
     proxies[0].reset();
     reader.release().await.unwrap();
     proxies[0].pass();
     proxies[0].accept();
 
-    cluster.no_key("k", SOON).await;
-    assert!(!cluster[0].exists("{k}:redquorum:readers"));
+    cluster.no_key("locks:k", SOON).await;
+    assert!(!cluster[0].exists("locks:{locks:k}:redquorum:readers"));
 }
 
 #[tokio::test]
@@ -231,13 +232,18 @@ async fn readers_leaders_and_job_records_work_on_a_node_at_maxmemory() {
     assert!(redlock.try_acquire("new").await.is_err());
 
     reader.extend(2 * TTL).await.unwrap();
-    cluster.command(&["DEL", "{e}:redquorum:holder"]);
+    cluster.command(&["DEL", "locks:{locks:e}:redquorum:holder"]);
     leadership.extend(2 * TTL).await.unwrap();
-    eventually(SOON, "the record is written", || cluster[0].exists("{e}:redquorum:holder")).await;
+    eventually(SOON, "the record is written", || {
+        cluster[0].exists("locks:{locks:e}:redquorum:holder")
+    })
+    .await;
     assert_eq!(election.leader().await.unwrap().unwrap().term, leadership.term());
     redlock.revoke("k", &revoked.value().unwrap()).await.unwrap();
-    assert!(cluster[0].get("k").unwrap().starts_with("revoked:"));
-    assert!(cluster[0].pttl("k").is_some_and(|left| revoked.remaining() <= left && left <= TTL));
+    assert!(cluster[0].get("locks:k").unwrap().starts_with("revoked:"));
+    assert!(
+        cluster[0].pttl("locks:k").is_some_and(|left| revoked.remaining() <= left && left <= TTL)
+    );
 }
 
 /// The program cannot resend a release whose script the server lacks, so those scripts must already
@@ -255,7 +261,10 @@ fn guards_that_are_dropped_at_the_end_of_main_are_released() {
     drop(runtime);
 
     let left = || {
-        cluster.iter().flat_map(|server| server.keys()).filter(|key| !key.starts_with("redquorum:"))
+        cluster
+            .iter()
+            .flat_map(|server| server.keys())
+            .filter(|key| !key.starts_with("locks:redquorum:"))
     };
     eventually_blocking(SOON, "no key is left", || left().next().is_none());
 }

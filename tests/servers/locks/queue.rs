@@ -11,7 +11,8 @@ use std::time::Duration;
 use clients::{NEVER, SOON, connected, held_on_all, ms, soon, until_waiting, without_timeouts};
 use futures::future::{join_all, try_join_all};
 use harness::{
-    Mode, Proxy, Server, ServerSet, eventually, faketime, server_where, set_clock, stop_clock,
+    Mode, Proxy, Server, ServerSet, eventually, faketime, prefixed, server_where, set_clock,
+    stop_clock,
 };
 use redis::Value;
 use redquorum::{AcquireError, Redlock};
@@ -22,7 +23,7 @@ const KEY: &str = "k";
 /// The length of a key's queue on each server.
 fn queues(cluster: &ServerSet, key: &str) -> Vec<i64> {
     let length = |server: &Server| match server
-        .try_command(&["ZCARD", &format!("{{{key}}}:redquorum:line")])
+        .try_command(&["ZCARD", &format!("locks:{{locks:{key}}}:redquorum:line")])
     {
         Ok(Value::Int(count)) => count,
         _ => 0,
@@ -80,7 +81,8 @@ async fn a_release_wakes_the_first_waiter() {
     link.black_hole();
     guard.release().await.expect("released");
     drop(holder);
-    eventually(SOON, "released on all nodes", || !cluster.values(KEY).contains(&owner)).await;
+    eventually(SOON, "released on all nodes", || !cluster.values(&prefixed(KEY)).contains(&owner))
+        .await;
     link.replies(Mode::Pass);
 
     soon(waiter).await.expect("woken");
@@ -98,13 +100,14 @@ async fn waiters_poll_over_resp2_or_if_channels_are_forbidden() {
         let waiters = [(); 4].map(|()| take_turn(&other, KEY));
         until_waiting(&holder, KEY, 4).await;
 
-        let polls = cluster[queue_node(&cluster)].command(&["HVALS", "{k}:redquorum:lives"]);
+        let polls =
+            cluster[queue_node(&cluster)].command(&["HVALS", "locks:{locks:k}:redquorum:lives"]);
         let polls: Vec<String> = redis::from_redis_value(polls).expect("poll records");
         assert!(polls[0].starts_with('p'), "the client expects wake-ups: {polls:?}");
         guard.release().await.expect("released");
 
         soon(try_join_all(waiters)).await.expect("each had its turn");
-        cluster.no_key(KEY, SOON).await;
+        cluster.no_key(&prefixed(KEY), SOON).await;
     }
 }
 
@@ -122,7 +125,7 @@ async fn dropped_and_closed_waiters_leave_the_queue() {
     assert!(soon(other.close(NEVER)).await);
 
     assert!(matches!(closed.await, Ok(Err(AcquireError::Closed))));
-    assert_eq!((queued(), cluster.values(KEY)), (0, vec![guard.value(); 3]));
+    assert_eq!((queued(), cluster.values(&prefixed(KEY))), (0, vec![guard.value(); 3]));
 }
 
 /// Holders cause the faults, so that their number does not depend on the machine's speed.
@@ -148,7 +151,7 @@ async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
 
     join_all(redlocks.iter().chain(&redlocks).map(contend)).await;
 
-    cluster.no_key(KEY, SOON).await;
+    cluster.no_key(&prefixed(KEY), SOON).await;
 }
 
 /// A hung client keeps its connections, and a dead one does not. Either has more waiters than one
@@ -241,7 +244,7 @@ async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() 
         }
         let refusing = queue_node(&cluster);
 
-        let marker = cluster[refusing].get("redquorum:node");
+        let marker = cluster[refusing].get("locks:redquorum:node");
         cluster[refusing].command(begin);
         tokio::time::sleep(ms(2_000)).await;
         // Depending on the version, the other refusals do not stop the queue's script.
@@ -254,8 +257,10 @@ async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() 
         eventually(SOON, "all wait at another node", || code != "READONLY" || have_moved()).await;
         cluster[refusing].command(end);
         if code == "READONLY" {
-            eventually(SOON, "a new marker", || cluster[refusing].get("redquorum:node") != marker)
-                .await;
+            eventually(SOON, "a new marker", || {
+                cluster[refusing].get("locks:redquorum:node") != marker
+            })
+            .await;
         }
         waiters.push(wait(&client(cluster.urls()).await, 6));
         let all_are_back = || {
@@ -311,7 +316,7 @@ async fn a_release_wakes_a_waiter_on_a_node_that_kept_no_queue_at_the_grant() {
     let keys: Vec<_> = (0..100).map(|number| format!("k{number}")).collect();
     let guards = join_all(keys.iter().map(|key| held_on_all(&redlock, key))).await;
 
-    cluster[0].command(&["DEL", "redquorum:node"]);
+    cluster[0].command(&["DEL", "locks:redquorum:node"]);
     until_new_marker(&redlock).await;
 
     for (key, guard) in keys.iter().zip(guards) {
@@ -334,7 +339,7 @@ async fn a_hand_over_within_one_client_keeps_its_connection_on_valkey_9() {
     for (io_threads, name_length) in [("8", 100), ("8", 64 * 1024), ("4", 15_000), ("1", 15_000)] {
         let server = Server::builder().binary(&valkey).args(["--io-threads", io_threads]).start();
         let redlock = client([server.url()]).await;
-        let key = "k".repeat(name_length);
+        let key = "k".repeat(name_length - harness::PREFIX.len());
         let guard = held_on_all(&redlock, &key).await;
         let waiter = take_turn(&redlock, &key);
         until_waiting(&redlock, &key, 1).await;

@@ -50,7 +50,7 @@ async fn unreachable_nodes_count_towards_the_quorum_size() {
     // The attempt fails at once: the two nodes that could grant are asked, but the client does not
     // wait for them.
     assert!(report.granted() <= 2 && report.needed() == 3, "{report}");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// Half of the nodes is no quorum, one more is: for even numbers too, and for a single node.
@@ -72,8 +72,8 @@ async fn a_quorum_needs_more_than_half_of_the_nodes() {
         let guard = redlock.try_acquire("more").await.expect("half and one more");
         assert_eq!(guard.report().granted(), half + 1);
         guard.release().await.expect("released");
-        cluster.no_key("half", SOON).await;
-        cluster.no_key("more", SOON).await;
+        cluster.no_key("locks:half", SOON).await;
+        cluster.no_key("locks:more", SOON).await;
     }
 }
 
@@ -88,7 +88,7 @@ async fn one_node_is_a_quorum_of_one() {
 
     assert_eq!((sets(&cluster[0]), lock_commands(&cluster[0])), (before.0 + 1, before.1 + 1));
     guard.release().await.expect("released");
-    assert!(!cluster[0].exists("k"));
+    assert!(!cluster[0].exists("locks:k"));
 }
 
 /// Two clients each get half of the nodes. One of them reports contention and releases its half,
@@ -109,26 +109,26 @@ async fn of_two_clients_with_half_of_the_nodes_each_one_gets_the_lock() {
         }
         let before: Vec<_> = cluster.iter().map(sets).collect();
         for (index, server) in cluster.iter().enumerate() {
-            assert!(!server.exists("k"));
+            assert!(!server.exists("locks:k"));
             proxies[usize::from(index < n / 2)][index].requests(Mode::Hold);
             proxies.iter().for_each(|side| side[index].replies(Mode::Hold));
         }
 
         let split = async {
-            cluster.key_on_all("k", SOON).await;
+            cluster.key_on_all("locks:k", SOON).await;
             proxies.iter().flatten().for_each(|proxy| proxy.requests(Mode::Pass));
             let both_asked =
                 || cluster.iter().zip(&before).all(|(server, before)| sets(server) >= before + 2);
             eventually(SOON, "both clients have asked each node", both_asked).await;
 
             // A retry reaches the other client's half only after that client's release.
-            let halves = cluster.values("k");
+            let halves = cluster.values("locks:k");
             for index in 0..n {
                 proxies[usize::from(index < n / 2)][index].requests(Mode::Hold);
             }
             proxies.iter().flatten().for_each(|proxy| proxy.replies(Mode::Pass));
             let are_released =
-                || cluster.values("k").iter().zip(&halves).all(|(now, first)| now != first);
+                || cluster.values("locks:k").iter().zip(&halves).all(|(now, first)| now != first);
             eventually(SOON, "both clients have released their halves", are_released).await;
             proxies.iter().flatten().for_each(Proxy::pass);
         };
@@ -141,7 +141,7 @@ async fn of_two_clients_with_half_of_the_nodes_each_one_gets_the_lock() {
         };
         assert!(matches!(error, AcquireError::Held { .. }), "{n} nodes: {error:?}");
         guard.release().await.expect("released");
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
     }
 }
 
@@ -161,7 +161,7 @@ async fn seven_nodes_need_four_grants() {
     let refused = soon(redlock.try_acquire("k")).await;
     let Err(AcquireError::NoQuorum { report, .. }) = refused else { panic!("{refused:?}") };
     assert!(report.granted() <= 3 && report.needed() == 4, "{report}");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// Many contended cycles over seven nodes, some of them down, end without a hang.
@@ -190,7 +190,7 @@ async fn contended_cycles_over_seven_nodes_do_not_hang() {
         task.await.expect("no panic");
     }
 
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// While a client holds a quorum, another one that reaches other nodes first does not get the lock.
@@ -199,16 +199,18 @@ async fn a_second_client_is_refused_with_the_holders_name() {
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    let holder = quorum_value(&cluster, "k").expect("a quorum carries it");
+    let holder = quorum_value(&cluster, "locks:k").expect("a quorum carries it");
 
     let refused = rival.try_acquire("k").await;
 
     let Err(AcquireError::Held { key, report }) = &refused else { panic!("{refused:?}") };
-    assert_eq!(key, "k");
+    assert_eq!(key, "locks:k");
     if cluster[0].version().at_least((7, 0), (7, 2)) {
         assert!(report.to_string().contains(&holder[..16]), "{report} does not name {holder}");
     }
-    eventually(SOON, "nothing changed", || quorum_value(&cluster, "k").as_ref() == Some(&holder))
-        .await;
+    eventually(SOON, "nothing changed", || {
+        quorum_value(&cluster, "locks:k").as_ref() == Some(&holder)
+    })
+    .await;
     guard.release().await.expect("released");
 }

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use clients::{SOON, connected, keys_left, lock_keys, ms, quorum_value, scripts};
 use futures::FutureExt;
 use futures::future::join_all;
-use harness::{Proxy, ServerBuilder, ServerSet, eventually};
+use harness::{PREFIX, Proxy, ServerBuilder, ServerSet, eventually};
 use redquorum::{LockGuard, Lost, Redlock, ReleaseError};
 
 /// Long enough for a busy machine to extend in time, and short enough for a test of many TTLs.
 const TTL: Duration = Duration::from_secs(4);
 
 async fn client(urls: Vec<String>) -> Redlock {
-    connected(Redlock::builder().nodes(urls).ttl(TTL)).await
+    connected(Redlock::builder().nodes(urls).prefix(PREFIX).ttl(TTL)).await
 }
 
 async fn acquire_renewed(redlock: &Redlock, key: &str) -> LockGuard {
@@ -26,17 +26,17 @@ async fn a_renewed_locks_key_always_exists_on_a_quorum() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = acquire_renewed(&redlock, "k").await;
-    let owner = quorum_value(&cluster, "k").expect("held");
+    let owner = quorum_value(&cluster, "locks:k").expect("held");
     let until = Instant::now() + 2 * TTL;
     while Instant::now() < until {
-        assert_eq!(quorum_value(&cluster, "k").as_ref(), Some(&owner));
+        assert_eq!(quorum_value(&cluster, "locks:k").as_ref(), Some(&owner));
         assert!(guard.is_valid());
         tokio::time::sleep(ms(50)).await;
     }
 
     guard.release().await.expect("released");
 
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     let before: Vec<_> = cluster.iter().map(scripts).collect();
     tokio::time::sleep(TTL).await;
     assert_eq!(cluster.iter().map(scripts).collect::<Vec<_>>(), before);
@@ -69,22 +69,22 @@ async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = acquire_renewed(&redlock, "k").await;
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
 
-    cluster[0].command(&["DEL", "k"]);
-    eventually(SOON, "healed", || cluster[0].exists("k")).await;
+    cluster[0].command(&["DEL", "locks:k"]);
+    eventually(SOON, "healed", || cluster[0].exists("locks:k")).await;
     assert!(guard.is_valid());
 
     // In the other order, a renewal in between would restore the key.
-    cluster[1].command(&["SET", "k", "rival"]);
-    cluster[0].command(&["DEL", "k"]);
+    cluster[1].command(&["SET", "locks:k", "rival"]);
+    cluster[0].command(&["DEL", "locks:k"]);
     let lost = guard.lost().await;
     assert!(matches!(lost, Lost::Forgotten), "{lost}");
     assert!(matches!(
         guard.release().await,
         Err(ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })
     ));
-    assert_eq!(cluster[1].get("k").as_deref(), Some("rival"));
+    assert_eq!(cluster[1].get("locks:k").as_deref(), Some("rival"));
 }
 
 /// Acquires of auto-renewed locks are dropped at random moments, while replies are on the way. None
@@ -122,7 +122,8 @@ async fn in_cluster_mode() -> ServerSet {
     server.command(
         &["CLUSTER".to_owned(), "ADDSLOTS".to_owned()].into_iter().chain(slots).collect::<Vec<_>>(),
     );
-    eventually(SOON, "the slots are served", || server.try_command(&["GET", "k"]).is_ok()).await;
+    eventually(SOON, "the slots are served", || server.try_command(&["GET", "locks:k"]).is_ok())
+        .await;
     cluster
 }
 
@@ -189,7 +190,7 @@ async fn a_forbidden_key_does_not_affect_other_renewals() {
         guards.push(acquire_renewed(&redlock, &format!("k{i}")).await);
     }
     let forbidden = acquire_renewed(&redlock, "forbidden").await;
-    server.command(&["ACL", "SETUSER", "me", "resetkeys", "~k*"]);
+    server.command(&["ACL", "SETUSER", "me", "resetkeys", "~locks:k*"]);
 
     assert_eq!(forbidden.lost().await, Lost::Expired);
 

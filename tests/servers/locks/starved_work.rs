@@ -46,7 +46,7 @@ async fn child_process_waits_for_the_lock() {
 
 /// Waits until there is a waiter in the queue.
 async fn until_waited_for(cluster: &ServerSet) {
-    let line = |server: &Server| server.exists("{k}:redquorum:line");
+    let line = |server: &Server| server.exists("locks:{locks:k}:redquorum:line");
     harness::eventually(2 * SOON, "the rival waits in the queue", || cluster.iter().any(line))
         .await;
 }
@@ -79,7 +79,7 @@ async fn starved_work_is_told(others: impl FnMut()) {
         .await;
 
     let Err(WithLockError::Lost { key, reason, output }) = outcome else { panic!("{outcome:?}") };
-    assert_eq!((key.as_bytes(), reason), (KEY.as_bytes(), Lost::Expired));
+    assert_eq!((key.as_bytes(), reason), (harness::prefixed(KEY).as_bytes(), Lost::Expired));
     assert_eq!(output, Some(true), "another process held the lock before the work had ended");
     assert!(child.expect("begun").wait().expect("it ends").success());
 }
@@ -112,5 +112,8 @@ fn blocking_work_that_exceeds_max_hold_reports_the_loss() {
     });
 
     let Err(WithLockError::Lost { key, reason, output }) = outcome else { panic!("{outcome:?}") };
-    assert_eq!((key.as_bytes(), reason, output), (KEY.as_bytes(), Lost::MaxHoldReached, Some(42)));
+    assert_eq!(
+        (key.as_bytes(), reason, output),
+        (harness::prefixed(KEY).as_bytes(), Lost::MaxHoldReached, Some(42))
+    );
 }

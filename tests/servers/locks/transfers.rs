@@ -5,7 +5,7 @@
 use clients::{builder, client, connected, held_on_all, ms, until_waiting};
 use harness::{Mode, Proxy, ServerSet};
 
-const QUEUE: &str = "{k}:redquorum:line";
+const QUEUE: &str = "locks:{locks:k}:redquorum:line";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
@@ -30,7 +30,7 @@ async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
     proxies[queue_node].pass();
     tokio::time::sleep(ms(1_000)).await;
 
-    assert_eq!(cluster[queue_node].get("k"), resumed.value());
+    assert_eq!(cluster[queue_node].get("locks:k"), resumed.value());
 }
 
 #[tokio::test]
@@ -53,6 +53,6 @@ async fn a_transferred_lock_leaves_no_queue_entry() {
     let parts = second.into_parts().await.expect("held");
 
     let mut queue_keys = cluster[0].keys();
-    queue_keys.retain(|key| key.starts_with("{k}"));
+    queue_keys.retain(|key| key.starts_with("locks:{locks:k}"));
     assert!(parts.is_portable() && queue_keys.is_empty(), "{parts:?}, {queue_keys:?}");
 }

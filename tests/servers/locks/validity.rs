@@ -4,13 +4,13 @@ use std::future::IntoFuture;
 use std::time::{Duration, Instant};
 
 use clients::{SOON, TTL, acquired, builder, client, connected, ms, quorum_value, scripts, sets};
-use harness::{Server, ServerSet, eventually};
+use harness::{Server, ServerSet, eventually, prefixed};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, Lost, ReleaseError};
 
 /// The Q-th largest remaining TTL of a key: how long a quorum keeps it.
 fn quorum_life(cluster: &ServerSet, key: &str) -> Duration {
     let mut lives: Vec<_> =
-        cluster.iter().map(|server| server.pttl(key).unwrap_or_default()).collect();
+        cluster.iter().map(|server| server.pttl(prefixed(key)).unwrap_or_default()).collect();
     lives.sort_unstable_by(|one, other| other.cmp(one));
     lives[cluster.len() / 2]
 }
@@ -62,7 +62,7 @@ async fn nodes_get_the_ttl_of_each_request_in_milliseconds() {
     let server = Server::start();
     let redlock = client([server.url()]).await;
     let check = |ttl: Duration, sent: Instant| {
-        let left = server.pttl("k").expect("a key");
+        let left = server.pttl("locks:k").expect("a key");
         assert!(left <= ttl && left + sent.elapsed() + ms(2) >= ttl, "{left:?} of {ttl:?}");
     };
 
@@ -83,13 +83,13 @@ async fn extend_never_shortens_the_validity() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
 
     guard.extend(ms(1_000)).await.expect("extended");
 
     assert!(guard.remaining() > TTL / 2, "{:?}", guard.remaining());
     for server in cluster.iter() {
-        assert!(server.pttl("k") > Some(TTL / 2), "{:?}", server.pttl("k"));
+        assert!(server.pttl("locks:k") > Some(TTL / 2), "{:?}", server.pttl("locks:k"));
     }
 }
 
@@ -130,7 +130,7 @@ async fn grants_read_after_expiry_give_no_lock() {
         }
     };
     // Other threads receive the nodes' replies. This one reads nothing until it wakes up.
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
     std::thread::sleep(ms(3_000));
 
     let result = (&mut request).await;
@@ -140,7 +140,7 @@ async fn grants_read_after_expiry_give_no_lock() {
     };
     assert!(remaining < needed && needed == TTL - ms(3_000), "{remaining:?} of {needed:?}");
     assert!(report.granted() >= 2, "{report}");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// If one node forgets the key early, the next extension heals it, and no other client gets a
@@ -150,30 +150,34 @@ async fn extending_restores_the_key_on_a_node_that_lost_it() {
     let cluster = ServerSet::start(5);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     for server in &cluster[3..] {
-        server.command(&["SET", "k", "rival", "PX", "60000"]);
+        server.command(&["SET", "locks:k", "rival", "PX", "60000"]);
     }
     let mut guard = redlock.try_acquire("k").await.expect("three nodes grant");
     for server in &cluster[3..] {
-        server.command(&["DEL", "k"]);
+        server.command(&["DEL", "locks:k"]);
     }
 
     // If the node's reply came after those of the quorum, the extension after the next repairs it.
     let deadline = Instant::now() + SOON;
-    while cluster.values("k").iter().any(Option::is_none) {
-        assert!(Instant::now() < deadline, "not healed: {:?}", cluster.values("k"));
+    while cluster.values("locks:k").iter().any(Option::is_none) {
+        assert!(Instant::now() < deadline, "not healed: {:?}", cluster.values("locks:k"));
         guard.extend(TTL).await.expect("three nodes still carry it");
         tokio::time::sleep(ms(20)).await;
     }
-    let mine = quorum_value(&cluster, "k");
-    assert!(cluster.values("k").iter().all(|value| *value == mine), "{:?}", cluster.values("k"));
+    let mine = quorum_value(&cluster, "locks:k");
+    assert!(
+        cluster.values("locks:k").iter().all(|value| *value == mine),
+        "{:?}",
+        cluster.values("locks:k")
+    );
 
-    cluster[2].command(&["DEL", "k"]);
+    cluster[2].command(&["DEL", "locks:k"]);
     let refused = rival.try_acquire("k").await;
     assert!(matches!(refused, Err(AcquireError::Held { .. })), "{refused:?}");
-    eventually(SOON, "the rival's vote is undone", || !cluster[2].exists("k")).await;
-    assert_eq!(quorum_value(&cluster, "k"), mine);
+    eventually(SOON, "the rival's vote is undone", || !cluster[2].exists("locks:k")).await;
+    assert_eq!(quorum_value(&cluster, "locks:k"), mine);
     guard.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// An extension after the end of validity does not bring the lock back, whether another client held
@@ -196,13 +200,13 @@ async fn an_expired_lock_is_never_revived() {
         let extended = guard.extend(ms(1_000)).await;
 
         assert!(matches!(extended, Err(ExtendError::Expired { .. })), "{extended:?}");
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
         let again = guard.extend(ms(1_000)).await;
         assert!(matches!(again, Err(ExtendError::Expired { .. })), "{again:?}");
         assert!(!guard.is_valid() && guard.remaining().is_zero());
         drop(guard);
         assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
-        cluster.no_key("k", ms(0)).await;
+        cluster.no_key("locks:k", ms(0)).await;
     }
 }
 
@@ -213,14 +217,14 @@ async fn a_late_extension_leaves_the_next_holder_alone() {
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.lock("k").ttl(ms(1_000)).without_keep_alive().await.expect("acquired");
     let (theirs, _) = acquired(&rival, "k", SOON).await;
-    let value = quorum_value(&cluster, "k");
+    let value = quorum_value(&cluster, "locks:k");
 
     let extended = guard.extend(ms(1_000)).await;
 
     assert!(matches!(extended, Err(ExtendError::Expired { .. })), "{extended:?}");
     drop(guard);
     assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
-    assert_eq!(quorum_value(&cluster, "k"), value);
+    assert_eq!(quorum_value(&cluster, "locks:k"), value);
     assert!(theirs.is_valid());
 }
 
@@ -232,7 +236,7 @@ async fn releasing_a_lost_lock_takes_one_round() {
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(ms(3_000)).without_keep_alive().await.expect("acquired");
     assert_eq!(guard.lost().await, Lost::Expired);
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     let before: Vec<_> = cluster.iter().map(scripts).collect();
 
     let released = guard.release().await;

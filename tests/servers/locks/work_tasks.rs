@@ -71,7 +71,7 @@ fn a_shutdown_during_the_work_fails_the_call_and_leaves_the_lock_to_expire() {
     let error = pollster::block_on(call).expect_err("interrupted");
     assert_eq!(
         error.to_string(),
-        "the work under lock \"k\" may be unfinished, because its Tokio runtime has shut down"
+        "the work under lock \"locks:k\" may be unfinished, because its Tokio runtime has shut down"
     );
     assert!(!pollster::block_on(redlock.close(SOON)), "a write may still be on its way");
     assert_eq!(keys_left(&servers), 1);

@@ -1,7 +1,7 @@
 //! One client loses its quorum, while the servers stay healthy for all others.
 
 use clients::{NEVER, SOON, connected, ms, until_waiting};
-use harness::{Server, ServerSet, eventually};
+use harness::{PREFIX, Server, ServerSet, eventually};
 use redquorum::{Health, Redlock};
 use tokio::task::JoinSet;
 
@@ -25,9 +25,9 @@ fn set_password(server: &Server, password: &str) {
 async fn a_client_with_an_outdated_password_on_a_majority_keeps_nobody_from_the_lock() {
     let servers = ServerSet::start(3);
     servers.iter().for_each(|server| set_password(server, "old"));
-    let healthy = connected(Redlock::builder().nodes(servers.urls())).await;
+    let healthy = connected(Redlock::builder().nodes(servers.urls()).prefix(PREFIX)).await;
     let urls = servers.iter().map(|server| server.url_with(Some("app"), Some("old"), 0));
-    let outdated = connected(Redlock::builder().nodes(urls)).await;
+    let outdated = connected(Redlock::builder().nodes(urls).prefix(PREFIX)).await;
     let held = healthy.lock("k").await.unwrap();
     let mut waiters = JoinSet::new();
     for _ in 0..WAITERS {
@@ -38,7 +38,8 @@ async fn a_client_with_an_outdated_password_on_a_majority_keeps_nobody_from_the_
     let next = tokio::spawn(healthy.lock("k").into_future());
     until_waiting(&healthy, "k", WAITERS + 1).await;
 
-    let queue_node = servers.iter().find(|server| server.exists("{k}:redquorum:line")).unwrap();
+    let queue_node =
+        servers.iter().find(|server| server.exists("locks:{locks:k}:redquorum:line")).unwrap();
     let rotated: Vec<_> =
         servers.iter().filter(|server| server.port() != queue_node.port()).collect();
     for server in &rotated {

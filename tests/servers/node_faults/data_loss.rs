@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clients::{SOON, a_moment, all_count, connected, ms, soon, until_status, without_timeouts};
-use harness::{Mode, Poller, Proxy, Server, ServerSet, eventually, faketime, set_clock};
+use harness::{Mode, PREFIX, Poller, Proxy, Server, ServerSet, eventually, faketime, set_clock};
 use redquorum::{AcquireError, IntoNode, NodeVote, Outcome, Redlock, RedlockBuilder};
 use tempfile::{NamedTempFile, TempPath};
 
@@ -20,7 +20,7 @@ const DELAY: Duration = Duration::from_millis(2_022);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(TTL).reply_timeout(TTL * 3 / 4)
+    Redlock::builder().nodes(nodes).prefix(PREFIX).ttl(TTL).reply_timeout(TTL * 3 / 4)
 }
 
 async fn client(cluster: &ServerSet) -> Redlock {
@@ -82,7 +82,7 @@ async fn nodes_that_lose_data_together_stop_voting_at_once() {
     aged(&cluster, DELAY).await;
     let rival = client(&cluster).await;
     for forget in
-        [&["FLUSHALL"][..], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "redquorum:node"]]
+        [&["FLUSHALL"][..], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "locks:redquorum:node"]]
     {
         until_status(&rival, SOON, "all count", all_count).await;
         let holder = client(&cluster).await;
@@ -92,7 +92,7 @@ async fn nodes_that_lose_data_together_stop_voting_at_once() {
         // Counted from before the first one: on a busy machine the last may forget much later.
         let forgotten = Instant::now();
         cluster.command(forget);
-        cluster.command(&["DEL", "k"]);
+        cluster.command(&["DEL", "locks:k"]);
 
         let (took, tries, first) = asked_without_pause(&rival, forgotten).await;
 
@@ -112,8 +112,9 @@ fn a_flush_while_no_client_runs_is_detected() {
     let longer = 5 * TTL;
     // Old servers that no client has used.
     let cluster = ServerSet::start(3);
-    cluster.command(&["DEL", "redquorum:node"]);
-    let build = || Redlock::builder().nodes(cluster.urls()).ttl(longer).on_current_runtime();
+    cluster.command(&["DEL", "locks:redquorum:node"]);
+    let build =
+        || Redlock::builder().nodes(cluster.urls()).prefix(PREFIX).ttl(longer).on_current_runtime();
     let (known, guard) = stopped.block_on(async {
         // A client that reaches one node late cannot tell that all are unused, and waits for a
         // restart delay.
@@ -152,7 +153,9 @@ fn a_promotion_while_no_client_runs_is_detected() {
     let known = stopped.block_on(counting(SOON, build));
     // The client stands still meanwhile. If it saw the replica leave, it would refuse the primary.
     replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
-    running.block_on(eventually(2 * SOON, "in step", || replica.get("redquorum:node").is_some()));
+    running.block_on(eventually(2 * SOON, "in step", || {
+        replica.get("locks:redquorum:node").is_some()
+    }));
     replica.command(&["REPLICAOF", "NO", "ONE"]);
     let guard = stopped.block_on(async { known.acquire("k").await.expect("free") });
 
@@ -197,7 +200,7 @@ async fn a_flush_notification_is_handled_before_later_replies() {
         proxy.replies(Mode::Hold);
         server.command(&["FLUSHALL"]);
         let deliver_both = async {
-            eventually(SOON, "the key is set", || server.exists("k")).await;
+            eventually(SOON, "the key is set", || server.exists("locks:k")).await;
             proxy.pass();
         };
 
@@ -272,7 +275,7 @@ async fn locks_work_without_the_permissions_for_loss_detection() {
     // release waits.
     let _ = guard.release().await;
     let run = server.info("server", "run_id").expect("a run ID");
-    assert_eq!(server.command(&["HGET", "redquorum:beat", &run]), redis::Value::Nil);
+    assert_eq!(server.command(&["HGET", "locks:redquorum:beat", &run]), redis::Value::Nil);
 
     server.command(&["FLUSHALL"]);
     until_status(&redlock, PROBE_INTERVAL + SOON, "the look notices it", |votes| {
@@ -372,16 +375,16 @@ async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     aged(std::slice::from_ref(&replica), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
     replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
-    let marker = primary.get("redquorum:node");
+    let marker = primary.get("locks:redquorum:node");
     assert!(marker.is_some());
-    eventually(SOON, "in step", || replica.get("redquorum:node") == marker).await;
+    eventually(SOON, "in step", || replica.get("locks:redquorum:node") == marker).await;
     // Wait for a probe while the replica is connected, so that it has the probe counter too.
     for redlock in [&holder, &rival] {
         let knows_replica =
             || redlock.nodes().remove(0).group.is_some_and(|group| !group.replicas.is_empty());
         eventually(PROBE_INTERVAL + SOON, "a probe has seen the replica", knows_replica).await;
     }
-    let counters = |server: &Server| server.command(&["HGETALL", "redquorum:beat"]);
+    let counters = |server: &Server| server.command(&["HGETALL", "locks:redquorum:beat"]);
     eventually(SOON, "the replica has the counters", || counters(&replica) == counters(&primary))
         .await;
     replica.command(&["REPLICAOF", "NO", "ONE"]);
@@ -405,7 +408,7 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     let address = Proxy::start(&primary);
     aged(std::slice::from_ref(&primary), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
-    let looks = || primary.command(&["HVALS", "redquorum:beat"]);
+    let looks = || primary.command(&["HVALS", "locks:redquorum:beat"]);
     // Both clients probe at nearly the same time.
     let before = looks();
     eventually(PROBE_INTERVAL + SOON, "a look", || looks() != before).await;
@@ -413,7 +416,7 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
 
     let new = Server::builder().just_started().aof().start();
     new.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
-    eventually(SOON, "in step", || new.get("redquorum:node").is_some()).await;
+    eventually(SOON, "in step", || new.get("locks:redquorum:node").is_some()).await;
     // A replica rewrites its append-only file after the synchronisation, and is not durable
     // meanwhile.
     eventually(SOON, "its file is written", || {
@@ -459,12 +462,12 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
         for redlock in [&known, &other] {
             until_status(redlock, 3 * SOON, "it counts", all_count).await;
         }
-        let marker = node.get("redquorum:node");
-        eventually(SOON, "in step", || replica.get("redquorum:node") == marker).await;
+        let marker = node.get("locks:redquorum:node");
+        eventually(SOON, "in step", || replica.get("locks:redquorum:node") == marker).await;
         replica.command(&["REPLICAOF", "NO", "ONE"]);
         eventually(SOON, "a snapshot, after the replica's", || node.try_command(&["SAVE"]).is_ok())
             .await;
-        let looks = || node.command(&["HVALS", "redquorum:beat"]);
+        let looks = || node.command(&["HVALS", "locks:redquorum:beat"]);
         let copied = looks();
         eventually(PROBE_INTERVAL + SOON, "a look after the copies were made", || {
             looks() != copied
@@ -509,14 +512,14 @@ async fn concurrent_clients_agree_on_one_marker() {
     for client in &crowd {
         until_status(client, SOON, "it counts", all_count).await;
     }
-    let mut markers = vec![node.get("redquorum:node")];
+    let mut markers = vec![node.get("locks:redquorum:node")];
 
     node.command(&["SWAPDB", "0", "1"]);
     proxy.reset();
 
     let swapped = Instant::now();
     while swapped.elapsed() < PROBE_INTERVAL {
-        let marker = node.get("redquorum:node");
+        let marker = node.get("locks:redquorum:node");
         if markers.last() != Some(&marker) {
             markers.push(marker);
         }
@@ -593,7 +596,7 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
     let deadline = Instant::now() + guard.remaining();
     a_moment(TTL).await;
     server.restore(&backup);
-    assert!(!server.exists("k"), "the copy is older than the lock");
+    assert!(!server.exists("locks:k"), "the copy is older than the lock");
 
     let fresh = built(build).await;
     let mut asked = 0;
@@ -618,16 +621,16 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
 async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() {
     let server = Server::builder().just_started().aof().start();
     let redlock = counting(3 * SOON, || delayed([server.url()]).ttl(4 * TTL)).await;
-    let copy = server.command(&["DUMP", "redquorum:beat"]);
+    let copy = server.command(&["DUMP", "locks:redquorum:beat"]);
     let redis::Value::BulkString(copy) = copy else { panic!("no counts: {copy:?}") };
 
-    server.command(&["SET", "redquorum:beat", "no hash"]);
+    server.command(&["SET", "locks:redquorum:beat", "no hash"]);
     let increments = || server.commandstats("hincrby");
     let before = increments();
     // Only the second shows that the client has read the refusal of the first.
     eventually(2 * PROBE_INTERVAL + SOON, "two refused increments", || increments() >= before + 2)
         .await;
-    let restore: [&[u8]; 5] = [b"RESTORE", b"redquorum:beat", b"0", &copy, b"REPLACE"];
+    let restore: [&[u8]; 5] = [b"RESTORE", b"locks:redquorum:beat", b"0", &copy, b"REPLACE"];
     server.command(&restore);
     server.kill9();
     server.restart();
@@ -736,8 +739,8 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     let address = Proxy::start(&one);
     aged(std::slice::from_ref(&other), DELAY).await;
     let redlock = counting(SOON, || delayed([address.url()])).await;
-    let marker = one.get("redquorum:node").expect("marked");
-    other.command(&["SET", "redquorum:node", &marker]);
+    let marker = one.get("locks:redquorum:node").expect("marked");
+    other.command(&["SET", "locks:redquorum:node", &marker]);
 
     a_moment(PROBE_INTERVAL).await;
     address.move_connections_to(&other);
@@ -773,13 +776,14 @@ async fn a_marker_without_a_timestamp_is_replaced() {
     let year_2100 = format!("{}:4102444800000000", "ab".repeat(16));
     let markers = ["no marker", &year_2100, &"x".repeat(100_000)];
     for (server, marker) in cluster.iter().zip(markers) {
-        server.command(&["SET", "redquorum:node", marker]);
+        server.command(&["SET", "locks:redquorum:node", marker]);
     }
     let are_old = || cluster.iter().all(|server| server.uptime() >= TTL + ms(2_100));
     eventually(2 * SOON, "the servers are old enough", are_old).await;
     let first = client(&cluster).await;
     until_status(&first, PROBE_INTERVAL + SOON, "the nodes count again", all_count).await;
-    let markers = || cluster.iter().map(|server| server.get("redquorum:node")).collect::<Vec<_>>();
+    let markers =
+        || cluster.iter().map(|server| server.get("locks:redquorum:node")).collect::<Vec<_>>();
     let replaced = markers();
 
     // A new marker is dated a little ahead.

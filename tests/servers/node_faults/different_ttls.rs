@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clients::{SOON, a_moment};
-use harness::{Group, Proxy, Server, ServerSet, eventually};
+use harness::{Group, PREFIX, Proxy, Server, ServerSet, eventually};
 use redquorum::{LockGuard, Lost, Redlock};
 
 /// The TTLs of a holder and its rival, in seconds. The default is 10.
@@ -13,7 +13,8 @@ const TTLS: [(u64, u64); 2] = [(10, 1), (55, 10)];
 async fn client(urls: Vec<String>, ttl: u64) -> Redlock {
     let ttl = Duration::from_secs(ttl);
     // A rival that has met the lock on some node lengthens its delay to cover it.
-    let builder = Redlock::builder().nodes(urls).ttl(ttl).restart_delay(ttl).wait(12 * SOON);
+    let builder =
+        Redlock::builder().nodes(urls).prefix(PREFIX).ttl(ttl).restart_delay(ttl).wait(12 * SOON);
     clients::settled(builder).await
 }
 
@@ -25,7 +26,10 @@ async fn hold(redlock: &Redlock) -> [LockGuard; 2] {
 
 async fn take_over(rival: &Redlock, holder: &Redlock, guards: &[LockGuard]) {
     for guard in guards {
-        let _taken = rival.acquire(guard.key().as_bytes()).await.expect("free after the delay");
+        let _taken = rival
+            .acquire(&guard.key().as_bytes()[PREFIX.len()..])
+            .await
+            .expect("free after the delay");
         assert!(!guard.is_valid(), "two holders: {guard:?}, on {:?}", holder.nodes());
         // The check may meet the key of an attempt that the rival is about to undo.
         assert!(matches!(guard.lost().await, Lost::Forgotten | Lost::TakenOver));
@@ -73,8 +77,8 @@ async fn held_locks_are_copied_to_a_node_as_soon_as_it_connects() {
 
     late.accept();
 
-    cluster.key_on_all("renewed", SOON).await;
-    cluster.key_on_all("unrenewed", SOON).await;
+    cluster.key_on_all("locks:renewed", SOON).await;
+    cluster.key_on_all("locks:unrenewed", SOON).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,8 +87,8 @@ async fn keys_on_a_wiped_minority_are_restored_before_the_next_renewal() {
     let holder = client(cluster.urls(), 55).await;
     clients::all_vote(&holder).await;
     let guards = hold(&holder).await;
-    cluster.key_on_all("renewed", SOON).await;
-    cluster.key_on_all("unrenewed", SOON).await;
+    cluster.key_on_all("locks:renewed", SOON).await;
+    cluster.key_on_all("locks:unrenewed", SOON).await;
 
     cluster[0].restart();
     cluster[1].command(&["FLUSHALL"]);
@@ -103,10 +107,10 @@ async fn a_failover_ends_only_the_locks_that_the_new_primary_lacks() {
     let holder = client(vec![format!("{}?confirm=1", proxy.url())], 10).await;
     let kept = hold(&holder).await;
     let missing = holder.acquire("missing").await.expect("free");
-    eventually(SOON, "the replica has the keys", || group[1].exists("missing")).await;
+    eventually(SOON, "the replica has the keys", || group[1].exists("locks:missing")).await;
 
     group[1].command(&["REPLICAOF", "NO", "ONE"]);
-    group[1].command(&["DEL", "missing"]);
+    group[1].command(&["DEL", "locks:missing"]);
     group[2].follow(&group[1]);
     proxy.leads_to(&group[1]);
     proxy.reset();

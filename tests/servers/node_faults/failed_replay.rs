@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use clients::{NEVER, SOON};
-use harness::{Proxy, Server, eventually};
+use harness::{PREFIX, Proxy, Server, eventually};
 use redquorum::{AcquireError, Health, NodeVote, Redlock};
 
 fn affected_program() -> Option<PathBuf> {
@@ -20,7 +20,7 @@ fn affected_program() -> Option<PathBuf> {
 /// Restarts the server cleanly, and waits until the client has probed the new process.
 async fn restart(server: &Server, redlock: &Redlock) {
     // The first probe's increment may follow the handshake.
-    eventually(SOON, "the probe counter exists", || server.exists("redquorum:beat")).await;
+    eventually(SOON, "the probe counter exists", || server.exists("locks:redquorum:beat")).await;
     server.stop();
     server.restart();
     let run_id = server.info("server", "run_id");
@@ -41,7 +41,7 @@ async fn try_after_restart(program: PathBuf, default_user: &[&str]) -> Result<()
     let server = Server::builder().binary(program).aof().args(rule).args(app).start();
     let connect = async |port: u16| {
         let url = format!("redis://app:secret@127.0.0.1:{port}");
-        clients::connected(Redlock::builder().node(url).ttl(NEVER)).await
+        clients::connected(Redlock::builder().node(url).prefix(PREFIX).ttl(NEVER)).await
     };
     let holders_link = Proxy::start(&server);
     let (holder, rival) = (connect(holders_link.port()).await, connect(server.port()).await);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clients::{SOON, all_count, ms, until_status};
-use harness::{Mode, Server, ServerSet};
+use harness::{Mode, PREFIX, Server, ServerSet};
 use redquorum::{LockGuard, LockRequest, Lost, Redlock};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -12,7 +12,7 @@ const TTL: Duration = Duration::from_secs(4);
 
 /// A client with default settings but for the TTL, once all its nodes vote.
 async fn client(urls: Vec<String>) -> Redlock {
-    let redlock = Redlock::builder().nodes(urls).ttl(TTL).build().await.unwrap();
+    let redlock = Redlock::builder().nodes(urls).prefix(PREFIX).ttl(TTL).build().await.unwrap();
     until_status(&redlock, TTL + 2 * SOON, "all count", all_count).await;
     clients::all_connected(&redlock).await;
     redlock
@@ -20,7 +20,7 @@ async fn client(urls: Vec<String>) -> Redlock {
 
 /// Acquires on the first three of five servers only, like the winner of a race.
 async fn on_a_bare_quorum(servers: &ServerSet, request: LockRequest) -> LockGuard {
-    servers[3..].iter().for_each(|server| _ = server.command(&["SET", "k", "rival"]));
+    servers[3..].iter().for_each(|server| _ = server.command(&["SET", "locks:k", "rival"]));
     let before: Vec<_> = servers[3..].iter().map(clients::lock_commands).collect();
     let guard = request.await.unwrap();
 
@@ -29,7 +29,7 @@ async fn on_a_bare_quorum(servers: &ServerSet, request: LockRequest) -> LockGuar
         harness::eventually(SOON, "it has refused", || clients::lock_commands(server) > before)
             .await;
     }
-    servers[3..].iter().for_each(|server| _ = server.command(&["PEXPIRE", "k", "700"]));
+    servers[3..].iter().for_each(|server| _ = server.command(&["PEXPIRE", "locks:k", "700"]));
     guard
 }
 
@@ -43,7 +43,7 @@ async fn a_lost_lock_excludes_rivals_for_the_time_that_it_promised() {
     let servers = ServerSet::start(5);
     // The holder knows of the loss only if its check gets the reply of every node.
     let redlock = clients::connected(
-        Redlock::builder().nodes(servers.urls()).ttl(TTL).reply_timeout(TTL / 2),
+        Redlock::builder().nodes(servers.urls()).prefix(PREFIX).ttl(TTL).reply_timeout(TTL / 2),
     )
     .await;
     let rival = client(servers.urls()).await;

@@ -13,7 +13,7 @@ async fn without_a_quorum_of_distinct_servers_a_key_is_no_holder() {
     all_vote(&redlock).await;
     redlock.acquire("first").await.expect("free").release().await.expect("released");
     // Stands for the keys of another client's attempt, which fails in the same way.
-    servers.command(&["SET", "k", "0123456789abcdef0123456789abcdef", "PX", "600000"]);
+    servers.command(&["SET", "locks:k", "0123456789abcdef0123456789abcdef", "PX", "600000"]);
     let route = |to: [usize; 2]| {
         for (proxy, server) in proxies[1..].iter().zip(to) {
             proxy.leads_to(&servers[server]);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use clients::{SOON, connected, keys_left, lock_keys, ms, soon};
-use harness::{Network, Poller, Server, ServerSet, eventually};
+use harness::{Network, PREFIX, Poller, Server, ServerSet, eventually};
 use redquorum::Redlock;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -114,7 +114,7 @@ async fn locks_work_and_their_queues_move(nodes: usize, percent: u32) {
     let sick = &servers[0];
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
-        clients.push(connected(Redlock::builder().nodes(servers.urls())).await);
+        clients.push(connected(Redlock::builder().nodes(servers.urls()).prefix(PREFIX)).await);
     }
     let mut tasks = JoinSet::new();
     let mut resources = Vec::new();

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use clients::{SOON, all_count, builder, connected, held_on_all, ms};
-use harness::{Proxy, Server, ServerSet, eventually};
+use harness::{PREFIX, Proxy, Server, ServerSet, eventually};
 use redquorum::{Health, NodeVote, Redlock, RedlockBuilder, ResumeError};
 
 /// Short, so that restart delays are short.
 const TTL: Duration = Duration::from_secs(2);
 
 fn delayed(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
-    Redlock::builder().nodes(urls).ttl(TTL)
+    Redlock::builder().nodes(urls).prefix(PREFIX).ttl(TTL)
 }
 
 /// Waits until all votes are as wanted. Meanwhile the nodes of `keep` must have their votes, and
@@ -56,7 +56,7 @@ async fn aged(cluster: &ServerSet) {
 async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
     let cluster = ServerSet::start(3);
     aged(&cluster).await;
-    let marker = |server: &Server| server.get("redquorum:node");
+    let marker = |server: &Server| server.get("locks:redquorum:node");
     // The second node is about to gain a replica, and to lose it again.
     let mut urls = cluster.urls();
     urls[1] += "?confirm=0";
@@ -95,7 +95,7 @@ async fn a_node_keeps_its_vote_when_it_gets_its_first_replica() {
     let redlock = delayed(cluster.urls()).build().await.expect("nodes");
     until(&redlock, "all count", &[], all_count).await;
     replica.command(&["REPLICAOF", "127.0.0.1", &cluster[1].port().to_string()]);
-    eventually(SOON, "in step", || replica.get("redquorum:node").is_some()).await;
+    eventually(SOON, "in step", || replica.get("locks:redquorum:node").is_some()).await;
 
     let in_step = std::time::Instant::now();
     until(&redlock, "a look has passed", &[0, 1, 2], |_| in_step.elapsed() > ms(6_000)).await;
@@ -116,7 +116,7 @@ async fn a_host_name_that_resolves_to_another_listed_node_has_no_vote() {
         };
         until(&redlock, "the later has no vote", &[], doubled).await;
         let guard = redlock.acquire("k").await.expect("free");
-        cluster.key_on_all("k", SOON).await;
+        cluster.key_on_all("locks:k", SOON).await;
         guard.release().await.expect("released");
     }
 
@@ -143,7 +143,7 @@ async fn a_duplicate_server_confirms_an_extension_only_once() {
     let rival = clients::client(cluster.urls()).await;
     clients::all_vote(&misled).await;
     let guard = misled.lock("k").await.expect("free");
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
     let parts = held_on_all(&rival, "other").await.into_parts().await.expect("held");
 
     proxies[2].leads_to(&cluster[0]);

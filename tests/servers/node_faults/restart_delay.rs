@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, all_count, ms, until_status};
-use harness::{Server, ServerSet, eventually};
+use harness::{PREFIX, Server, ServerSet, eventually};
 use redquorum::{
     AcquireError, BuildError, ExtendError, Health, IntoNode, NodeVote, Outcome, Persistence,
     Redlock, RedlockBuilder, Role,
@@ -18,7 +18,7 @@ const GUARD: Duration = Duration::from_millis(2_022);
 
 /// A builder with the restart delay as it is by default: for the client's longest TTL.
 fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(TTL).reply_timeout(TTL * 3 / 4)
+    Redlock::builder().nodes(nodes).prefix(PREFIX).ttl(TTL).reply_timeout(TTL * 3 / 4)
 }
 
 async fn client(cluster: &ServerSet) -> Redlock {
@@ -136,7 +136,7 @@ async fn acquire_sleeps_until_the_restart_delay_ends() {
         }
     }
     held.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     for server in cluster.iter() {
         // The marker, three rounds, and a few more if the machine is slow.
         assert!(clients::sets(server) <= 8, "{}", clients::sets(server));
@@ -183,14 +183,15 @@ async fn flushed_nodes_are_not_mistaken_for_new_ones() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_canary_script_is_loaded_only_on_nodes_with_their_own_marker() {
     let cluster = marked().await;
-    let sign = redis::Script::new("return 'redquorum:node 0 '");
+    // It names the database, and the prefix in hex.
+    let sign = redis::Script::new("return 'redquorum:node 0 6c6f636b733a'");
     cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
     // Of a server without scripts, because Redis 6.2 replicates them.
     let primary = Server::builder().just_started().start();
     primary.command(&[
         "SET",
-        "redquorum:node",
-        &cluster[0].get("redquorum:node").expect("a marker"),
+        "locks:redquorum:node",
+        &cluster[0].get("locks:redquorum:node").expect("a marker"),
     ]);
     cluster[2].command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
 
@@ -213,7 +214,7 @@ async fn a_canary_script_is_loaded_only_on_nodes_with_their_own_marker() {
 async fn a_lost_marker_is_rewritten_within_the_connect_timeout() {
     harness::no_late_node("its connect timeout is shorter than the delay");
     let cluster = marked().await;
-    cluster[0].command(&["DEL", "redquorum:node"]);
+    cluster[0].command(&["DEL", "locks:redquorum:node"]);
 
     // A busy machine makes some attempts time out, but too long a wait before marking would make
     // all of them.
@@ -221,7 +222,7 @@ async fn a_lost_marker_is_rewritten_within_the_connect_timeout() {
 
     let all_up = || second.nodes().iter().all(|node| node.health == Health::Up);
     eventually(6 * SOON, "all are connected and marked", || {
-        all_up() && cluster[0].exists("redquorum:node")
+        all_up() && cluster[0].exists("locks:redquorum:node")
     })
     .await;
 }
@@ -233,7 +234,7 @@ async fn a_flush_is_noticed_while_connected() {
     let cluster = ServerSet::just_started(3);
     let redlock = client(&cluster).await;
     until_status(&redlock, SOON, "all count", all_count).await;
-    let marker = cluster[0].get("redquorum:node");
+    let marker = cluster[0].get("locks:redquorum:node");
     let flushed = Instant::now();
     cluster[0].command(&["FLUSHALL"]);
 
@@ -246,7 +247,8 @@ async fn a_flush_is_noticed_while_connected() {
 
     assert!(flushed.elapsed() >= GUARD, "{:?}", flushed.elapsed());
     assert!(
-        marker.is_some() && cluster[0].get("redquorum:node").is_some_and(|new| Some(new) != marker)
+        marker.is_some()
+            && cluster[0].get("locks:redquorum:node").is_some_and(|new| Some(new) != marker)
     );
 }
 
@@ -369,7 +371,8 @@ async fn nodes_in_their_restart_delay_count_for_extensions() {
         ServerSet::start_with(3, |_| Server::builder().aof().args(["--appendfsync", "everysec"]));
     let redlock = clients::client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("a quorum grants");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    eventually(SOON, "on all nodes", || cluster.values("locks:k").iter().all(Option::is_some))
+        .await;
     let run = redlock.nodes()[0].run_id.clone();
     cluster[0].restart();
     let is_back = || redlock.nodes()[0].health == Health::Up && redlock.nodes()[0].run_id != run;
@@ -394,7 +397,7 @@ async fn a_restored_key_confirms_extensions_only_after_the_nodes_restart_delay()
     cluster[0].wipe();
     // The node is healed as soon as it is connected again.
     let healed = async {
-        while !cluster[0].exists("k") {
+        while !cluster[0].exists("locks:k") {
             clients::extend_on_all(&mut guard, 4 * TTL).await;
             tokio::time::sleep(ms(20)).await;
         }

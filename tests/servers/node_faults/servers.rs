@@ -60,7 +60,7 @@ async fn refusals_are_reported_and_partial_grants_undone() {
         assert!(names(&report.nodes()[0].outcome, code), "{report}");
         assert!(names(&report.nodes()[1].outcome, code), "{report}");
         assert!(format!("{error:#}").contains(code), "{error:#}");
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
 
         cluster[0].command(end);
         cluster[1].command(end);
@@ -84,7 +84,7 @@ async fn a_node_at_maxmemory_refuses_acquires_but_allows_extend_and_release() {
     assert!(waited.as_ref().is_err_and(|error| format!("{error:#}").contains("OOM")), "{waited:?}");
     assert!(guard.remaining() > TTL, "{:?}", guard.remaining());
     guard.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// A server whose background save fails refuses every write. The release is unconfirmed and names
@@ -95,7 +95,7 @@ async fn acquire_and_release_are_refused_while_background_saves_fail() {
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
     let obstacles: Vec<_> = cluster[..2].iter().map(block_saves).collect();
     for server in &cluster[..2] {
         save_until(server, "err").await;
@@ -113,15 +113,15 @@ async fn acquire_and_release_are_refused_while_background_saves_fail() {
     );
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
     assert!(report.to_string().contains("MISCONF"), "{report}");
-    eventually(SOON, "the third node has the release", || !cluster[2].exists("k")).await;
-    eventually(SOON, "the third node is rolled back", || !cluster[2].exists("other")).await;
-    assert!(cluster[0].exists("k") && !cluster[2].exists("k"));
+    eventually(SOON, "the third node has the release", || !cluster[2].exists("locks:k")).await;
+    eventually(SOON, "the third node is rolled back", || !cluster[2].exists("locks:other")).await;
+    assert!(cluster[0].exists("locks:k") && !cluster[2].exists("locks:k"));
 
     for (server, obstacle) in cluster.iter().zip(obstacles) {
         std::fs::remove_dir_all(obstacle).expect("remove the obstacle");
         save_until(server, "ok").await;
     }
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     for redlock in [&redlock, &rival] {
         clients::all_vote(redlock).await;
     }
@@ -156,19 +156,19 @@ async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() 
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SOON).await;
-    let value = quorum_value(&cluster, "k");
+    cluster.key_on_all("locks:k", SOON).await;
+    let value = quorum_value(&cluster, "locks:k");
 
     evict(&cluster[0]);
-    assert!(!cluster[0].exists("k"));
+    assert!(!cluster[0].exists("locks:k"));
     for _ in 0..100 {
         clients::extend_on_all(&mut guard, TTL).await;
         tokio::time::sleep(ms(5)).await;
-        if cluster[0].exists("k") {
+        if cluster[0].exists("locks:k") {
             break;
         }
     }
-    assert_eq!(cluster[0].get("k"), value, "healed with the same owner");
+    assert_eq!(cluster[0].get("locks:k"), value, "healed with the same owner");
 
     evict(&cluster[0]);
     evict(&cluster[1]);
@@ -177,11 +177,11 @@ async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() 
     assert!(matches!(extended, Err(ExtendError::Lost { .. })), "{extended:?}");
     assert!(!guard.is_valid());
     assert_eq!(tokio::time::timeout(SOON, lost).await, Ok(redquorum::Lost::Forgotten));
-    assert_eq!(cluster[2].get("k"), value, "the last key stays until the guard is dropped");
+    assert_eq!(cluster[2].get("locks:k"), value, "the last key stays until the guard is dropped");
     let theirs = rival.try_acquire("k").await.expect("a majority has evicted the key");
     drop(guard);
     assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
-    assert!(quorum_value(&cluster, "k").is_some() && theirs.is_valid());
+    assert!(quorum_value(&cluster, "locks:k").is_some() && theirs.is_valid());
 }
 
 /// Makes a server evict all its keys.
@@ -201,16 +201,16 @@ async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SOON).await;
-    let value = quorum_value(&cluster, "k");
+    cluster.key_on_all("locks:k", SOON).await;
+    let value = quorum_value(&cluster, "locks:k");
 
     cluster[0].kill9();
     cluster[0].restart();
-    assert!(!cluster[0].exists("k"));
+    assert!(!cluster[0].exists("locks:k"));
     let refused = rival.try_acquire("k").await;
     assert!(matches!(refused, Err(AcquireError::Held { .. })), "{refused:?}");
 
-    let healed = || cluster[0].get("k") == value;
+    let healed = || cluster[0].get("locks:k") == value;
     for _ in 0..500 {
         clients::extend_on_all(&mut guard, TTL).await;
         tokio::time::sleep(ms(5)).await;
@@ -218,9 +218,9 @@ async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
             break;
         }
     }
-    assert!(healed(), "{:?}", cluster.values("k"));
+    assert!(healed(), "{:?}", cluster.values("locks:k"));
     guard.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// After a server has loaded its data, the handshake is complete: the client is logged in, and in

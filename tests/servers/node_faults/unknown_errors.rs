@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, builder, connected, ms, settled};
-use harness::{LogCapture, Quirk, StandIn, eventually};
+use harness::{LogCapture, PREFIX, Quirk, StandIn, eventually};
 use redquorum::{Redlock, RedlockBuilder};
 
 /// For how long locks must fail before a vote ends.
@@ -12,12 +12,13 @@ const FAILING: Duration = Duration::from_secs(6);
 const NOTICED: Duration = FAILING.saturating_add(SOON);
 
 /// A proxy that blocks the trial write and one lock, with the same error.
-const FILTER: &[Quirk] = &[Quirk::Rejects(&["XX", "blocked"], "ERR not allowed")];
+const FILTER: &[Quirk] = &[Quirk::Rejects(&["XX", "locks:blocked"], "ERR not allowed")];
 
 /// Such a client keeps a probe counter. Its restart delay is short, because the server is new.
 fn with_delay(hosted: &StandIn) -> RedlockBuilder {
     Redlock::builder()
         .nodes([hosted.url()])
+        .prefix(PREFIX)
         .ttl(ms(3_000))
         .probe_interval(ms(200))
         .without_address_check()
@@ -120,7 +121,14 @@ async fn a_blocked_lock_leaves_the_vote_to_a_node_that_has_granted_another() {
 #[tokio::test]
 async fn a_key_that_an_acl_forbids_is_no_sign_of_a_quota() {
     let hosted = StandIn::start(FILTER);
-    hosted.server.command(&["ACL", "SETUSER", "default", "resetkeys", "~allowed*", "~redquorum:*"]);
+    hosted.server.command(&[
+        "ACL",
+        "SETUSER",
+        "default",
+        "resetkeys",
+        "~locks:allowed*",
+        "~locks:redquorum:*",
+    ]);
     // `connected` would take a lock.
     let redlock = settled(without_delay(&hosted)).await;
 

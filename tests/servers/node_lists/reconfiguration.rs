@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clients::{SOON, builder, connected, ms};
-use harness::{Proxy, ServerSet, eventually};
+use harness::{PREFIX, Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, ChangeError, ExtendError, NodeList, Redlock};
 
 /// The third node stays.
@@ -38,7 +38,7 @@ async fn clients_one_reconfiguration_step_apart_exclude_each_other() {
         let refused = other.try_acquire("k").await;
         assert!(matches!(refused, Err(AcquireError::Held { .. })), "{refused:?}");
         guard.release().await.expect("released");
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
     }
 
     let skipped = (before.try_acquire("k").await, after.try_acquire("k").await);
@@ -72,10 +72,10 @@ async fn a_majority_of_each_list_is_needed() {
     let cluster = ServerSet::start(5);
     let joint = both(&cluster).await;
     let mut guard = joint.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
 
     for node in [3, 4] {
-        cluster[node].command(&["DEL", "k"]);
+        cluster[node].command(&["DEL", "locks:k"]);
     }
     let lost = guard.extend(Duration::from_secs(5)).await;
     assert!(matches!(lost, Err(ExtendError::Lost { .. })), "the next list denies it: {lost:?}");
@@ -108,7 +108,7 @@ async fn clients_one_reconfiguration_step_apart_wait_for_each_other() {
         guard.release().await.expect("released");
         let next = waiting.await.expect("no panic").expect("it is free");
         next.release().await.expect("released");
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
     }
 }
 
@@ -147,7 +147,7 @@ async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
     let proxies: Vec<Proxy> = cluster[..3].iter().map(Proxy::start).collect();
     let client = || {
         let nodes = proxies.iter().map(Proxy::url).collect::<Vec<_>>();
-        Redlock::builder().nodes(nodes).ttl(SOON / 2)
+        Redlock::builder().nodes(nodes).prefix(PREFIX).ttl(SOON / 2)
     };
     proxies[2].refuse();
     let redlock = client().build().await.expect("two nodes");
@@ -222,7 +222,7 @@ async fn clients_with_both_node_lists_are_not_starved() {
     let cluster = ServerSet::start(6);
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);
-    let builder = |nodes| redquorum::Redlock::builder().nodes(nodes);
+    let builder = |nodes| redquorum::Redlock::builder().nodes(nodes).prefix(PREFIX);
     for single in [old, new] {
         let one = connected(builder(single)).await;
         let both = connected(builder(old).next_nodes(new)).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clients::{SOON, builder, ms};
-use harness::{LogCapture, Mode, Proxy, Server, ServerSet, eventually};
+use harness::{LogCapture, Mode, PREFIX, Proxy, Server, ServerSet, eventually};
 use redquorum::{BuildError, Redlock, RedlockBuilder};
 
 /// One node is replaced: the first one leaves, and the last one is new.
@@ -36,7 +36,7 @@ fn record(server: &Server, prefix: &str) -> String {
 
 /// The lists of the last client that began to take locks.
 fn last_start(server: &Server) -> Option<String> {
-    let record = record(server, "");
+    let record = record(server, PREFIX);
     record
         .split_once("start ")
         .map(|(_, lists)| lists.chars().take_while(|end| *end != '\'').collect())
@@ -165,14 +165,18 @@ async fn a_false_record_cannot_block_a_client_that_joins_running_ones() {
                     .expect("a time");
                 let at = (now.as_micros() as u64 + at).to_string();
                 for entry in entries {
-                    cluster[1].command(&["ZADD", "redquorum:lists", &at, entry]);
+                    cluster[1].command(&["ZADD", "locks:redquorum:lists", &at, entry]);
                 }
                 std::thread::sleep(ms(20));
             }
         }
     });
     // Each way in which the other two nodes may lack a record.
-    for lose in [&["DEL", "redquorum:lists"][..], &["SET", "redquorum:lists", "x"], &["FLUSHALL"]] {
+    for lose in [
+        &["DEL", "locks:redquorum:lists"][..],
+        &["SET", "locks:redquorum:lists", "x"],
+        &["FLUSHALL"],
+    ] {
         for node in [2, 3] {
             cluster[node].command(lose);
         }
@@ -197,7 +201,7 @@ async fn locks_work_without_permission_for_the_list_record() {
     let before = looks();
     eventually(SOON, "the client looked again", || looks() > before).await;
     redlock.try_acquire("k").await.expect("free").release().await.expect("released");
-    assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
+    assert!(cluster.iter().all(|server| !server.exists("locks:redquorum:lists")));
 }
 
 /// Both clients have read the record before either wrote to it, as when two hosts start the same

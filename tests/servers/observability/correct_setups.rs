@@ -4,7 +4,7 @@ use std::thread;
 
 use clients::ms;
 use harness::Quirk::{Lacks, Omits, Reports};
-use harness::{Group, Kvrocks, LogCapture, Port, Proxy, Server, ServerSet, StandIn};
+use harness::{Group, Kvrocks, LogCapture, PREFIX, Port, Proxy, Server, ServerSet, StandIn};
 use redquorum::Redlock;
 
 /// Starts a client every 100 ms, so that `event` meets clients before, during and after their
@@ -15,7 +15,11 @@ async fn assert_quiet(nodes: &str, event: impl FnOnce()) {
     let mut clients = Vec::new();
     let mut start_clients = async |count| {
         for _ in 0..count {
-            let redlock = Redlock::builder().node_list(nodes).build_lazy().expect("valid settings");
+            let redlock = Redlock::builder()
+                .node_list(nodes)
+                .prefix(PREFIX)
+                .build_lazy()
+                .expect("valid settings");
             tokio::spawn(redlock.lock("k").run_to_completion(async |_| anyhow::Ok(())));
             clients.push(redlock);
             tokio::time::sleep(ms(100)).await;

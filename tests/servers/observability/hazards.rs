@@ -2,7 +2,7 @@
 
 use clients::{SOON, ms};
 use harness::Quirk::{KeysInOneSlot, Omits, Reports};
-use harness::{LogCapture, Server, StandIn, eventually};
+use harness::{LogCapture, PREFIX, Server, StandIn, eventually};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use redquorum::{Redlock, RedlockBuilder};
 
@@ -43,7 +43,7 @@ impl Monitoring {
 }
 
 fn builder(url: String) -> RedlockBuilder {
-    Redlock::builder().node(url)
+    Redlock::builder().node(url).prefix(PREFIX)
 }
 
 async fn connect(url: String) -> Redlock {

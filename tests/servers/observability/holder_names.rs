@@ -21,7 +21,7 @@ async fn record_after_extensions(server: &Server) -> Option<String> {
 
     assert_eq!(warnings(), at_the_start, "{}", logs.text());
     server.command(&["ACL", "SETUSER", "default", "allkeys"]);
-    server.get("{k}:redquorum:holder")
+    server.get("locks:{locks:k}:redquorum:holder")
 }
 
 #[tokio::test]
@@ -32,8 +32,8 @@ async fn a_server_that_denies_the_records_key_still_locks() {
         "SETUSER",
         "default",
         "resetkeys",
-        "~k",
-        "~redquorum:*",
+        "~locks:k",
+        "~locks:redquorum:*",
         "~*:redquorum:l*",
     ]);
 

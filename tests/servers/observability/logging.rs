@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clients::{SOON, ms};
 use futures::future::join_all;
-use harness::{LogCapture, Port, Proxy, Server, eventually};
+use harness::{LogCapture, PREFIX, Port, Proxy, Server, eventually};
 use redquorum::{NodeVote, Redlock};
 
 /// Short, so that restart delays are short.
@@ -55,7 +55,7 @@ impl Change {
 #[tokio::test]
 async fn each_node_state_change_logs_one_warning() {
     let flushes: [&[&str]; 4] =
-        [&["FLUSHALL"], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "redquorum:node"]];
+        [&["FLUSHALL"], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "locks:redquorum:node"]];
     let changes = flushes.map(Change::Command).into_iter().chain([Change::Restart, Change::Crash]);
     let changed: Vec<_> = changes
         .flat_map(|change| [(false, change), (true, change)])
@@ -69,7 +69,12 @@ async fn each_node_state_change_logs_one_warning() {
     .await;
     let (logs, capturing) = LogCapture::start();
     let build = |server: &Server| {
-        Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(TTL * 3 / 4).build()
+        Redlock::builder()
+            .node(server.url())
+            .prefix(PREFIX)
+            .ttl(TTL)
+            .reply_timeout(TTL * 3 / 4)
+            .build()
     };
     let clients = join_all(changed.iter().map(|(server, ..)| build(server))).await;
     let clients: Vec<_> = clients.into_iter().map(|client| client.expect("a node")).collect();
@@ -129,8 +134,11 @@ async fn a_previously_working_server_gets_no_tls_hint() {
     for proxy in [&worked, &never_worked] {
         proxy.slow_connect(ms(50));
     }
-    let redlock =
-        Redlock::builder().nodes([worked.url(), never_worked.url()]).build_lazy().expect("lazy");
+    let redlock = Redlock::builder()
+        .nodes([worked.url(), never_worked.url()])
+        .prefix(PREFIX)
+        .build_lazy()
+        .expect("lazy");
     let health = |node: usize| redlock.nodes()[node].health.to_string();
     eventually(SOON, "it is connected", || health(0) == "up").await;
 
@@ -155,8 +163,11 @@ async fn a_server_that_shuts_down_during_the_first_handshake_gets_no_tls_hint() 
     });
     let (logs, _capturing) = LogCapture::start();
 
-    let _redlock =
-        Redlock::builder().node(format!("redis://{address}")).build_lazy().expect("lazy");
+    let _redlock = Redlock::builder()
+        .node(format!("redis://{address}"))
+        .prefix(PREFIX)
+        .build_lazy()
+        .expect("lazy");
 
     eventually(SOON, "a warning", || logs.text().contains("not connected")).await;
     assert!(logs.text().contains("refused") && !logs.text().contains("TLS"), "{}", logs.text());

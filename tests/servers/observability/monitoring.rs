@@ -1,7 +1,7 @@
 //! The alert rules and the dashboard in `deploy/` name only metrics that a client emits.
 
 use clients::{SOON, TTL, connected, held_on_all, until_waiting};
-use harness::{ServerSet, eventually};
+use harness::{PREFIX, ServerSet, eventually};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
@@ -15,8 +15,12 @@ async fn alerts_and_dashboard_use_only_metrics_that_are_emitted() {
     let _counting = metrics::set_default_local_recorder(&recorder);
     let cluster = ServerSet::start(3);
     let redlock = connected(builder(cluster.urls())).await;
-    let _with_restart_delay =
-        redquorum::Redlock::builder().nodes(cluster.urls()).build().await.expect("nodes");
+    let _with_restart_delay = redquorum::Redlock::builder()
+        .nodes(cluster.urls())
+        .prefix(PREFIX)
+        .build()
+        .await
+        .expect("nodes");
 
     // A waiter, a data loss, a lost lock and an unconfirmed release.
     let mut guard = held_on_all(&redlock, "k").await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clients::{SOON, connected, held_on_all, ms};
-use harness::{LogCapture, Proxy, Server, ServerSet, eventually};
+use harness::{LogCapture, PREFIX, Proxy, Server, ServerSet, eventually};
 use redquorum::Redlock;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -12,7 +12,8 @@ use tokio::time::sleep;
 async fn a_lock_that_a_wrong_route_ends_is_not_blamed_on_the_process() {
     let servers = ServerSet::start(3);
     let proxies = servers.proxies();
-    let redlock = connected(Redlock::builder().nodes(proxies.iter().map(Proxy::url))).await;
+    let redlock =
+        connected(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).prefix(PREFIX)).await;
     let guard = held_on_all(&redlock, "leader").await;
 
     for proxy in &proxies[1..] {
@@ -33,8 +34,10 @@ async fn two_closes_that_are_far_apart_are_no_idle_timeout() {
     let (logs, _capturing) = LogCapture::start();
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let _redlock =
-        connected(Redlock::builder().node(proxy.url()).probe_interval(PROBE_INTERVAL)).await;
+    let _redlock = connected(
+        Redlock::builder().node(proxy.url()).prefix(PREFIX).probe_interval(PROBE_INTERVAL),
+    )
+    .await;
     let close_while_idle = async || {
         let mut replies = 0;
         while replies != proxy.traffic().replies.forwarded {
@@ -57,7 +60,7 @@ async fn two_closes_that_are_far_apart_are_no_idle_timeout() {
 #[tokio::test]
 async fn a_lost_lock_keeps_the_cause_from_the_moment_of_its_loss() {
     let server = Server::start();
-    let redlock = connected(Redlock::builder().node(server.url())).await;
+    let redlock = connected(Redlock::builder().node(server.url()).prefix(PREFIX)).await;
 
     let (sender, kept) = oneshot::channel();
 

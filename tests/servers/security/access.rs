@@ -104,7 +104,7 @@ async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_name_missing_permissions() {
     let cluster = ServerSet::start(3);
-    user(&cluster, &["~app:*", "~redquorum:*", "+@all"]);
+    user(&cluster, &["~app:*", "~locks:redquorum:*", "+@all"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
     let refused = redlock.try_acquire("elsewhere").await;
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
@@ -146,13 +146,13 @@ async fn errors_name_missing_permissions() {
             Err(AcquireError::NoQuorum { report, .. }) => {
                 assert!(report.to_string().contains(&format!("allow {right}")), "{report}");
                 assert!(
-                    !cluster.iter().any(|server| has_logged_set(server, "k")),
+                    !cluster.iter().any(|server| has_logged_set(server, "locks:k")),
                     "nothing was set"
                 );
             }
             other => panic!("without {right}: {other:?}"),
         }
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
     }
 }
 
@@ -162,7 +162,7 @@ async fn a_job_that_waits_forever_fails_on_a_missing_permission() {
     let cluster = ServerSet::start_with(1, |_| Server::builder().args(["--appendonly", "yes"]));
     for rules in [
         &["~*redquorum*", "&*", "+@all"][..],
-        &["~*", "&*", "+@all", "-set", "(+set ~redquorum:*)"],
+        &["~*", "&*", "+@all", "-set", "(+set ~locks:redquorum:*)"],
         &["~*", "&*", "+@all", "-@scripting"],
     ] {
         // Redis 6.2 has no selectors.
@@ -208,23 +208,25 @@ async fn release_works_without_access_to_the_queue() {
 
     let guard = clients::held_on_all(&redlock, "k").await;
     let waits = tokio::spawn(others.lock("k").wait(SOON).into_future());
-    let line = "{k}:redquorum:line";
+    let line = "locks:{locks:k}:redquorum:line";
     eventually(SOON, "a client waits in the queue", || {
         cluster.iter().any(|server| server.exists(line))
     })
     .await;
     guard.release().await.expect("three nodes confirm");
     waits.await.expect("no panic").expect("it is free").release().await.expect("handed over");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 
-    for foreign in
-        [&["SET", line, "x"][..], &["RPUSH", line, "x"], &["SET", "{k}:redquorum:lives", "x"]]
-    {
+    for foreign in [
+        &["SET", line, "x"][..],
+        &["RPUSH", line, "x"],
+        &["SET", "locks:{locks:k}:redquorum:lives", "x"],
+    ] {
         cluster.command(&["FLUSHALL"]);
         cluster.command(foreign);
         let guard = others.try_acquire("k").await.expect("free");
         guard.release().await.unwrap_or_else(|error| panic!("{foreign:?}: {error}"));
-        cluster.no_key("k", SOON).await;
+        cluster.no_key("locks:k", SOON).await;
     }
     eventually(SOON, "no cleanup is pending", || {
         redlock.pending_cleanups() + others.pending_cleanups() == 0
@@ -236,12 +238,12 @@ async fn release_works_without_access_to_the_queue() {
 #[tokio::test]
 async fn release_works_with_access_to_the_key_alone() {
     let cluster = ServerSet::start(1);
-    user(&cluster, &["~k", "~redquorum:*", "&*", "+@all"]);
+    user(&cluster, &["~locks:k", "~locks:redquorum:*", "&*", "+@all"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("a node");
 
     redlock.try_acquire("k").await.expect("free").release().await.expect("released");
 
-    assert!(!cluster[0].exists("k"));
+    assert!(!cluster[0].exists("locks:k"));
 }
 
 /// Whether a server knows the command that an access rule forbids.
@@ -269,7 +271,7 @@ async fn flushed_scripts_are_sent_again() {
     guard.release().await.expect("released");
 
     assert!(refused.as_ref().is_err_and(AcquireError::is_contention), "{refused:?}");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
     assert_eq!(redlock.pending_cleanups(), 0);
 }
 
@@ -287,13 +289,13 @@ async fn every_kind_of_address_works() {
     let redlock = client(nodes).await;
 
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "the first has it", || cluster[0].exists("k")).await;
+    eventually(SOON, "the first has it", || cluster[0].exists("locks:k")).await;
     eventually(SOON, "the second has it in database 5", || {
         cluster[1].info("keyspace", "db5").is_some()
     })
     .await;
-    eventually(SOON, "the third has it", || cluster[2].exists("k")).await;
-    assert!(!cluster[1].exists("k"));
+    eventually(SOON, "the third has it", || cluster[2].exists("locks:k")).await;
+    assert!(!cluster[1].exists("locks:k"));
     let names = guard.report().to_string();
     assert!(names.contains("unix:") && names.contains("/5"), "{names}");
     guard.release().await.expect("released");

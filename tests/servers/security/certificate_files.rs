@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clients::undelayed::builder;
 use clients::{SOON, TTL};
-use harness::{LogCapture, Proxy, Server, eventually};
+use harness::{LogCapture, PREFIX, Proxy, Server, eventually};
 use redquorum::{BuildError, Health, Redlock, Settings};
 use serde_json::json;
 
@@ -81,7 +81,7 @@ async fn a_held_lock_survives_the_renewal_of_all_certificates() {
     let settings =
         json!({ "nodes": server.url(), "tls_roots": roots, "tls_cert": chain, "tls-key": key });
     let settings: Settings = serde_json::from_value(settings).expect("valid");
-    let redlock = settings.builder().ttl(TTL).build().await.expect("connected");
+    let redlock = settings.builder().prefix(PREFIX).ttl(TTL).build().await.expect("connected");
     let mut guard = redlock.acquire("k").await.expect("free");
 
     renew_and_restart(&server, &redlock).await;

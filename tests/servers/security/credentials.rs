@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use clients::{SOON, connected, ms};
 use futures::future::try_join_all;
-use harness::{Server, ServerSet, eventually_blocking};
+use harness::{PREFIX, Server, ServerSet, eventually_blocking};
 use redquorum::{BuildError, Credentials, Redlock};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
@@ -37,13 +37,14 @@ fn rotate_passwords(callers_runtime: &Runtime) {
     set_password(0);
     let read = current.clone();
     let caller = std::thread::current().id();
-    let builder = Redlock::builder().nodes(cluster.urls()).credentials_provider(move |_| {
-        // A provider may block. On the client's thread, this would panic.
-        let block = || format!("token-{}", read.load(Ordering::SeqCst));
-        let token =
-            if std::thread::current().id() == caller { block() } else { block_in_place(block) };
-        async { Ok::<_, String>(Credentials::new("app", token)) }
-    });
+    let builder =
+        Redlock::builder().nodes(cluster.urls()).prefix(PREFIX).credentials_provider(move |_| {
+            // A provider may block. On the client's thread, this would panic.
+            let block = || format!("token-{}", read.load(Ordering::SeqCst));
+            let token =
+                if std::thread::current().id() == caller { block() } else { block_in_place(block) };
+            async { Ok::<_, String>(Credentials::new("app", token)) }
+        });
     let redlock = callers_runtime.block_on(connected(builder));
     let requests = try_join_all((0..100).map(|key| redlock.acquire(format!("k{key}"))));
     let guards = callers_runtime.block_on(requests).expect("granted");
@@ -78,18 +79,21 @@ fn a_task_that_a_provider_spawns_beside_a_blocked_runtime_stops_no_renewal() {
     cluster.command(&["ACL", "SETUSER", "app", "on", ">token", "~*", "&*", "+@all"]);
     let (hand_out, blocked_tasks) = mpsc::channel();
     let caller = std::thread::current().id();
-    let builder = Redlock::builder().nodes(cluster.urls()).credentials_provider(move |_| {
-        let hand_out = hand_out.clone();
-        async move {
-            if std::thread::current().id() != caller {
-                let (unblock, unblocked) = mpsc::channel::<()>();
-                let _ =
-                    tokio::spawn(async move { hand_out.send(unblock).map(|()| unblocked.recv()) })
+    let builder =
+        Redlock::builder().nodes(cluster.urls()).prefix(PREFIX).credentials_provider(move |_| {
+            let hand_out = hand_out.clone();
+            async move {
+                if std::thread::current().id() != caller {
+                    let (unblock, unblocked) = mpsc::channel::<()>();
+                    let _ =
+                        tokio::spawn(
+                            async move { hand_out.send(unblock).map(|()| unblocked.recv()) },
+                        )
                         .await;
+                }
+                Ok::<_, String>(Credentials::new("app", "token"))
             }
-            Ok::<_, String>(Credentials::new("app", "token"))
-        }
-    });
+        });
     let callers_runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let redlock = callers_runtime.block_on(connected(builder));
     let guard = callers_runtime.block_on(clients::held_on_all(&redlock, "k"));
@@ -112,19 +116,20 @@ fn a_task_that_a_provider_starts_beside_a_blocked_runtime_lasts_as_long_as_the_c
     let unstarted = Mutex::new(Some(requests));
     let runtimes = Arc::<Mutex<HashSet<_>>>::default();
     let (kept, used) = (token_client.clone(), runtimes.clone());
-    let builder = Redlock::builder().node(server.url()).credentials_provider(move |_| {
-        used.lock().unwrap().insert(Handle::current().id());
-        if let Some(mut requests) = unstarted.lock().unwrap().take() {
-            tokio::spawn(async move {
-                while let Some(request) = requests.recv().await {
-                    let _ = request.send("token");
-                }
-            });
-        }
-        let (request, token) = oneshot::channel();
-        let _ = kept.send(request);
-        async { token.await.map(|token| Credentials::new("app", token)) }
-    });
+    let builder =
+        Redlock::builder().node(server.url()).prefix(PREFIX).credentials_provider(move |_| {
+            used.lock().unwrap().insert(Handle::current().id());
+            if let Some(mut requests) = unstarted.lock().unwrap().take() {
+                tokio::spawn(async move {
+                    while let Some(request) = requests.recv().await {
+                        let _ = request.send("token");
+                    }
+                });
+            }
+            let (request, token) = oneshot::channel();
+            let _ = kept.send(request);
+            async { token.await.map(|token| Credentials::new("app", token)) }
+        });
     let blocked = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let redlock = {
         let _context = blocked.enter();
@@ -148,13 +153,14 @@ async fn a_slow_credentials_provider_still_connects() {
     let server = Server::builder().args(["--requirepass", "token"]).start();
     let calls = Arc::<AtomicU64>::default();
     let counted = calls.clone();
-    let builder = Redlock::builder().node(server.url()).credentials_provider(move |_| {
-        counted.fetch_add(1, Ordering::SeqCst);
-        async {
-            tokio::time::sleep(ms(2_500)).await;
-            Ok::<_, String>(Credentials::password("token"))
-        }
-    });
+    let builder =
+        Redlock::builder().node(server.url()).prefix(PREFIX).credentials_provider(move |_| {
+            counted.fetch_add(1, Ordering::SeqCst);
+            async {
+                tokio::time::sleep(ms(2_500)).await;
+                Ok::<_, String>(Credentials::password("token"))
+            }
+        });
 
     let impatient = builder.clone().connect_timeout(ms(2_000)).build_lazy();
     let patient = builder.build().await;
@@ -179,6 +185,7 @@ async fn a_failing_credentials_provider_gives_a_clear_error_without_the_secret()
         let shown = format!("{result:?}");
         let builder = Redlock::builder()
             .node(server.url())
+            .prefix(PREFIX)
             .credentials_provider(move |_| std::future::ready(result.clone()));
         let error = format!(
             "{:#}",
@@ -200,7 +207,7 @@ async fn custom_roots_and_client_certificates_work() {
     let pem = |server: &Server, name: &str| {
         std::fs::read(server.ca().with_file_name(name)).expect("a PEM file")
     };
-    let to = |url: String| Redlock::builder().node(url);
+    let to = |url: String| Redlock::builder().node(url).prefix(PREFIX);
     let identified = |url| {
         to(url).tls_client_certificate(pem(&server, "server.pem"), pem(&server, "server.key"))
     };

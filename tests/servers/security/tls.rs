@@ -46,10 +46,10 @@ async fn locks_work_over_tls() {
 
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
     guard.extend(clients::TTL).await.expect("extended");
-    cluster.key_on_all("k", SOON).await;
+    cluster.key_on_all("locks:k", SOON).await;
     assert!(guard.report().to_string().contains("tls://127.0.0.1"), "{}", guard.report());
     guard.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// The application's own client uses the TLS code of the `redis` crate, and ours its own.
@@ -65,7 +65,7 @@ async fn a_redis_client_with_its_own_certificates_connects_beside_ours() {
     for redlock in [client([own.clone()]).await, clients::connected(by_url).await] {
         let guard = redlock.acquire("k").await.expect("acquired");
         let mut data = own.get_connection().expect("the application's connection");
-        assert_eq!(redis::cmd("GET").arg("k").query(&mut data).ok(), guard.value());
+        assert_eq!(redis::cmd("GET").arg("locks:k").query(&mut data).ok(), guard.value());
         guard.release().await.expect("released");
     }
 }
@@ -202,7 +202,7 @@ async fn tls_with_platform_roots_works_and_limits_reply_size() {
         return;
     }
     let cluster = ServerSet::start_with(1, |_| Server::builder().tls());
-    cluster[0].command(&["SETRANGE", "long", "20000000", "x"]);
+    cluster[0].command(&["SETRANGE", "locks:long", "20000000", "x"]);
     let mut child = std::process::Command::new(std::env::current_exe().expect("this program"));
     child.args([
         "--exact",

@@ -4,7 +4,7 @@ use std::fs;
 
 use clients::undelayed::builder;
 use clients::{FAIL_FAST, SOON};
-use harness::{Certificate, Group, LogCapture, Proxy, Server, eventually};
+use harness::{Certificate, Group, LogCapture, PREFIX, Proxy, Server, eventually};
 use redquorum::{BuildError, Health, IntoNode, Redlock, Settings};
 use serde_json::json;
 
@@ -33,7 +33,7 @@ async fn the_name_is_verified_in_place_of_a_tunnels_host() {
     let settings: Settings =
         serde_json::from_value(json!({ "nodes": [url], "tls_roots": server.ca() }))
             .expect("settings");
-    assert_locks(&settings.builder().build().await.expect("verified")).await;
+    assert_locks(&settings.builder().prefix(PREFIX).build().await.expect("verified")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clients::{SOON, ms};
 use harness::Quirk::{self, *};
-use harness::{Kvrocks, Server, ServerSet, StandIn};
+use harness::{Kvrocks, PREFIX, Server, ServerSet, StandIn};
 use redquorum::{AcquireError, Redlock};
 
 const TTL: Duration = Duration::from_secs(3);
@@ -22,7 +22,8 @@ struct Supports {
 const ALL: Supports = Supports { uptime: true, fencing: true };
 
 async fn suite(urls: &[String], supports: Supports) {
-    let connect = async || clients::settled(Redlock::builder().nodes(urls).ttl(TTL)).await;
+    let connect =
+        async || clients::settled(Redlock::builder().nodes(urls).prefix(PREFIX).ttl(TTL)).await;
     let first = connect().await;
     let mut held = first.lock("k").await.expect("granted after the restart delay");
     held.extend(TTL).await.expect("extended");
@@ -96,12 +97,19 @@ profiles! {
 #[tokio::test]
 async fn dragonfly_gets_a_marker_and_no_empty_listing() {
     let node = StandIn::start(&DRAGONFLY);
-    let connect =
-        async || Redlock::builder().node(node.url()).ttl(TTL).build().await.expect("connected");
+    let connect = async || {
+        Redlock::builder()
+            .node(node.url())
+            .prefix(PREFIX)
+            .ttl(TTL)
+            .build()
+            .await
+            .expect("connected")
+    };
     let first = connect().await;
     // Like a holder that is cut off, it leaves no tombstone.
     let _parts = first.acquire("k").await.expect("granted").into_parts().await.expect("held");
-    assert!(node.server.exists("redquorum:node"));
+    assert!(node.server.exists("locks:redquorum:node"));
 
     let error = first.list("*").await.expect_err("the script may not read the keys");
     assert!(format!("{error:?}").contains("undeclared key"), "{error:?}");
@@ -116,7 +124,7 @@ async fn dragonfly_gets_a_marker_and_no_empty_listing() {
 #[tokio::test]
 async fn an_error_about_slots_advises_a_hash_tag() {
     let node = StandIn::start(&[Rejects(
-        &["a}b"],
+        &["locks:a}b"],
         "CROSSSLOT Keys in request don't hash to the same slot",
     )]);
     let redlock = clients::undelayed::client([node.url()]).await;
@@ -154,7 +162,7 @@ async fn wake_ups_shift_no_reply(url: &str) {
     use clients::undelayed::builder;
     let mut raw =
         redis::Client::open(url).and_then(|client| client.get_connection()).expect("connected");
-    redis::cmd("SET").arg("held").arg("k3q9w1b7y2n8c4v6").exec(&mut raw).expect("set");
+    redis::cmd("SET").arg("locks:held").arg("k3q9w1b7y2n8c4v6").exec(&mut raw).expect("set");
     let work = async |id: u32| {
         let redlock = builder([url]).reply_timeout(SOON).build().await.expect("connected");
         let turns = async {
@@ -189,7 +197,7 @@ async fn one_wrong_node_clock_does_not_exhaust_fencing_tokens() {
     use clients::undelayed::client;
     const FORGED: u64 = 8_999_999_999_999_996;
     let liar = StandIn::start(&[Time(FORGED / 1_000_000)]);
-    liar.server.set_fencing_counter("{k}:redquorum:fence", FORGED);
+    liar.server.set_fencing_counter("locks:{locks:k}:redquorum:fence", FORGED);
     let honest = ServerSet::start(4);
     let proxies = honest.proxies();
     let redlock = client(proxies.iter().map(harness::Proxy::url).chain([liar.url()])).await;
@@ -219,12 +227,14 @@ async fn a_redirect_is_explained_as_a_sharded_cluster() {
     shards[0].command(&["CLUSTER", "ADDSLOTS", "0"]);
     shards[1].command(&["CLUSTER", "ADDSLOTSRANGE", "1", "16383"]);
     shards[0].command(&["CLUSTER", "MEET", "127.0.0.1", &shards[1].port().to_string(), &bus(1)]);
-    let redirects =
-        || shards[0].try_command(&["GET", "k"]).is_err_and(|error| error.code() == Some("MOVED"));
+    let redirects = || {
+        shards[0].try_command(&["GET", "locks:k"]).is_err_and(|error| error.code() == Some("MOVED"))
+    };
     harness::eventually(3 * SOON, "the cluster is formed", redirects).await;
 
     let error = Redlock::builder()
         .node(shards[0].url())
+        .prefix(PREFIX)
         .startup_timeout(clients::FAIL_FAST)
         .build()
         .await
@@ -246,8 +256,13 @@ async fn locks_work_behind_a_proxy_that_takes_the_argument_of_ping_for_a_server(
 #[tokio::test]
 async fn a_proxys_uptime_does_not_spare_an_empty_server_the_restart_delay() {
     let node = StandIn::start(&[Reports("uptime_in_seconds", "864000"), Omits("master_replid")]);
-    let redlock =
-        Redlock::builder().node(node.url()).ttl(clients::TTL).build().await.expect("connected");
+    let redlock = Redlock::builder()
+        .node(node.url())
+        .prefix(PREFIX)
+        .ttl(clients::TTL)
+        .build()
+        .await
+        .expect("connected");
 
     let refused = redlock.try_acquire("k").await;
 

@@ -25,7 +25,7 @@ struct BarrierState {
 
 impl Barrier {
     fn pass(&self, words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-        if words.len() > 3 && words[1] == b"k" && words[3] == b"IFEQ" {
+        if words.len() > 3 && words[1] == b"locks:k" && words[3] == b"IFEQ" {
             let mut state = self.state.lock().unwrap();
             state.arrivals += 1;
             drop(self.opened.wait_while(state, |state| !state.is_open));
@@ -80,11 +80,11 @@ impl Transfer {
 
         self.barrier.open();
         // This needs the late nodes, which execute the giver's commands in order.
-        self.servers[2].command(&["SET", "later", "rival"]);
+        self.servers[2].command(&["SET", "locks:later", "rival"]);
         let _later = self.giver.acquire("later").await.expect("free on a quorum");
 
         for server in self.servers.iter().take(LATE_NODES) {
-            let on_server = server.pttl("k").expect("a TTL");
+            let on_server = server.pttl("locks:k").expect("a TTL");
             assert!(on_server >= resumed.remaining(), "{on_server:?} for {resumed:?}");
         }
     }
@@ -113,7 +113,7 @@ async fn a_late_check_after_a_flush_does_not_shorten_a_resumed_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_heal_before_max_hold_does_not_shorten_a_resumed_lock() {
     let Some(transfer) = Transfer::start(forbid_scripts).await else { return };
-    transfer.servers[2].command(&["SET", "k", "rival"]);
+    transfer.servers[2].command(&["SET", "locks:k", "rival"]);
 
     let guard = transfer.giver.lock("k").max_hold(TTL / 2).await.expect("free on a quorum");
     transfer.barrier.until_reached().await;
@@ -124,7 +124,7 @@ async fn a_late_heal_before_max_hold_does_not_shorten_a_resumed_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_finds_scripts_forbidden_does_not_shorten_the_resumed_lock() {
     let Some(transfer) = Transfer::start(|_| {}).await else { return };
-    transfer.servers[2].command(&["SET", "k", "rival"]);
+    transfer.servers[2].command(&["SET", "locks:k", "rival"]);
     let guard = transfer.giver.lock("k").without_keep_alive().await.expect("free on a quorum");
     until_partly_used(&guard).await;
 

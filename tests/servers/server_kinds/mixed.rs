@@ -14,7 +14,7 @@ use std::time::Duration;
 use clients::{
     SOON, TTL, all_vote, builder, client, connected, ms, quorum_value, soon, until_waiting,
 };
-use harness::{Mode, Server, ServerSet, eventually};
+use harness::{Mode, Server, ServerSet, eventually, prefixed};
 use redquorum::{AcquireError, Outcome, Redlock};
 
 /// For clients that must not give up on a busy machine.
@@ -69,20 +69,20 @@ async fn a_lock_works_across_mixed_server_versions() {
     let cluster = mixed(&lines, lines.len().max(5));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
     let everywhere = |key: &str| {
-        let values = cluster.values(key);
+        let values = cluster.values(&prefixed(key));
         values[0].is_some() && values.iter().all(|value| *value == values[0])
     };
 
     let mut guard = one.try_acquire("k").await.expect("free");
     eventually(SOON, "on all nodes", || everywhere("k")).await;
-    let value = quorum_value(&cluster, "k");
+    let value = quorum_value(&cluster, "locks:k");
     let refused = other.try_acquire("k").await;
     let waited = other.lock("k").wait(ms(150)).await;
     guard.extend(2 * TTL).await.expect("extended");
-    let longer = |server: &Server| server.pttl("k").is_some_and(|left| left > TTL);
+    let longer = |server: &Server| server.pttl("locks:k").is_some_and(|left| left > TTL);
     eventually(SOON, "extended on all nodes", || cluster.iter().all(longer)).await;
     guard.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 
     for refused in [refused, waited] {
         let error = refused.expect_err("it is held");
@@ -105,9 +105,9 @@ async fn a_lock_works_across_mixed_server_versions() {
 
     let renewed = one.lock("kept").ttl(ms(4_000)).await.expect("free");
     tokio::time::sleep(ms(5_000)).await;
-    assert!(renewed.is_valid() && everywhere("kept"), "{:?}", cluster.values("kept"));
+    assert!(renewed.is_valid() && everywhere("kept"), "{:?}", cluster.values("locks:kept"));
     renewed.release().await.expect("released");
-    cluster.no_key("kept", SOON).await;
+    cluster.no_key("locks:kept", SOON).await;
 }
 
 /// A node of any version can host the queue for a key. It wakes the waiters in the order in which
@@ -131,14 +131,14 @@ async fn the_queue_works_on_every_server_version() {
         let guard = holder.try_acquire(&key).await.expect("free");
         // If a node does not have the lock yet, the first waiter gets that node's vote, and does
         // not wait in the queue.
-        cluster.key_on_all(&key, SOON).await;
+        cluster.key_on_all(&prefixed(&key), SOON).await;
         let mut waits = Vec::new();
         for (place, redlock) in [&one, &other, &one, &other].into_iter().enumerate() {
             let waiting = redlock.lock(&key).wait(TTL).into_future();
             waits.push(tokio::spawn(async move { (waiting.await, tokio::time::Instant::now()) }));
             until_waiting(&holder, &key, place as u32 + 1).await;
         }
-        let name = format!("{{{key}}}:redquorum:line");
+        let name = format!("locks:{{locks:{key}}}:redquorum:line");
         let keeper = cluster.iter().position(|server| server.exists(&name)).expect("a line");
         kept[keeper] += 1;
         let wake_ups = cluster[keeper].commandstats("publish");
@@ -152,7 +152,7 @@ async fn the_queue_works_on_every_server_version() {
             released = tokio::time::Instant::now();
             guard.release().await.expect("released");
         }
-        cluster.no_key(&key, SOON).await;
+        cluster.no_key(&prefixed(&key), SOON).await;
         assert!(
             cluster[keeper].commandstats("publish") > wake_ups,
             "{}",
@@ -175,8 +175,8 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     let cluster = ServerSet::start_with(5, |i| Server::builder().binary(&of(i).program));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
     let guard = one.lock("k").await.expect("free");
-    cluster.key_on_all("k", SOON).await;
-    let value = quorum_value(&cluster, "k");
+    cluster.key_on_all("locks:k", SOON).await;
+    let value = quorum_value(&cluster, "locks:k");
 
     let (mut untold, mut told) = (0, 0);
     for _ in 0..100 {
@@ -201,7 +201,7 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     }
     assert!(untold > 0 && told > 0, "{told} refusals named the holder, {untold} did not");
     guard.release().await.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 }
 
 /// A node may become an older or a newer server while a client runs. The client detects the
@@ -270,7 +270,7 @@ async fn a_node_may_change_version_under_a_running_client() {
             line.name
         );
         for (key, mut guard) in guards {
-            let healed = || cluster[0].exists(key);
+            let healed = || cluster[0].exists(&prefixed(key));
             for _ in 0..500 {
                 guard.extend(TTL).await.expect("two nodes carry it");
                 tokio::time::sleep(ms(5)).await;
@@ -278,9 +278,14 @@ async fn a_node_may_change_version_under_a_running_client() {
                     break;
                 }
             }
-            assert!(healed() && guard.is_valid(), "{}: {:?}", line.name, cluster.values(key));
+            assert!(
+                healed() && guard.is_valid(),
+                "{}: {:?}",
+                line.name,
+                cluster.values(&prefixed(key))
+            );
             guard.release().await.expect("released");
-            cluster.no_key(key, SOON).await;
+            cluster.no_key(&prefixed(key), SOON).await;
         }
     }
 
@@ -289,8 +294,8 @@ async fn a_node_may_change_version_under_a_running_client() {
         let rounds: u32 = busy.await.expect("no call failed");
         assert!(rounds > 5, "{rounds} rounds");
     }
-    cluster.no_key("busy plainly", SOON).await;
-    cluster.no_key("busy in line", SOON).await;
+    cluster.no_key("locks:busy plainly", SOON).await;
+    cluster.no_key("locks:busy in line", SOON).await;
 }
 
 /// Whether the node at `index` names the holder when it refuses a plain set.
@@ -337,7 +342,7 @@ async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     hold();
     let (extended, ()) = tokio::join!(guard.extend(2 * TTL), meanwhile_flushed(held()));
     extended.expect("extended");
-    let longer = |server: &Server| server.pttl("k").is_some_and(|left| left > TTL);
+    let longer = |server: &Server| server.pttl("locks:k").is_some_and(|left| left > TTL);
     eventually(SOON, "extended on all nodes", || cluster.iter().all(longer)).await;
     hold();
     let refused = redlock.lock("k").wait(ms(500)).into_future();
@@ -346,16 +351,16 @@ async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     hold();
     let (released, ()) = tokio::join!(guard.release(), meanwhile_flushed(held()));
     released.expect("released");
-    cluster.no_key("k", SOON).await;
+    cluster.no_key("locks:k", SOON).await;
 
     // The client does not wait for the release on the last node, which comes after everything else.
     let guard = redlock.try_acquire("late").await.expect("free");
-    cluster.key_on_all("late", SOON).await;
+    cluster.key_on_all("locks:late", SOON).await;
     proxies[0].requests(Mode::Hold);
     soon(guard.release()).await.expect("four nodes confirm");
     cluster[0].command(&["SCRIPT", "FLUSH"]);
-    assert!(cluster[0].exists("late"));
+    assert!(cluster[0].exists("locks:late"));
     proxies[0].pass();
-    cluster.no_key("late", SOON).await;
+    cluster.no_key("locks:late", SOON).await;
     eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
 }

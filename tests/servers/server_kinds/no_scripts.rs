@@ -234,7 +234,7 @@ async fn a_resent_extension_does_not_shorten_a_later_one() {
     // Its reply comes after that of any command which was resent.
     other.release().await.expect("released");
 
-    let on_server = server.pttl("k").expect("a TTL");
+    let on_server = server.pttl("locks:k").expect("a TTL");
     assert!(on_server >= guard.remaining(), "{on_server:?} for {guard:?}");
 }
 
@@ -264,7 +264,7 @@ async fn transfer_with_late_requests(cluster: &ServerSet, prepare: impl AsyncFnO
     let giver = connected(builder(proxies.iter().map(harness::Proxy::url))).await;
     prepare(&giver).await;
     let receiver = connected(builder(cluster.urls())).await;
-    cluster[2].command(&["SET", "k", "rival"]);
+    cluster[2].command(&["SET", "locks:k", "rival"]);
     let guard = giver.acquire("k").await.expect("free on a quorum");
     proxies[0].requests(harness::Mode::Hold);
 
@@ -272,9 +272,9 @@ async fn transfer_with_late_requests(cluster: &ServerSet, prepare: impl AsyncFnO
     let resumed = receiver.resume(parts).ttl(2 * clients::TTL).await.expect("resumed");
     proxies[0].pass();
     // This needs the first node, which executes the giver's commands in order.
-    cluster[2].command(&["SET", "later", "rival"]);
+    cluster[2].command(&["SET", "locks:later", "rival"]);
     let _later = giver.lock("later").wait(SOON).await.expect("free on a quorum");
 
-    let on_server = cluster[0].pttl("k").expect("a TTL");
+    let on_server = cluster[0].pttl("locks:k").expect("a TTL");
     assert!(on_server >= resumed.remaining(), "{on_server:?} for {resumed:?}");
 }

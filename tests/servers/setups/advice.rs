@@ -91,7 +91,7 @@ async fn a_handler_that_shows_an_error_gives_its_caller_no_cure() {
     let (server, primary, evicting, full) =
         (Server::start(), Server::start(), cache(), Server::start());
     let redlock = client([server.url()]).await;
-    server.command(&["SET", "cart", "{}"]);
+    server.command(&["SET", "locks:cart", "{}"]);
     let _replica = add_replica(&primary, 1);
     let of_primary = builder([primary.url()]).build_lazy().expect("valid settings");
     let of_cache = builder([evicting.url()]).ttl(NEVER).build().await.expect("connected");

@@ -109,7 +109,7 @@ async fn an_address_that_moves_to_the_promoted_replica_in_time_gives_no_second_h
     redlock.lock("k").wait(MEMORY / 2).await.expect_err("the rival holds it");
     guard.release().await.expect("held throughout");
     let _guard = redlock.acquire("k").await.expect("on the new primary");
-    assert!(new.exists("k") && !old.exists("k"));
+    assert!(new.exists("locks:k") && !old.exists("locks:k"));
 }
 
 /// The old server follows the new one for a while, and is then removed.
@@ -151,7 +151,7 @@ async fn a_providers_move_by_cluster_failover_is_outlasted() {
     };
     let (old, new) = (start(&old_bus), start(&new_bus));
     old.command(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
-    let is_up = || old.try_command(&["GET", "k"]).is_ok();
+    let is_up = || old.try_command(&["GET", "locks:k"]).is_ok();
     eventually(SOON, "the cluster is up", is_up).await;
 
     assert_outlasts_move(old, &new, |old| {

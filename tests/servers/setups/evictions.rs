@@ -16,7 +16,7 @@ async fn an_evicted_lock_gets_no_second_holder() {
     let guard = holder.acquire("k").await.expect("free");
 
     evict(&server);
-    assert!(!server.exists("k"));
+    assert!(!server.exists("locks:k"));
     assert_no_second_holder(&guard, &rival).await;
 }
 
@@ -28,7 +28,7 @@ async fn a_resume_that_fails_after_an_eviction_frees_nothing() {
     let redlock = builder.build().await.expect("connected");
     let parts = redlock.acquire("k").await.expect("free").into_parts().await.expect("held");
 
-    redlock.revoke("k", &server.get("k").expect("held")).await.expect("revoked");
+    redlock.revoke("k", &server.get("locks:k").expect("held")).await.expect("revoked");
     evict(&server);
     let error = redlock.resume(parts.clone()).await.expect_err("revoked");
     assert!(matches!(error, ResumeError::Lost { .. }), "{error:#}");
@@ -44,7 +44,7 @@ async fn a_loss_is_blamed_on_an_eviction_that_the_client_sees_only_afterwards() 
     let server = cache();
     let guard = client([server.url()]).await.acquire("k").await.expect("free");
     // This stands for an eviction that a renewal finds before any probe does.
-    server.command(&["DEL", "k"]);
+    server.command(&["DEL", "locks:k"]);
     guard.lost().await;
 
     evict(&server);
@@ -158,7 +158,7 @@ async fn an_evicted_marker_is_blamed_on_any_policy_that_takes_keys_without_a_ttl
     evict(&node.server);
     assert_serves(&client([node.url()]).await).await;
 
-    node.server.command(&["DEL", "redquorum:node"]);
+    node.server.command(&["DEL", "locks:redquorum:node"]);
     let error = client([node.url()]).await.try_acquire("k").await.expect_err("a new marker");
 
     assert!(error.to_string().contains("after an eviction"), "{error:#}");
@@ -194,7 +194,7 @@ async fn a_client_that_cannot_keep_the_ledger_gets_nothing_while_a_cache_evicts(
     assert_serves(&redlock).await;
 
     server.command(&["ACL", "SETUSER", "app", "+zadd"]);
-    eventually(SOON, "the ledger begins", || server.exists("redquorum:ledger")).await;
+    eventually(SOON, "the ledger begins", || server.exists("locks:redquorum:ledger")).await;
     assert_serves(&redlock).await;
 }
 
@@ -202,7 +202,7 @@ async fn a_client_that_cannot_keep_the_ledger_gets_nothing_while_a_cache_evicts(
 async fn a_cache_with_room_serves_at_once() {
     let server = cache();
     assert_serves_at_once(&client([server.url()]).await).await;
-    assert!(!server.exists("redquorum:ledger"));
+    assert!(!server.exists("locks:redquorum:ledger"));
 }
 
 #[tokio::test]
@@ -243,7 +243,7 @@ async fn a_running_client_without_the_ledger_dates_an_eviction_for_new_ones() {
 
     evict(&node.server);
     let is_dated =
-        || node.server.command(&["HEXISTS", "redquorum:beat", "evicted"]) == Value::Int(1);
+        || node.server.command(&["HEXISTS", "locks:redquorum:beat", "evicted"]) == Value::Int(1);
     eventually(SOON, "the eviction is dated", is_dated).await;
     tokio::time::sleep(TTL + ms(200)).await;
 
@@ -285,7 +285,7 @@ async fn a_held_lock_is_renewed_while_other_keys_are_evicted() {
     let guard = redlock.lock("k").await.expect("free");
 
     // The policy evicts the key that expires first.
-    server.command(&["PEXPIRE", "k", "600000"]);
+    server.command(&["PEXPIRE", "locks:k", "600000"]);
     server.command(&["SET", "cached", &"x".repeat(1 << 20), "PX", "60000"]);
     let used: u64 = server.info("memory", "used_memory").expect("INFO").parse().expect("bytes");
     server.command(&["CONFIG", "SET", "maxmemory", &(used - (1 << 18)).to_string()]);

@@ -84,11 +84,12 @@ async fn a_holder_that_loses_its_scripts_does_not_fall_back_on_it() {
 async fn an_unusable_marker_is_replaced_without_it() {
     let Some(server) = affected_server() else { return };
     set_user(&server, &["-@scripting"]);
-    server.command(&["SET", "redquorum:node", "undated"]);
+    server.command(&["SET", "locks:redquorum:node", "undated"]);
 
     let _lazy = builder([url(&server)]).build_lazy().expect("valid settings");
 
-    let is_replaced = || server.get("redquorum:node").is_some_and(|marker| marker != "undated");
+    let is_replaced =
+        || server.get("locks:redquorum:node").is_some_and(|marker| marker != "undated");
     eventually(SOON, "the marker is replaced", is_replaced).await;
     assert_got_no_set_ifeq(&server);
 }

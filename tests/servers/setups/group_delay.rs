@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clients::SOON;
-use harness::{Group, eventually};
+use harness::{Group, PREFIX, eventually};
 use redquorum::Redlock;
 
 const ADVISED_TTL: Duration = Duration::from_secs(30);
@@ -11,7 +11,8 @@ const ADVISED_TTL: Duration = Duration::from_secs(30);
 #[tokio::test]
 async fn a_default_client_outwaits_a_lock_of_30_s_after_a_failover() {
     let group = Group::start(3, 0);
-    let client_of = |server: usize| Redlock::builder().node(group[server].url() + "?confirm=1");
+    let client_of =
+        |server: usize| Redlock::builder().node(group[server].url() + "?confirm=1").prefix(PREFIX);
     // The service only skips the wait of a group's first use.
     let service = client_of(0).ttl(ADVISED_TTL).without_restart_delay();
     let service = service.build().await.expect("connected");
@@ -19,7 +20,7 @@ async fn a_default_client_outwaits_a_lock_of_30_s_after_a_failover() {
 
     // The new primary has missed the lock.
     group[1].command(&["REPLICAOF", "NO", "ONE"]);
-    group[1].command(&["DEL", "report"]);
+    group[1].command(&["DEL", "locks:report"]);
     group[2].command(&["REPLICAOF", "127.0.0.1", &group[1].port().to_string()]);
     eventually(2 * SOON, "the replica follows", || group[1].synced_replicas() == 1).await;
 

@@ -3,14 +3,15 @@
 use std::path::Path;
 
 use clients::{NEVER, SOON};
-use harness::{Server, eventually, server_where};
+use harness::{PREFIX, Server, eventually, server_where};
 use redquorum::{Health, NodeVote, Redlock};
 
 /// The vote of a server that syncs every write, once it has crashed and a client has reconnected.
 pub(super) async fn vote_after_crash(server: Server) -> NodeVote {
-    let redlock = clients::connected(Redlock::builder().node(server.url()).ttl(NEVER)).await;
+    let redlock =
+        clients::connected(Redlock::builder().node(server.url()).prefix(PREFIX).ttl(NEVER)).await;
     // The first probe's increment may follow the handshake.
-    eventually(SOON, "the probe counter exists", || server.exists("redquorum:beat")).await;
+    eventually(SOON, "the probe counter exists", || server.exists("locks:redquorum:beat")).await;
 
     server.kill9();
     server.restart();

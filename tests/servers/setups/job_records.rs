@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use harness::Quirk::{Adds, Lacks, Omits};
-use harness::{LogCapture, Proxy, Server, ServerBuilder, ServerSet, StandIn, eventually};
+use harness::{LogCapture, PREFIX, Proxy, Server, ServerBuilder, ServerSet, StandIn, eventually};
 use redquorum::{AcquireError, OnceRequest, OnceStart, Redlock, Settings};
 use serde_json::json;
 
@@ -27,7 +27,7 @@ fn unlimited_cache() -> ServerBuilder {
 }
 
 async fn connect(urls: impl IntoIterator<Item = String>) -> Redlock {
-    Redlock::builder().nodes(urls).build().await.expect("connected")
+    Redlock::builder().nodes(urls).prefix(PREFIX).build().await.expect("connected")
 }
 
 /// It can start only if no refusal has counted as an attempt.
@@ -121,7 +121,8 @@ async fn a_job_that_has_waited_for_its_node_is_refused_too() {
     let server = stock().start();
     let proxy = Proxy::start(&server);
     proxy.refuse();
-    let redlock = Redlock::builder().node(proxy.url()).build_lazy().expect("valid settings");
+    let redlock =
+        Redlock::builder().node(proxy.url()).prefix(PREFIX).build_lazy().expect("valid settings");
     let refused = tokio::spawn(refusal(job(&redlock, "monday")));
     let is_down = || matches!(redlock.nodes()[0].health, redquorum::Health::Down(_));
     eventually(clients::SOON, "the first connection fails", is_down).await;
@@ -130,7 +131,7 @@ async fn a_job_that_has_waited_for_its_node_is_refused_too() {
     proxy.accept();
 
     refused.await.expect("refused");
-    assert!(!server.exists("job"), "the lock is released");
+    assert!(!server.exists("locks:job"), "the lock is released");
 }
 
 #[tokio::test]
@@ -199,7 +200,7 @@ fn a_blocking_job_is_refused_unless_the_settings_allow_it() {
     let begin = |is_allowed: bool| {
         let settings = json!({ "nodes": server.url(), "allow_volatile_records": is_allowed });
         let settings: Settings = serde_json::from_value(settings).expect("valid settings");
-        let redlock = settings.builder().build_blocking().expect("connected");
+        let redlock = settings.builder().prefix(PREFIX).build_blocking().expect("connected");
         assert_eq!(redlock.check_job("job").is_ok(), is_allowed);
         redlock.lock("job").once_per("monday", RETENTION).begin().map(drop)
     };

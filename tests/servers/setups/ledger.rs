@@ -5,13 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clients::SOON;
 use futures::future::{join_all, try_join_all};
 use harness::Quirk::Omits;
-use harness::{Mode, Proxy, StandIn, eventually};
+use harness::{Mode, PREFIX, Proxy, StandIn, eventually};
 use redquorum::{Guard, LockRequest, LockState, NodeVote};
 
 use super::*;
 
 fn members(server: &Server) -> u64 {
-    redis::from_redis_value(server.command(&["ZCARD", "redquorum:ledger"])).expect("a number")
+    redis::from_redis_value(server.command(&["ZCARD", "locks:redquorum:ledger"])).expect("a number")
 }
 
 #[tokio::test]
@@ -90,9 +90,9 @@ async fn a_lock_from_before_the_first_eviction_gets_its_entry_with_its_next_exte
     let server = cache();
     let holder = long_holder(server.url()).await;
     let mut guard = holder.acquire("k").await.expect("free");
-    server.command(&["PERSIST", "k"]);
+    server.command(&["PERSIST", "locks:k"]);
     evict(&server);
-    server.command(&["PEXPIRE", "k", "100000"]);
+    server.command(&["PEXPIRE", "locks:k", "100000"]);
     let rival = client([server.url()]).await;
 
     guard.extend(LONG).await.expect("its first reply is held back for the script");
@@ -116,7 +116,7 @@ async fn a_server_that_hides_its_policy_gives_no_second_holder() {
 async fn the_loss_of_the_ledger_costs_one_delay() {
     let (server, holder, rival) = full_cache().await;
     let guard = holder.acquire("k").await.expect("free");
-    server.command(&["DEL", "redquorum:ledger", "k"]);
+    server.command(&["DEL", "locks:redquorum:ledger", "locks:k"]);
 
     assert_no_second_holder(&guard, &rival).await;
     assert_serves_at_once(&rival).await;
@@ -124,7 +124,7 @@ async fn the_loss_of_the_ledger_costs_one_delay() {
 
 #[tokio::test]
 async fn a_token_does_not_fall_when_its_counter_is_evicted() {
-    const COUNTER: &str = "{k}:redquorum:fence";
+    const COUNTER: &str = "locks:{locks:k}:redquorum:fence";
     let (server, holder, rival) = full_cache().await;
     // As if a client with a fast clock had been there.
     let ahead = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970") + TTL / 2;
@@ -145,7 +145,7 @@ async fn a_flushed_script_fails_no_try() {
     server.command(&["SCRIPT", "FLUSH"]);
     let _guard = holder.try_acquire("k").await.expect("the script is sent again");
 
-    server.command(&["DEL", "k"]);
+    server.command(&["DEL", "locks:k"]);
     assert_held(rival.try_acquire("k").await);
 }
 
@@ -266,7 +266,7 @@ async fn a_release_that_is_cut_off_leaves_no_entry() {
 #[tokio::test]
 async fn crashed_holders_leave_a_bounded_ledger() {
     let (server, _, _) = full_cache().await;
-    let builder = Redlock::builder().node(server.url()).without_restart_delay();
+    let builder = Redlock::builder().node(server.url()).prefix(PREFIX).without_restart_delay();
     let redlock = builder.ttl(TTL).build().await.expect("connected");
     let crash = async |wave: u32, count: u32| {
         for chunk in 0..count / 50 {
@@ -280,7 +280,8 @@ async fn crashed_holders_leave_a_bounded_ledger() {
         crash(wave, 10_000).await;
         // Each holder has two members. Those of the wave before have expired and gone.
         assert!(members(&server) <= 2 * 10_000 + 20, "{} members", members(&server));
-        eventually(SOON, "the wave expires", || !server.exists(&format!("{wave}:199:49"))).await;
+        eventually(SOON, "the wave expires", || !server.exists(&format!("locks:{wave}:199:49")))
+            .await;
     }
 }
 
@@ -290,7 +291,7 @@ async fn crash_with<G: Guard>(
     count: usize,
     request: impl Fn(&Redlock, usize) -> LockRequest<G>,
 ) {
-    let builder = Redlock::builder().node(server.url()).without_restart_delay();
+    let builder = Redlock::builder().node(server.url()).prefix(PREFIX).without_restart_delay();
     let redlock = builder.ttl(LONG).build().await.expect("connected");
     for chunk in 0..count / 50 {
         let lock = |it| request(&redlock, 50 * chunk + it).without_keep_alive().into_future();
@@ -301,12 +302,12 @@ async fn crash_with<G: Guard>(
     evict(server);
     let expire = "for _, member in ipairs(redis.call('ZRANGE', KEYS[1], 1, 2^45 - 1, 'BYSCORE')) do \
                   redis.call('ZADD', KEYS[1], 1, member) end";
-    server.command(&["EVAL", expire, "1", "redquorum:ledger"]);
+    server.command(&["EVAL", expire, "1", "locks:redquorum:ledger"]);
 }
 
 /// A client that will not probe again, so that only its requests prune the ledger.
 async fn unprobing_client(server: &Server) -> Redlock {
-    let builder = Redlock::builder().node(server.url()).without_restart_delay();
+    let builder = Redlock::builder().node(server.url()).prefix(PREFIX).without_restart_delay();
     let redlock = builder.probe_interval(LONG).build().await.expect("connected");
     assert!(redlock.nodes()[0].has_ledger);
     redlock

@@ -28,7 +28,7 @@ async fn a_flush_gives_no_second_holder_on_a_server_without_tracking() {
 
 #[tokio::test]
 async fn a_user_who_may_not_use_the_marker_is_refused_until_the_acl_allows_it() {
-    for rules in [["~k", "+@all"], ["~other:*", "+@all"]] {
+    for rules in [["~locks:k", "+@all"], ["~other:*", "+@all"]] {
         let server = Server::start();
         let url = user(&server, &rules);
         let reason = refusal(builder([&url])).await;

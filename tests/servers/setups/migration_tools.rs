@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::thread;
 
 use clients::{SOON, ms};
-use harness::{Group, Server, eventually};
+use harness::{Group, PREFIX, Server, eventually};
 use redquorum::Redlock;
 
 /// Follows `primary` until that ends, and acknowledges everything.
@@ -27,8 +27,11 @@ async fn a_migration_tool_does_not_confirm_a_primary_that_its_replicas_have_left
     attach_tool(&group[0]);
     eventually(2 * SOON, "the tool follows", || group[0].synced_replicas() == 3).await;
     // Without the restart delay, only the confirmation can refuse a lock.
-    let builder =
-        Redlock::builder().node(group[0].url() + "?confirm=1").without_restart_delay().build_lazy();
+    let builder = Redlock::builder()
+        .node(group[0].url() + "?confirm=1")
+        .prefix(PREFIX)
+        .without_restart_delay()
+        .build_lazy();
     let before = builder.expect("valid settings");
     before.acquire("healthy").await.expect("confirmed").release().await.expect("released");
 
@@ -36,7 +39,10 @@ async fn a_migration_tool_does_not_confirm_a_primary_that_its_replicas_have_left
     group[2].command(&["REPLICAOF", "127.0.0.1", &group[1].port().to_string()]);
     eventually(SOON, "only the tool is left", || group[0].synced_replicas() == 1).await;
 
-    let after = Redlock::builder().node(group[0].url() + "?confirm=1").without_restart_delay();
+    let after = Redlock::builder()
+        .node(group[0].url() + "?confirm=1")
+        .prefix(PREFIX)
+        .without_restart_delay();
     let after = after.build_lazy().expect("valid settings");
     let error = after.lock("k").wait(ms(2_000)).await.expect_err("the primary is cut off");
     assert!(format!("{error:#}").contains("0 of the 1 required replicas"), "{error:#}");

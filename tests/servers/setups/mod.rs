@@ -19,6 +19,7 @@ mod ledger;
 mod long_locks;
 mod markers;
 mod migration_tools;
+mod missing_prefix;
 mod plain_login;
 mod replicas;
 mod restored_locks;
@@ -30,14 +31,14 @@ mod tombstones;
 use std::time::Duration;
 
 use clients::{NEVER, soon};
-use harness::Server;
+use harness::{PREFIX, Server};
 use redquorum::{AcquireError, BuildError, IntoNode, LockGuard, Redlock, RedlockBuilder};
 
 /// The TTL, and so the restart delay.
 const TTL: Duration = Duration::from_secs(2);
 
 fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(TTL)
+    Redlock::builder().nodes(nodes).prefix(PREFIX).ttl(TTL)
 }
 
 async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
@@ -120,7 +121,14 @@ async fn full_cache() -> (Server, Redlock, Redlock) {
 
 /// A client whose locks outlast the test. It writes entries like any other.
 async fn long_holder(url: String) -> Redlock {
-    Redlock::builder().node(url).ttl(LONG).without_restart_delay().build().await.expect("connected")
+    Redlock::builder()
+        .node(url)
+        .prefix(PREFIX)
+        .ttl(LONG)
+        .without_restart_delay()
+        .build()
+        .await
+        .expect("connected")
 }
 
 /// A server that can evict, and has room.

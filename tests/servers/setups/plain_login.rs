@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use clients::ms;
-use harness::Server;
+use harness::{PREFIX, Server};
 use redquorum::Redlock;
 
 const PASSWORD: &str = "S3ntinel";
@@ -69,7 +69,7 @@ async fn only_a_login_is_preceded_by_a_ping() {
     for (user, password) in [(None, None), (Some("app"), Some(PASSWORD))] {
         let (port, seen) = wiretap(&server);
         let url = server.url_at(port, user, password, 0);
-        let redlock = Redlock::builder().node(url).build().await.expect("connected");
+        let redlock = Redlock::builder().node(url).prefix(PREFIX).build().await.expect("connected");
 
         redlock.acquire("k").await.expect("free").release().await.expect("released");
         let seen = seen.lock().unwrap().clone();

@@ -87,7 +87,7 @@ async fn one_node_of_three_with_a_replica_loses_only_its_own_vote() {
     until_status(&redlock, SOON, "n1 is refused", |votes| votes[0] == NodeVote::Unsafe).await;
 
     let _guard = redlock.acquire("k").await.expect("two nodes remain");
-    assert!(!servers[0].exists("k"));
+    assert!(!servers[0].exists("locks:k"));
     assert!(redlock.nodes()[0].refusal.as_ref().is_some_and(|why| why.contains("confirm=1")));
 }
 
@@ -169,7 +169,7 @@ async fn a_providers_move_to_a_larger_server_is_followed() {
     old.until_replicas(0);
     endpoint.leads_to(&new);
     let _guard = redlock.acquire("k").await.expect("on the new server");
-    assert!(new.exists("k"));
+    assert!(new.exists("locks:k"));
 }
 
 #[tokio::test]

@@ -43,13 +43,13 @@ async fn an_evicted_lock_can_be_extended_transferred_and_released() {
     let (server, _, rival) = full_cache().await;
     let holder = long_holder(server.url()).await;
     let mut guard = holder.acquire("k").await.expect("free");
-    let value = server.get("k");
+    let value = server.get("locks:k");
 
     evict(&server);
     server.command(&["SCRIPT", "FLUSH"]);
     guard.extend(2 * LONG).await.expect("restored");
-    assert_eq!(server.get("k"), value);
-    assert!(server.pttl("k") > Some(LONG));
+    assert_eq!(server.get("locks:k"), value);
+    assert!(server.pttl("locks:k") > Some(LONG));
 
     let parts = guard.into_parts().await.expect("held");
     evict(&server);
@@ -66,7 +66,7 @@ async fn an_evicted_lock_can_be_extended_transferred_and_released() {
 async fn an_entry_that_has_expired_confirms_no_release() {
     let (server, holder, _) = full_cache().await;
     let guard = holder.lock("k").without_keep_alive().await.expect("free");
-    eventually(SOON, "the lock expires", || !server.exists("k")).await;
+    eventually(SOON, "the lock expires", || !server.exists("locks:k")).await;
 
     let error = guard.release().await.expect_err("expired");
     assert!(matches!(error, ReleaseError::Expired { .. }), "{error:#}");
@@ -79,7 +79,7 @@ async fn no_eviction_undoes_a_revocation() {
 
     for is_evicted_first in [false, true] {
         let mut guard = holder.acquire("k").await.expect("free");
-        let value = server.get("k").expect("held");
+        let value = server.get("locks:k").expect("held");
         if is_evicted_first {
             evict(&server);
         }
@@ -102,7 +102,7 @@ async fn no_eviction_undoes_a_revocation() {
 /// claimed or expire. Returns its value.
 fn evict_and_reserve(server: &Server, key: &str) -> &'static str {
     const WAITER: &str = "0123456789ABCDEF0123456789ABCDEF";
-    server.command(&["SET", key, WAITER, "PX", &LONG.as_millis().to_string()]);
+    server.command(&["SET", &harness::prefixed(key), WAITER, "PX", &LONG.as_millis().to_string()]);
     WAITER
 }
 
@@ -110,7 +110,7 @@ fn evict_and_reserve(server: &Server, key: &str) -> &'static str {
 async fn a_revocation_stops_the_holder_of_an_evicted_key_that_a_waiter_has_reserved() {
     let (server, _, operator) = full_cache().await;
     let mut guard = long_holder(server.url()).await.acquire("k").await.expect("free");
-    let value = server.get("k").expect("held");
+    let value = server.get("locks:k").expect("held");
     let waiter = evict_and_reserve(&server, "k");
 
     assert_eq!(operator.inspect("k").await.expect("a reply").value(), Some(&*value));
@@ -140,7 +140,7 @@ async fn a_leader_is_known_while_a_standby_has_reserved_its_evicted_key() {
 async fn a_release_reports_a_revocation_whose_tombstone_was_evicted() {
     let (server, _, rival) = full_cache().await;
     let guard = long_holder(server.url()).await.acquire("k").await.expect("free");
-    rival.revoke("k", &server.get("k").expect("held")).await.expect("revoked");
+    rival.revoke("k", &server.get("locks:k").expect("held")).await.expect("revoked");
     evict(&server);
 
     let error = guard.release().await.expect_err("revoked");
@@ -155,10 +155,10 @@ async fn a_flush_or_another_librarys_value_still_ends_the_lock() {
     let mut overwritten = holder.acquire("overwritten").await.expect("free");
     let mut flushed = holder.acquire("flushed").await.expect("free");
 
-    server.command(&["SET", "overwritten", "another-librarys-token"]);
+    server.command(&["SET", "locks:overwritten", "another-librarys-token"]);
     overwritten.extend(LONG).await.expect_err("overwritten");
     assert_eq!(overwritten.lost().await, Lost::TakenOver);
-    assert_eq!(server.get("overwritten").as_deref(), Some("another-librarys-token"));
+    assert_eq!(server.get("locks:overwritten").as_deref(), Some("another-librarys-token"));
 
     server.command(&["FLUSHALL"]);
     flushed.extend(LONG).await.expect_err("flushed");
@@ -173,7 +173,7 @@ async fn a_waiter_queues_behind_an_evicted_lock_as_behind_any_other() {
     evict(&server);
 
     let count_scripts = async {
-        eventually(SOON, "the key is back", || server.exists("k")).await;
+        eventually(SOON, "the key is back", || server.exists("locks:k")).await;
         until_waiting(&holder, "k", 1).await;
         let (before, began) = (scripts(&server), std::time::Instant::now());
         tokio::time::sleep(2 * TTL).await;

@@ -159,7 +159,7 @@ async fn nor_does_a_flush_once_the_client_has_found_it_deleted() {
     drop(start(job(&timer)).await);
 
     server.command(&["FLUSHDB"]);
-    eventually(SOON, "the client sees the flush", || server.exists("redquorum:node")).await;
+    eventually(SOON, "the client sees the flush", || server.exists("locks:redquorum:node")).await;
 
     finish(job(&timer)).await;
 }

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use clients::{SOON, all_count, ms, until_status};
 use futures::future::join_all;
-use harness::{Mode, Network, Proxy, Server, ServerSet, Sharded, eventually};
+use harness::{Mode, Network, PREFIX, Proxy, Server, ServerSet, Sharded, eventually};
 use redquorum::{Health, NodeVote, Settings};
 use serde_json::json;
 
@@ -22,7 +22,7 @@ async fn a_balancer_before_two_servers_is_refused_also_on_their_first_day() {
         let settings =
             json!({ "nodes": balancer.url(), "ttl": "2s", "without_address_check": true });
         let settings: Settings = serde_json::from_value(settings).expect("settings");
-        assert_serves(&settings.builder().build().await.expect("accepted")).await;
+        assert_serves(&settings.builder().prefix(PREFIX).build().await.expect("accepted")).await;
     }
 }
 
@@ -65,7 +65,7 @@ async fn a_refused_client_leaves_a_server_that_the_balancer_has_dropped() {
 
     until_status(&lazy, 2 * SOON, "it votes", all_count).await;
     let _guard = lazy.acquire("k").await.expect("on the server that is left");
-    assert!(second.exists("k"));
+    assert!(second.exists("locks:k"));
 }
 
 /// The check's connections get no reply, so it takes as long as it may.
@@ -161,7 +161,7 @@ async fn only_the_first_client_of_an_hour_opens_further_connections() {
 
     let field = format!("alone:127.0.0.1:{}", proxy.port());
     let run = server.info("server", "run_id").expect("a run ID");
-    server.command(&["HSET", "redquorum:beat", &field, &format!("{run}:1")]);
+    server.command(&["HSET", "locks:redquorum:beat", &field, &format!("{run}:1")]);
     proxy.reset();
     assert_serves(&first).await;
     assert_eq!(proxy.traffic().accepted, 3 + 16, "a reconnection to the same server");
@@ -171,7 +171,7 @@ async fn only_the_first_client_of_an_hour_opens_further_connections() {
 }
 
 fn beat_fields(server: &Server) -> u64 {
-    redis::from_redis_value(server.command(&["HLEN", "redquorum:beat"])).expect("a number")
+    redis::from_redis_value(server.command(&["HLEN", "locks:redquorum:beat"])).expect("a number")
 }
 
 #[tokio::test]
@@ -190,7 +190,7 @@ async fn clients_under_ever_new_addresses_leave_few_fields_and_cost_no_restart_d
 async fn a_hash_that_has_grown_locks_nobody_out_and_is_pruned() {
     let server = Server::start();
     let fields = (0..5_000).flat_map(|port| [format!("alone:127.0.0.1:{port}"), "run:1".into()]);
-    let command = ["HSET".to_owned(), "redquorum:beat".to_owned()].into_iter().chain(fields);
+    let command = ["HSET".to_owned(), "locks:redquorum:beat".to_owned()].into_iter().chain(fields);
     server.command(&command.collect::<Vec<_>>());
 
     assert_serves(&client([server.url()]).await).await;

@@ -1,7 +1,7 @@
 //! The address option `mode=test`, on the stock servers of a laptop.
 
 use clients::{NEVER, SOON};
-use harness::{Proxy, ServerSet, eventually};
+use harness::{PREFIX, Proxy, ServerSet, eventually};
 use redquorum::{ChangeError, Hazard, InvalidRequest, OnceStart};
 
 use super::*;
@@ -13,7 +13,8 @@ fn in_test_mode(url: String) -> String {
 #[tokio::test]
 async fn a_new_or_restarted_server_grants_a_lock_and_a_job_without_a_wait() {
     let servers = ServerSet::just_started(1);
-    let redlock = Redlock::connect(in_test_mode(servers[0].url())).await.expect("connected");
+    let redlock =
+        Redlock::connect(in_test_mode(servers[0].url()), PREFIX).await.expect("connected");
 
     for period in ["monday", "tuesday"] {
         redlock.try_acquire("k").await.expect("no delay").release().await.expect("released");
@@ -89,7 +90,7 @@ async fn it_lifts_no_other_refusal() {
     let reason = refusal(builder([in_test_mode(balancer.url())])).await;
     assert!(reason.contains("several independent servers"), "{reason}");
 
-    second.command(&["ACL", "SETUSER", "app", "on", ">secret", "allchannels", "~k", "+@all"]);
+    second.command(&["ACL", "SETUSER", "app", "on", ">secret", "allchannels", "~locks:k", "+@all"]);
     let url = in_test_mode(second.url_with(Some("app"), Some("secret"), 0));
     for builder in [builder([&url]), builder([&url]).without_wait_queue()] {
         let reason = refusal(builder).await;

@@ -3,7 +3,7 @@
 
 use clients::{SOON, ms};
 use futures::future::{select_all, try_join_all};
-use harness::{ServerSet, Version, eventually, server_where};
+use harness::{PREFIX, ServerSet, Version, eventually, server_where};
 use redquorum::Lost;
 
 use super::every_kind::{hold_every_kind, rivals_of_every_kind};
@@ -15,7 +15,7 @@ async fn watchful_holder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Red
 }
 
 fn has_tombstone(server: &Server) -> bool {
-    server.get("k").is_some_and(|value| value.starts_with("revoked:"))
+    server.get("locks:k").is_some_and(|value| value.starts_with("revoked:"))
 }
 
 fn flush(server: &Server) {
@@ -62,10 +62,10 @@ async fn a_tombstone_returns_after_a_further_loss_and_ends_with_the_last_validit
     let guard = watchful_holder([server.url()]).await.lock("k").ttl(LONG / 2).await.expect("free");
 
     for _ in 0..2 {
-        let validity = server.pttl("k").expect("held");
+        let validity = server.pttl("locks:k").expect("held");
         flush(&server);
         eventually(SOON, "the tombstone", || has_tombstone(&server)).await;
-        let left = server.pttl("k").expect("a TTL");
+        let left = server.pttl("locks:k").expect("a TTL");
         assert!(left > validity / 2 && left < validity + TTL, "{left:?} of {validity:?}");
     }
     assert!(!guard.is_valid());
@@ -78,8 +78,9 @@ async fn a_default_writer_waits_for_a_lost_reader_only_until_it_has_stopped() {
     let reader = readers.rw_lock("k").read().await.expect("free");
 
     flush(&server);
-    eventually(SOON, "the reader has joined again", || server.exists("k")).await;
-    let writers = Redlock::builder().node(server.url()).build().await.expect("connected");
+    eventually(SOON, "the reader has joined again", || server.exists("locks:k")).await;
+    let writers =
+        Redlock::builder().node(server.url()).prefix(PREFIX).build().await.expect("connected");
     // It meets the reader during its restart delay.
     writers.inspect("k").await.expect("a reply");
     let mut writer = writers.rw_lock("k").write().into_future();
@@ -96,13 +97,13 @@ async fn a_tombstone_overwrites_nothing_and_waits_for_the_key() {
     let server = Server::start();
     let guard = watchful_holder([server.url()]).await.acquire("k").await.expect("free");
 
-    let script = "redis.call('FLUSHALL') redis.call('SET', 'k', 'another-librarys-token')";
+    let script = "redis.call('FLUSHALL') redis.call('SET', 'locks:k', 'another-librarys-token')";
     server.command(&["EVAL", script, "0"]);
     soon(guard.lost()).await;
     tokio::time::sleep(ms(300)).await;
-    assert_eq!(server.get("k").as_deref(), Some("another-librarys-token"));
+    assert_eq!(server.get("locks:k").as_deref(), Some("another-librarys-token"));
 
-    server.command(&["DEL", "k"]);
+    server.command(&["DEL", "locks:k"]);
     eventually(SOON, "the tombstone", || has_tombstone(&server)).await;
 }
 
@@ -137,12 +138,12 @@ async fn a_user_without_scripts_clears_its_tombstone_too() {
     flush(&server);
     eventually(SOON, "the tombstone", || has_tombstone(&server)).await;
     drop(guard);
-    eventually(SOON, "it is cleared", || !server.exists("k")).await;
+    eventually(SOON, "it is cleared", || !server.exists("locks:k")).await;
 }
 
 #[tokio::test]
 async fn a_deleted_key_and_a_flush_in_a_test_free_the_lock_at_once() {
-    for (options, command) in [("", &["DEL", "k"][..]), ("?mode=test", &["FLUSHALL"])] {
+    for (options, command) in [("", &["DEL", "locks:k"][..]), ("?mode=test", &["FLUSHALL"])] {
         let server = Server::start();
         let url = format!("{}{options}", server.url());
         let mut guard = watchful_holder([&url]).await.acquire("k").await.expect("free");

@@ -1,4 +1,4 @@
-//! No request changes a key that is not a lock's.
+//! No request changes a key that is not a lock's, even with an empty prefix.
 
 use clients::{SOON, TTL, builder, connected, ms};
 use futures::future::{join_all, join3};
@@ -17,7 +17,8 @@ async fn on_each_kind_of_server(test: impl AsyncFn(&ServerSet, Redlock)) {
     for (program, rule) in kinds {
         let servers = ServerSet::start_with(3, |_| Server::builder().binary(&program));
         servers.command(&["ACL", "SETUSER", "default", rule]);
-        test(&servers, connected(builder(servers.urls()).wait(ms(300))).await).await;
+        servers.iter().for_each(|server| server.set_old_marker(""));
+        test(&servers, connected(builder(servers.urls()).prefix("").wait(ms(300))).await).await;
     }
 }
 
@@ -99,8 +100,8 @@ async fn a_holder_leaves_its_key_alone_once_the_application_has_overwritten_it()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_by_an_applications_key_has_a_hint() {
     let servers = ServerSet::start(3);
-    servers.command(&["SET", "text", "<html>"]);
-    servers.command(&["HSET", "hash", "field", "value"]);
+    servers.command(&["SET", "locks:text", "<html>"]);
+    servers.command(&["HSET", "locks:hash", "field", "value"]);
     let redlock = connected(builder(servers.urls())).await;
 
     for name in ["text", "hash"] {

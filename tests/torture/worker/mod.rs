@@ -7,6 +7,7 @@ use std::future::IntoFuture;
 use std::path::Path;
 use std::time::Duration;
 
+use harness::PREFIX;
 use redquorum::{AcquireError, LockGuard, LockRequest, Redlock};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -44,6 +45,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
     };
     let builder = Redlock::builder()
         .nodes(present)
+        .prefix(PREFIX)
         .next_nodes(next)
         .ttl(TTL)
         .max_ttl(TTL)
@@ -271,7 +273,7 @@ impl Client {
             promised = Instant::now() + guard.remaining();
             self.holds(&guard);
         }
-        if let Some(reason) = loss.filter(|_| *guard.key() == "kept") {
+        if let Some(reason) = loss.filter(|_| *guard.key() == "locks:kept") {
             let (held, cause) =
                 ((end - length).elapsed(), guard.extension_failure().unwrap_or_default());
             self.pen.remark(&format!(

@@ -1,5 +1,6 @@
 //! Tasks that draw from the features of the simulation, on the same two keys.
 
+use harness::PREFIX;
 use redquorum::{AcquireError, Guard, OnceStart};
 use tokio::time::{sleep, timeout};
 
@@ -110,7 +111,7 @@ impl Client {
         }
         let tasks = (self.task..).step_by(TASKS).take(guard.locks().len());
         for (task, lock) in tasks.clone().zip(guard.locks()) {
-            let key = lock.key().to_string();
+            let key = lock.key().to_string().replacen(PREFIX, "", 1);
             self.pen.used(feature, &key);
             self.pen.asked(task, &key);
             self.pen.granted(task, at, left, lock.fencing_token().map_or(0, u64::from));

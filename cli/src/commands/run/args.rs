@@ -322,7 +322,7 @@ pub struct Args {
 
 impl Args {
     /// The flags that `-h` shows, with texts that keep it to one screen.
-    pub const SHORT_HELP: [(&str, &str); 9] = [
+    pub const SHORT_HELP: [(&str, &str); 10] = [
         ("ttl", "How long a crash blocks others [default: 10s]"),
         ("wait", "How long to wait [default: 30s]"),
         ("nonblock", "Exits with 75 at once if the lock is held"),
@@ -332,6 +332,7 @@ impl Args {
         ("schedule", "Runs once for each time of a cron schedule"),
         ("attempts", "Limits the starts for each such time"),
         ("nodes", "The nodes [env: REDQUORUM_NODES]"),
+        ("prefix", "The keys' prefix [env: REDQUORUM_PREFIX]"),
     ];
 
     /// The names of all locks, in the order given.

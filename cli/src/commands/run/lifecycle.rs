@@ -14,7 +14,7 @@ use redquorum::{CauseKind, LockGuard, Lost, Redlock};
 use super::args::Args;
 use super::job::Job;
 use super::lock::Lock;
-use super::messages::metrics::write_metrics;
+use super::messages::metrics::{Measured, write_metrics};
 use super::process::deadlines::Deadlines;
 use super::process::exit_status::Ended;
 use super::process::group::ProcessGroup;
@@ -54,7 +54,9 @@ const ANNOUNCE_WAIT_AFTER: Duration = Duration::from_secs(1);
 pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let signal = signals::parse(&args.signal)?;
     let period = args.period(Timestamp::now())?;
-    let config = Config::find_for_locks(global)?;
+    // A job that its settings stop must raise its alerts too.
+    let config = Config::find_for_locks(global)
+        .inspect_err(|failure| write_metrics(args, output, Err(failure), Measured::default()))?;
     refuse_password_in_flag(global)?;
     args.keys().for_each(|key| note_prefixed_name(&config, key, output));
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
@@ -90,9 +92,10 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     // A normal shutdown would block on a DNS lookup that is still in progress.
     runtime.shutdown_background();
 
-    if let Some(path) = &args.metrics {
+    if args.metrics.is_some() {
         let took = job.ended.get().unwrap_or_else(Instant::now) - began;
-        sigttou::blocked(|| write_metrics(&job, path, &code, took));
+        let measured = Measured { took, waited: job.waited.get(), hazards: job.hazards.take() };
+        sigttou::blocked(|| write_metrics(args, output, code.as_ref(), measured));
     }
     code
 }

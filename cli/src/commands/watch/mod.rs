@@ -65,7 +65,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         ));
     }
 
-    let config = Config::find(global)?;
+    let config =
+        if args.keys.is_empty() { Config::find(global)? } else { Config::find_for_names(global)? };
     let redlock = connect_reader(&config).await?;
     if global.color == Colours::Never {
         ratatui::crossterm::style::force_color_output(false);

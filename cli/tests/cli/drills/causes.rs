@@ -51,7 +51,7 @@ fn a_lock_that_is_lost_to_a_flush_names_all_flushed_nodes() {
     let script = "echo started >&2; sleep 60";
     let mut job = spawn(cli(&nodes, &["run", "job", "--", "sh", "-c", script]));
     job.wait_for_stderr("started");
-    eventually("all nodes have the lock", || nodes.iter().all(|node| node.exists("job")));
+    eventually("all nodes have the lock", || nodes.iter().all(|node| node.exists("locks:job")));
 
     for node in nodes.iter().take(2) {
         node.command(&["FLUSHALL"]);
@@ -70,7 +70,7 @@ fn the_validity_of_a_lock_that_was_taken_over_is_not_shown_as_a_margin() {
     let nodes = harness::ServerSet::start(1);
     let job = crate::support::holding(&nodes, "job");
 
-    nodes.command(&["SET", "job", "thief"]);
+    nodes.command(&["SET", "locks:job", "thief"]);
 
     let told = err(&job.end());
     assert!(told.contains("until the loss was noticed") && !told.contains("expired"), "{told}");
@@ -113,7 +113,14 @@ fn a_job_that_ended_during_a_failover_is_not_named_as_the_holder() {
     eventually("the Sentinel names the successor", || group.primary() != 0);
     let successor = &group[group.primary()];
     // The release may have won the race with the promotion.
-    successor.command(&["SET", "job", "0123456789ABCDEF0123456789ABCDEF", "NX", "PX", "9000"]);
+    successor.command(&[
+        "SET",
+        "locks:job",
+        "0123456789ABCDEF0123456789ABCDEF",
+        "NX",
+        "PX",
+        "9000",
+    ]);
 
     let nodes = [format!("{}?confirm=1", successor.url())];
     let next = run_to_end(cli_with(&nodes, &["run", "--nonblock", "-E", "0", "job", "--", "true"]));
@@ -134,11 +141,11 @@ fn jobs_whose_locks_a_failover_has_lost_learn_of_the_failover() {
     }
     for replica in &group[1..] {
         eventually("the keys are replicated", || {
-            replica.exists("missing") && replica.exists("stale")
+            replica.exists("locks:missing") && replica.exists("locks:stale")
         });
         replica.command(&["CONFIG", "SET", "replica-read-only", "no"]);
-        replica.command(&["DEL", "missing"]);
-        replica.command(&["SET", "stale", "0123456789ABCDEF0123456789ABCDEF"]);
+        replica.command(&["DEL", "locks:missing"]);
+        replica.command(&["SET", "locks:stale", "0123456789ABCDEF0123456789ABCDEF"]);
     }
 
     group.fail_over();

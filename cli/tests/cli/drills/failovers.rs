@@ -187,7 +187,7 @@ fn a_deletion_after_a_failover_is_blamed_on_neither_it_nor_a_flush() {
     let successor = &group[until_replaced(&group, 0)];
     std::thread::sleep(Duration::from_secs(15));
 
-    successor.command(&["DEL", "job"]);
+    successor.command(&["DEL", "locks:job"]);
 
     let job = drill.job.end();
     assert!(

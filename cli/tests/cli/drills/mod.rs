@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use harness::PREFIX;
 use redquorum::{Redlock, RedlockBuilder};
 
 use crate::support::{Running, Scratch, cli_with, code, err, eventually, run_to_end, spawn};
@@ -42,7 +43,7 @@ impl Drill {
         let mut command = cli_with(&nodes, &[&["run"], flags, &work].concat());
         command.current_dir(scratch.dir());
         let mut job = spawn(command);
-        let service = Service::start(configure(Redlock::builder().nodes(&nodes)));
+        let service = Service::start(configure(Redlock::builder().nodes(&nodes).prefix(PREFIX)));
         eventually("the job starts", || {
             scratch.path("started").exists() || job.ends_within(Duration::ZERO)
         });

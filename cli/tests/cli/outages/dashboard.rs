@@ -1,6 +1,6 @@
 //! The shipped dashboard tells "all is well" from "no client reports".
 
-use harness::ServerSet;
+use harness::{PREFIX, ServerSet};
 use redquorum::Redlock;
 use serde_json::Value;
 
@@ -44,7 +44,7 @@ fn a_panel_says_none_only_if_a_client_reports_no_fault() {
     });
     let mut test = RuleTest::new(60);
     for (job, nodes) in [("healthy", &healthy), ("evicting", &evicting)] {
-        let service = Service::start(Redlock::builder().nodes(nodes.urls()));
+        let service = Service::start(Redlock::builder().nodes(nodes.urls()).prefix(PREFIX));
         eventually("a vote", || service.votes() == 1);
         test.add_target(job, &[service.scrape()], 60);
     }

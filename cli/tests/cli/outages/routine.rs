@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use harness::{Group, ServerSet};
+use harness::{Group, PREFIX, ServerSet};
 use redquorum::{Redlock, RedlockBuilder};
 
 use super::alerts::{RuleTest, SCRAPE_INTERVALS, SCRAPE_SECONDS, Scrape};
@@ -60,7 +60,7 @@ impl Recording {
 #[test]
 fn a_start_on_new_servers_is_not_critical() {
     let servers = ServerSet::just_started(3);
-    let mut recording = Recording::start(Redlock::builder().nodes(servers.urls()));
+    let mut recording = Recording::start(Redlock::builder().nodes(servers.urls()).prefix(PREFIX));
     recording.until_votes(3);
     recording.assert_nothing_critical();
 
@@ -71,7 +71,7 @@ fn a_start_on_new_servers_is_not_critical() {
 #[test]
 fn a_rolling_restart_is_not_critical() {
     let servers = ServerSet::start(3);
-    let mut recording = Recording::start(Redlock::builder().nodes(servers.urls()));
+    let mut recording = Recording::start(Redlock::builder().nodes(servers.urls()).prefix(PREFIX));
     recording.until_votes(3);
     for server in servers.iter() {
         server.stop();
@@ -95,8 +95,9 @@ fn a_sentinel_failover_is_not_critical() {
     ]);
     // The manual recommends this TTL for groups. It makes the pause 20 s longer than the default
     // does.
-    let mut recording =
-        Recording::start(Redlock::builder().nodes([group.url()]).ttl(Duration::from_secs(30)));
+    let mut recording = Recording::start(
+        Redlock::builder().nodes([group.url()]).prefix(PREFIX).ttl(Duration::from_secs(30)),
+    );
     recording.until_votes(1);
     // Keeps the pause of the group's first use apart from that of the failover.
     recording.fast_forward(60);

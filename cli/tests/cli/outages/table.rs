@@ -8,7 +8,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use harness::{
-    Group, Network, Proxy, Quirk, Server, ServerBuilder, Sharded, StandIn, server_where, skip,
+    Group, Network, PREFIX, Proxy, Quirk, Server, ServerBuilder, Sharded, StandIn, server_where,
+    skip,
 };
 use redquorum::Redlock;
 
@@ -77,7 +78,10 @@ fn by_blocking(server: &Server, command: &str, end: &str, outage: Outage) {
 /// The error of a client that starts now.
 fn build_error(url: String) -> String {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(Redlock::builder().nodes([url]).build()).expect_err("no node").to_string()
+    runtime
+        .block_on(Redlock::builder().nodes([url]).prefix(PREFIX).build())
+        .expect_err("no node")
+        .to_string()
 }
 
 #[test]
@@ -344,7 +348,9 @@ fn last_replica_lost() {
 #[test]
 fn a_missing_replica_is_not_reported_as_overload() {
     let server = Server::start();
-    let service = Service::start(Redlock::builder().nodes([format!("{}?confirm=1", server.url())]));
+    let service = Service::start(
+        Redlock::builder().nodes([format!("{}?confirm=1", server.url())]).prefix(PREFIX),
+    );
     let names_replica =
         |error: &redquorum::AcquireError| error.to_string().contains("replica is slow or missing");
     eventually("it is connected", || service.request().is_err_and(|error| names_replica(&error)));

@@ -92,7 +92,7 @@ impl Deploy {
     /// Waits for the worker's SIGTERM, which it outlasts under the lock.
     fn await_signal(&mut self) {
         self.running.wait_until(&self.case, || !self.scratch.read("subject.signals").is_empty());
-        assert!(self.cluster[0].exists("job"), "{}", self.case);
+        assert!(self.cluster[0].exists("locks:job"), "{}", self.case);
     }
 
     /// Carries the ending out, and checks that the worker has ended and the service goes on.

@@ -67,7 +67,7 @@ impl Deploy {
             Ending::ByItself if caller == Caller::Setsid => self.remove("waiting"),
             Ending::ByItself => self.remove("subject"),
             Ending::MaxHold => {}
-            Ending::LostLock => drop(self.cluster[0].command(&["SET", "job", "thief"])),
+            Ending::LostLock => drop(self.cluster[0].command(&["SET", "locks:job", "thief"])),
             Ending::KilledRun => self.running.signal(SIGKILL),
             Ending::Term | Ending::CtrlC => {
                 self.running.signal(if ending == Ending::Term { SIGTERM } else { SIGINT });
@@ -75,7 +75,7 @@ impl Deploy {
                 // The worker outlasts SIGTERM, and nothing kills it.
                 let sign = if caller == Caller::Setsid { "trap" } else { "subject.signals" };
                 eventually(case, || !self.scratch.read(sign).is_empty());
-                let is_held = self.cluster[0].exists("job");
+                let is_held = self.cluster[0].exists("locks:job");
                 assert!(is_held || !is_alive(self.scratch.pid("subject")), "{case}");
                 self.remove("subject");
             }

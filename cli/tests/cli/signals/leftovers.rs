@@ -111,7 +111,7 @@ fn services_outlive_a_failure_but_no_crash_and_each_stop_is_named() {
 
         let case = format!("{flags} {last_step}: {output:?}");
         assert_eq!((deploy.fate("worker"), deploy.fate("daemon")), (worker, daemon), "{case}");
-        assert!(code(&output) == commands_code && !deploy.cluster[0].exists("job"), "{case}");
+        assert!(code(&output) == commands_code && !deploy.cluster[0].exists("locks:job"), "{case}");
         for (process, fate) in [("worker", worker), ("daemon", daemon)] {
             assert_eq!(err(&output).contains(&deploy.name(process)), fate == Stopped, "{case}");
         }
@@ -136,7 +136,7 @@ fn only_the_processes_that_keep_the_lock_are_named_even_with_quiet() {
     let worker = deploy.name("worker");
 
     running.wait_for_stderr("keeping the lock");
-    assert!(deploy.cluster[0].exists("job"));
+    assert!(deploy.cluster[0].exists("locks:job"));
     deploy.finish("worker");
 
     let messages = err(&running.end());
@@ -199,7 +199,7 @@ fn a_lost_lock_ends_the_wait_for_background_jobs_and_spares_services() {
     let mut running = deploy.run_with_both("", "exit", "true");
     running.wait_for_stderr("keeping the lock");
 
-    deploy.cluster.command(&["SET", "job", "thief"]);
+    deploy.cluster.command(&["SET", "locks:job", "thief"]);
 
     assert_eq!(code(&running.end()), exit::LOST);
     assert_eq!([deploy.fate("worker"), deploy.fate("daemon")], [Fate::Stopped, Fate::GoesOn]);

@@ -30,11 +30,11 @@ fn the_workers_of_a_killed_server_are_asked_to_stop_and_keep_the_lock() {
         eventually("run reacts", || is_told() || state(job.pid) == State::Ended);
         job.settle();
         assert!(is_told() && state(job.pid) == State::Running, "{flags}: {:?}", job.child());
-        assert!(host.cluster[0].exists(&job.key), "{flags}");
+        assert!(host.cluster[0].exists(&prefixed(&job.key)), "{flags}");
 
         kill(job.child_pid(), SIGKILL).expect("send a signal");
         eventually("run ends", || state(job.pid) == State::Ended);
-        assert!(!host.cluster[0].exists(&job.key), "{flags}");
+        assert!(!host.cluster[0].exists(&prefixed(&job.key)), "{flags}");
     }
 }
 
@@ -72,7 +72,7 @@ fn workers_that_are_stopping_get_no_second_signal_when_their_server_is_killed() 
     job.settle();
 
     assert_eq!(job.child().signals, [SIGTERM]);
-    assert!(host.cluster[0].exists(&job.key));
+    assert!(host.cluster[0].exists(&prefixed(&job.key)));
 }
 
 /// As with an entry point that runs `tunnel & exec server`.
@@ -86,7 +86,7 @@ fn a_stop_ends_a_process_that_the_server_does_not_know() {
 
         eventually("run ends", || state(job.pid) == State::Ended);
         assert_eq!(job.child().state, State::Ended, "{flags}");
-        assert!(!host.cluster[0].exists(&job.key), "{flags}");
+        assert!(!host.cluster[0].exists(&prefixed(&job.key)), "{flags}");
     }
 }
 
@@ -140,7 +140,7 @@ fn work_under_sudo_does_not_outlive_the_lock() {
 
         match fault {
             Some(signal) => running.signal(signal),
-            None => drop(cluster[0].command(&["SET", "job", "thief"])),
+            None => drop(cluster[0].command(&["SET", "locks:job", "thief"])),
         }
 
         let is_running =

@@ -58,7 +58,7 @@ impl Account {
 
     #[track_caller]
     fn await_renewal(&self, running: &mut Running) {
-        let time_left = || self.cluster[0].pttl("job");
+        let time_left = || self.cluster[0].pttl("locks:job");
         let mut before = time_left();
         running.wait_until("the lock is renewed", || {
             let now = time_left();
@@ -83,7 +83,7 @@ fn assert_lock_outlasts_the_worker_of(script: &str) {
     account.finish_worker();
     let output = running.end();
     let (messages, case) = (err(&output), format!("{script}: {output:?}"));
-    assert!(code(&output) == exit::TIMED_OUT && !account.cluster[0].exists("job"), "{case}");
+    assert!(code(&output) == exit::TIMED_OUT && !account.cluster[0].exists("locks:job"), "{case}");
     let reports: Vec<_> = messages.lines().filter(|line| line.contains(KEEPS_LOCK)).collect();
     assert!(matches!(reports[..], [report] if report.contains(&worker)), "{case}");
 }
@@ -143,6 +143,6 @@ fn the_lock_expires_beside_a_service_that_cannot_be_stopped() {
 
     assert!(code(&output) == exit::TIMED_OUT && err(&output).contains(GIVES_UP), "{output:?}");
     assert!(!err(&output).contains(KEEPS_LOCK), "{output:?}");
-    assert!(account.cluster[0].exists("job"), "it was released");
-    eventually("the TTL frees it", || !account.cluster[0].exists("job"));
+    assert!(account.cluster[0].exists("locks:job"), "it was released");
+    eventually("the TTL frees it", || !account.cluster[0].exists("locks:job"));
 }

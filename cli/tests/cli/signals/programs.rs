@@ -185,13 +185,13 @@ fn check(kind: Kind, end: End, caller: Caller, script: &str) {
         if fate == Fate::Stopped {
             eventually(&case, is_told);
         }
-        assert!(cluster[0].exists("job") && is_alive(subject.0), "{case}");
+        assert!(cluster[0].exists("locks:job") && is_alive(subject.0), "{case}");
         std::fs::remove_file(scratch.path("subject")).expect("remove a file");
     }
 
     let output = running.end();
     let case = format!("{case}: {output:?}");
-    assert!(code(&output) == end as i32 && !cluster[0].exists("job"), "{case}");
+    assert!(code(&output) == end as i32 && !cluster[0].exists("locks:job"), "{case}");
     assert_eq!(is_alive(subject.0), fate == Fate::GoesOn, "{case}");
     assert!(fate == Fate::Stopped || !is_told(), "{case}");
     assert_eq!(err(&output).contains("sending SIGTERM"), fate == Fate::Stopped, "{case}");

@@ -55,7 +55,7 @@ impl Console {
     #[track_caller]
     fn assert_ends_well(&self) {
         self.terminal.shows("ended 0");
-        assert!(!self.cluster[0].exists("job"));
+        assert!(!self.cluster[0].exists("locks:job"));
     }
 }
 
@@ -268,7 +268,7 @@ fn ctrl_c_ends_the_calling_script_of_a_command_that_leads_no_group() {
         console.terminal.shows("Waiting");
 
         console.terminal.type_in("C-c");
-        eventually("the lock is released", || !console.cluster[0].exists("job"));
+        eventually("the lock is released", || !console.cluster[0].exists("locks:job"));
         console.terminal.enter("echo ended $?");
 
         console.terminal.shows("ended 130");
@@ -329,7 +329,7 @@ fn a_stop_from_outside_does_not_suspend_run() {
     console.terminal.enter("$RQ run job -- sh command; echo ended $?");
     console.terminal.shows("Waiting");
     let [command, run] = ["command.pid", "run.pid"].map(|name| console.scratch.pid(name));
-    let ttl_left = || console.cluster[0].pttl("job");
+    let ttl_left = || console.cluster[0].pttl("locks:job");
 
     kill(command, Signal::SIGSTOP).expect("send a signal");
     eventually("the command is stopped", || state(command) == State::Suspended);

@@ -1,5 +1,6 @@
 //! A server with a subprocess, and its standby, under a supervisor.
 
+use harness::prefixed;
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR2};
 use nix::sys::signal::kill;
 
@@ -20,11 +21,11 @@ fn a_task_survives_the_stop_signal_of_its_server_and_keeps_the_lock() {
     job.settle();
 
     assert_eq!((job.child().state, state(job.pid)), (State::Running, State::Running));
-    assert!(host.cluster[0].exists(&job.key));
+    assert!(host.cluster[0].exists(&prefixed(&job.key)));
 
     kill(job.main_pid(), SIGKILL).expect("send a signal");
     eventually("the server's death ends the task", || job.child().state == State::Ended);
-    eventually("the lock is released", || !host.cluster[0].exists(&job.key));
+    eventually("the lock is released", || !host.cluster[0].exists(&prefixed(&job.key)));
 }
 
 #[test]
@@ -55,7 +56,7 @@ fn a_standby_takes_over_after_signals_of_job_control() {
         job.settle();
         assert_eq!(state(job.pid), State::Running, "{signal}");
     }
-    host.cluster.command(&["DEL", &job.key]);
+    host.cluster.command(&["DEL", &prefixed(&job.key)]);
 
     job.wait_for_command();
 }
@@ -71,7 +72,7 @@ fn only_the_server_gets_the_signal_for_a_lost_lock_but_all_are_killed() {
         if is_run_killed {
             job.signal(SIGKILL);
         } else {
-            host.cluster.command(&["SET", &job.key, "thief"]);
+            host.cluster.command(&["SET", &prefixed(&job.key), "thief"]);
         }
 
         eventually("all are killed", || [job.main().state, job.child().state] == [State::Ended; 2]);

@@ -96,10 +96,10 @@ impl Host {
 
     pub fn start_standby(&self) -> Job {
         let key = new_key();
-        self.cluster.command(&["SET", &key, "another"]);
+        self.cluster.command(&["SET", &prefixed(&key), "another"]);
         let mut job = self.start(&run("--wait forever", &key), PLAIN);
         eventually("it waits in the queue", || {
-            self.cluster[0].exists(&format!("{{{key}}}:redquorum:line"))
+            self.cluster[0].exists(&format!("locks:{{locks:{key}}}:redquorum:line"))
         });
         job.key = key;
         job

@@ -219,7 +219,8 @@ async fn a_late_write_without_a_read_is_refused() {
 async fn the_pages_function_runs_with_real_tokens() {
     assert_eq!(statements("-- READ"), [READ, WRITE]);
     let (database, nodes) = (database_with_tables().await, ServerSet::start(3));
-    let redlock = Redlock::connect(nodes.urls().join(",")).await.expect("a client");
+    let redlock =
+        Redlock::connect(nodes.urls().join(","), harness::PREFIX).await.expect("a client");
 
     let deposits =
         (0..8).map(async |_| deposit(&redlock, Arc::new(database.connect().await), 7, 100).await);

@@ -1,26 +1,42 @@
 //! The Prometheus text file that `run --metrics` writes.
 
-use std::path::Path;
+use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::commands::run::job::Job;
+use crate::commands::run::args::Args;
 use crate::exit::{self, Failure};
+use crate::output::Output;
 use crate::output::file::{AtomicFile, MODE_PUBLIC};
 use crate::output::json::Event;
 use crate::output::metrics::Metrics;
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Writes the outcome of the run to `path`. Gives up after [`WRITE_TIMEOUT`], so that a hung disk
-/// cannot block the exit.
-pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, took: Duration) {
-    let code = result.as_ref().map_or_else(|failure| failure.code, |code| *code);
+/// What the file says about a run, besides its result.
+#[derive(Default)]
+pub struct Measured {
+    pub took: Duration,
+    /// How long it took to get the lock, if the run got it.
+    pub waited: Option<Duration>,
+    pub hazards: BTreeMap<&'static str, i64>,
+}
+
+/// Writes the outcome of the run, if `--metrics` asks for that. Gives up after [`WRITE_TIMEOUT`],
+/// so that a hung disk cannot block the exit.
+pub fn write_metrics(
+    args: &Args,
+    output: &Output,
+    result: Result<&u8, &Failure>,
+    measured: Measured,
+) {
+    let Some(path) = args.metrics.clone() else { return };
+    let Measured { took, waited, hazards } = measured;
+    let code = result.map_or_else(|failure| failure.code, |code| *code);
     // The failure's kind decides, because the command or `--held-code` may produce the same exit
     // code as a lost lock.
-    let is_lost = result.as_ref().is_err_and(|failure| failure.kind.code() == exit::LOST);
-    let waited = job.waited.get();
-    let labels = [("key", job.args.key.clone())];
+    let is_lost = result.is_err_and(|failure| failure.kind.code() == exit::LOST);
+    let labels = [("key", args.key.clone())];
     let mut metrics = Metrics::default();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let held = waited.map_or(Duration::ZERO, |waited| took.saturating_sub(waited));
@@ -39,10 +55,9 @@ pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, t
 
     // The library's name for this gauge, so that the same alert fires. With `key`, the files of
     // several jobs repeat no series, which the collector would refuse.
-    let hazards = job.hazards.take();
     let hazard_labels: Vec<_> = hazards
         .keys()
-        .map(|hazard| [("key", job.args.key.clone()), ("hazard", hazard.to_string())])
+        .map(|hazard| [("key", args.key.clone()), ("hazard", hazard.to_string())])
         .collect();
     let counts = hazards.values().map(|count| *count as f64);
     metrics.add(
@@ -51,7 +66,6 @@ pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, t
         hazard_labels.iter().map(|labels| &labels[..]).zip(counts),
     );
 
-    let path = path.to_owned();
     let (done, written) = mpsc::channel();
     let write = move || {
         let draft = AtomicFile::new(&path, MODE_PUBLIC);
@@ -59,7 +73,9 @@ pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, t
     };
     // If no thread can be spawned, the file is not written.
     let _ = std::thread::Builder::new().spawn(write);
-    if let Ok(Err(failure)) = written.recv_timeout(WRITE_TIMEOUT) {
-        job.event(Event::Unmeasured, &failure.what);
+    if let Ok(Err(failure)) = written.recv_timeout(WRITE_TIMEOUT)
+        && (output.json || !args.quiet)
+    {
+        output.remark(&Event::Unmeasured, Some(&args.key), &failure.what);
     }
 }
