@@ -1,4 +1,5 @@
-//! What `run` does about each signal, and about a command that is suspended.
+//! What `run` does about each signal, about a command that is suspended, and about each process
+//! that the command leaves behind.
 //!
 //! The aim is that the command behaves as it does without `run`. These functions only decide: they
 //! make no system calls, so the tests can try every case. The manual lists the differences that
@@ -152,6 +153,65 @@ pub enum Drain {
     All,
 }
 
+/// What the system shows of one of the command's processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Observation {
+    /// A member of the command's group whose parent is not `run`.
+    Member { is_zombie: bool },
+    /// A child of `run`: the command's own process, or an adopted orphan. Even a zombie counts
+    /// until it is reaped, because it may have left children that were not seen yet.
+    Child { is_in_session: bool, is_sleep: bool },
+}
+
+/// What one of the command's processes means for the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It is in the command's session, and keeps the lock.
+    Work,
+    /// A `sleep` that has lost its parent, as when a script kills the subshell of its timeout.
+    /// Nothing follows it, so a success does not wait for it.
+    Timer,
+    /// It has left the session, so it is probably a service.
+    Detached,
+    /// The same after a success, when no stop may reach it.
+    Spared,
+    /// It has ended, and its parent may never reap it.
+    Zombie,
+}
+
+impl Role {
+    pub fn is_work(self) -> bool {
+        self == Self::Work
+    }
+
+    /// Whether it lives in the command's session. Even a timer can keep a filter waiting.
+    pub fn is_in_session(self) -> bool {
+        matches!(self, Self::Work | Self::Timer)
+    }
+
+    /// Whether a stop of the command signals it, and waits for it.
+    pub fn is_stoppable(self) -> bool {
+        matches!(self, Self::Work | Self::Timer | Self::Detached)
+    }
+
+    /// Whether it can still have an effect.
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Work | Self::Detached | Self::Spared)
+    }
+}
+
+/// Decides on a process. `ended` is the result of the command's own process, once it has one.
+pub fn classify(process: Observation, ended: Option<Ended>, spares_detached: bool) -> Role {
+    match process {
+        Observation::Member { is_zombie: true } => Role::Zombie,
+        Observation::Child { is_in_session: false, .. } if spares_detached => Role::Spared,
+        Observation::Child { is_in_session: false, .. } => Role::Detached,
+        // A failure stops it like the rest, since it keeps the command's output open.
+        Observation::Child { is_sleep: true, .. } if ended == Some(Ended::Code(0)) => Role::Timer,
+        Observation::Member { .. } | Observation::Child { .. } => Role::Work,
+    }
+}
+
 /// Whether the signal can only mean "stop". Many programs reload on SIGHUP instead.
 pub fn demands_exit(signal: Signal) -> bool {
     matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM)
@@ -287,6 +347,27 @@ mod tests {
 
     fn cases() -> impl Iterator<Item = (Signal, Setting)> {
         settings().into_iter().flat_map(|setting| HANDLED.map(|signal| (signal, setting)))
+    }
+
+    #[test]
+    fn only_a_success_spares_a_service_or_ignores_an_orphaned_sleep() {
+        use Role::{Detached, Spared, Timer, Work, Zombie};
+
+        let child = |is_in_session, is_sleep| Observation::Child { is_in_session, is_sleep };
+        // The command runs, has failed, has exited with 0 after a stop, or has succeeded.
+        let [failure, success] = [1, 0].map(|code| Some(Ended::Code(code)));
+        let stages = [(None, false), (failure, false), (success, false), (success, true)];
+        for (process, expected) in [
+            (Observation::Member { is_zombie: false }, [Work; 4]),
+            (Observation::Member { is_zombie: true }, [Zombie; 4]),
+            (child(true, false), [Work; 4]),
+            (child(true, true), [Work, Work, Timer, Timer]),
+            (child(false, false), [Detached, Detached, Detached, Spared]),
+            (child(false, true), [Detached, Detached, Detached, Spared]),
+        ] {
+            let roles = stages.map(|(ended, spares)| classify(process, ended, spares));
+            assert_eq!(roles, expected, "{process:?}");
+        }
     }
 
     #[test]

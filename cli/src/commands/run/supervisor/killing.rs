@@ -9,6 +9,7 @@ use super::leftovers::{identify, list};
 use super::{End, Supervisor};
 use crate::commands::run::process::deadlines::Moment;
 use crate::commands::run::process::group::KILL_TIMEOUT;
+use crate::commands::run::process::policy::Role;
 use crate::output::json::Event;
 
 /// The bounds of the pause before SIGKILL is repeated, for the orphans of those that it has ended.
@@ -32,7 +33,7 @@ impl Supervisor<'_> {
         let is_renewed = stopping.cause.keeps_lock()
             && now < self.job.deadlines.latest_kill_at(self.valid_until);
         // Detached processes do not count: another user's service would keep the lock for good.
-        if is_renewed && (self.group.ended.is_none() || self.group.has_session_work()) {
+        if is_renewed && (self.group.ended.is_none() || self.group.has_work()) {
             self.kill_under_lock(now);
             return None;
         }
@@ -59,7 +60,7 @@ impl Supervisor<'_> {
             "some processes have outlasted SIGKILL; keeping the lock until they have ended{}. \
              Perhaps they belong to another user, or hang in the kernel. End them as root. If they \
              may go on without the lock, use `redquorum revoke`, or kill this `run`",
-            list(&identify(&self.group.session_work()))
+            list(&identify(&self.group.processes(Role::is_work)))
         );
         self.job.alert(Event::Hanging, &text);
     }

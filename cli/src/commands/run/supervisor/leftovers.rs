@@ -14,7 +14,7 @@ use crate::commands::run::job::Job;
 use crate::commands::run::process::deadlines::{Moment, now};
 use crate::commands::run::process::exit_status::Ended;
 use crate::commands::run::process::group::ProcessGroup;
-use crate::commands::run::process::policy::{Drain, MainExit, Recipients, SETTLE_TIME};
+use crate::commands::run::process::policy::{Drain, MainExit, Recipients, Role, SETTLE_TIME};
 use crate::commands::run::process::procfs;
 use crate::commands::run::process::signals::Signals;
 use crate::output::json::{Event, Process};
@@ -67,7 +67,7 @@ impl Supervisor<'_> {
             return !self.group.has_survivors();
         }
         // `setsid` as the command asks for all of its leftovers to go on.
-        self.group.has_own_session() || !self.group.has_session_work()
+        self.group.has_own_session() || !self.group.has_work()
     }
 
     /// Whether the command has exited with 0 before any stop, and only its jobs are left.
@@ -78,7 +78,8 @@ impl Supervisor<'_> {
     /// Notes the jobs that `--max-hold` is about to stop, unless a signal came first.
     pub(super) fn note_cut_jobs(&mut self) {
         if self.awaits_jobs() && self.leftovers.interrupted_by.is_none() {
-            self.leftovers.cut_jobs = Some(list(&identify(&self.group.session_processes())));
+            let jobs = self.group.processes(Role::is_in_session);
+            self.leftovers.cut_jobs = Some(list(&identify(&jobs)));
         }
     }
 
@@ -161,7 +162,7 @@ impl Supervisor<'_> {
     /// and a signal that it survives must leave its services alone.
     pub(super) fn claim_members_descendants(&mut self) {
         if self.group.ended.is_some() {
-            self.claim_descendants(&self.group.members());
+            self.claim_descendants(&self.group.members(Role::is_stoppable));
         }
     }
 
@@ -187,7 +188,7 @@ impl Supervisor<'_> {
         // After a failure, the whole session is work. It does not wait for the group, where a
         // filter may in turn be waiting for the end of its output.
         if self.leftovers.stops_session {
-            let due = self.group.not_stopping(self.group.session_daemons());
+            let due = self.group.not_stopping(self.group.daemons(Role::is_in_session));
             self.stop_daemons(&due, Signal::SIGTERM, advice);
         }
 
@@ -197,9 +198,9 @@ impl Supervisor<'_> {
             || self.leftovers.drain == Some(Drain::All)
             || self.leftovers.interrupted_by.is_some()
             || self.is_exit_demanded;
-        if stops_services && (self.awaits_jobs() || !self.group.has_live_members()) {
+        if stops_services && (self.awaits_jobs() || !self.group.has_member(Role::is_stoppable)) {
             let signal = if self.stopping.is_some() { self.job.signal } else { Signal::SIGTERM };
-            let due = self.group.not_stopping(self.group.daemons());
+            let due = self.group.not_stopping(self.group.daemons(Role::is_stoppable));
             self.stop_daemons(&due, signal, self.daemon_advice());
         }
     }
@@ -209,7 +210,7 @@ impl Supervisor<'_> {
     pub(super) fn stop_all(&mut self, signal: Signal) {
         self.leftovers.stop_at = None;
         self.stop_members(signal, "");
-        self.stop_daemons(&self.group.daemons(), signal, self.daemon_advice());
+        self.stop_daemons(&self.group.daemons(Role::is_stoppable), signal, self.daemon_advice());
     }
 
     fn daemon_advice(&self) -> &'static str {
@@ -217,8 +218,8 @@ impl Supervisor<'_> {
     }
 
     fn stop_members(&mut self, signal: Signal, advice: &str) {
-        if self.group.ended.is_some() && self.group.has_live_members() {
-            self.report_stop(&self.group.members(), signal, advice);
+        if self.group.ended.is_some() && self.group.has_member(Role::is_stoppable) {
+            self.report_stop(&self.group.members(Role::is_stoppable), signal, advice);
         }
         self.claim_members_descendants();
         self.group.stop_members(signal);
@@ -253,12 +254,8 @@ impl Supervisor<'_> {
         if self.has_exited() {
             return;
         }
-        let awaited = if self.awaits_all() {
-            [self.group.members(), self.group.daemons()].concat()
-        } else {
-            self.group.session_processes()
-        };
-        let processes = identify(&awaited);
+        let is_awaited = if self.awaits_all() { Role::is_stoppable } else { Role::is_in_session };
+        let processes = identify(&self.group.processes(is_awaited));
 
         let last_resort = match std::process::id() {
             // Process 1 ignores a SIGKILL from inside its container.
@@ -283,7 +280,7 @@ impl Supervisor<'_> {
 
 /// Names the processes that go on after the lock's release.
 pub fn report_survivors(job: &Job<'_>, group: &ProcessGroup) {
-    let processes = identify(&[group.session_work(), group.detached()].concat());
+    let processes = identify(&group.processes(Role::is_active));
     if processes.is_empty() {
         return;
     }

@@ -26,7 +26,7 @@ use super::process::deadlines::{Moment, now};
 use super::process::exit_status::Ended;
 use super::process::group::{Change, ProcessGroup};
 use super::process::launch::Launch;
-use super::process::policy::demands_exit;
+use super::process::policy::{Role, demands_exit};
 use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
@@ -401,7 +401,7 @@ impl<'a> Supervisor<'a> {
 
         // The lock must outlast work in another session too, which the signal may orphan.
         if cause.keeps_lock() {
-            self.claim_descendants(&self.group.session_processes());
+            self.claim_descendants(&self.group.processes(Role::is_in_session));
         }
         self.stopping = Some(Stopping { cause, kill_at });
         self.send_stop_signal();

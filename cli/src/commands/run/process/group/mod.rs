@@ -2,11 +2,8 @@
 //!
 //! On Linux `run` becomes a *subreaper* and adopts the command's orphans, so it can also find and
 //! kill processes that left the group, such as daemons. On other systems it reaches only the group.
-//!
-//! Not every child of `run` belongs to the command: a shell that `exec`s it passes on its own
-//! children, and PID 1 of a container inherits every orphan. The command's processes are then
-//! identified by their start time, and by being outside `run`'s own process group. A marker in
-//! their environment would not do: `sudo` clears it.
+
+mod search;
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -15,12 +12,12 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgid, getpgrp, getsid};
+use nix::unistd::{Pid, getpgid, getsid};
 use rustix::process::{WaitOptions, wait};
 
 use super::exit_status::Ended;
 use super::launch::{Launch, names_setsid};
-use super::policy::{asks_for_terminal, demands_exit};
+use super::policy::{Role, asks_for_terminal, demands_exit};
 use super::procfs::{self, is_pid_reused, own_children, parent, processes, start_time};
 use crate::exit::Failure;
 use crate::signals::startup::signal_set;
@@ -188,106 +185,9 @@ impl ProcessGroup {
         self.is_empty.get()
     }
 
-    /// Whether the group has a process that may still run.
-    pub fn has_live_members(&self) -> bool {
-        self.has_member(is_live)
-    }
-
-    /// Whether anything in the command's session may still be at work.
-    pub fn has_session_work(&self) -> bool {
-        let is_work = |pid| self.is_work(pid);
-        self.has_member(is_work) || self.session_daemons().into_iter().any(is_work)
-    }
-
-    /// Whether a process keeps the lock. Nothing follows a `sleep` that has lost its parent, as
-    /// when a script kills the subshell of its timeout, so a success does not wait for it. A
-    /// failure stops it like the rest, since it keeps the command's output open.
-    fn is_work(&self, pid: Pid) -> bool {
-        let has_succeeded = self.ended == Some(Ended::Code(0));
-        is_live(pid) && !(has_succeeded && is_orphaned_sleep(pid))
-    }
-
-    /// Whether the group has a process that `counts`. In doubt it has.
-    fn has_member(&self, counts: impl Fn(Pid) -> bool) -> bool {
-        if self.is_empty() {
-            return false;
-        }
-        let has_child = || own_children().into_iter().any(|pid| self.is_member(pid) && counts(pid));
-        if has_child() {
-            return true;
-        }
-
-        // The scan can miss the child of a process that exits meanwhile, but that child is adopted.
-        let members = procfs::group_members(self.id());
-        members.is_empty() || members.into_iter().any(&counts) || has_child()
-    }
-
-    fn is_member(&self, pid: Pid) -> bool {
-        getpgid(Some(pid)) == Ok(self.id())
-    }
-
-    fn is_in_session(&self, pid: Pid) -> bool {
-        let Ok(session) = getsid(Some(pid)) else { return false };
-        let commands = if self.has_own_session() { Ok(self.leader) } else { getsid(None) };
-        commands == Ok(session) || self.claimed_sessions.contains(&session)
-    }
-
-    /// Counts the sessions of these processes' descendants as the command's, and returns whether
-    /// any is new.
-    ///
-    /// Call it before they get a signal. `su -c` waits for its command in another session, and as
-    /// an orphan that command would look like a service. A detached parent is left out, or its
-    /// children would turn it into work.
-    pub fn claim_descendants(&mut self, parents: &[Pid]) -> bool {
-        let parents: Vec<_> =
-            parents.iter().copied().filter(|pid| self.is_in_session(*pid)).collect();
-        let mut has_claimed = false;
-        for pid in procfs::descendants(&parents) {
-            if !self.is_in_session(pid)
-                && let Ok(session) = getsid(Some(pid))
-            {
-                has_claimed |= self.claimed_sessions.insert(session);
-            }
-        }
-        has_claimed
-    }
-
-    /// The live processes in the group, as far as the system shows them.
-    pub fn members(&self) -> Vec<Pid> {
-        if self.is_empty() {
-            return Vec::new();
-        }
-        procfs::group_members(self.id()).into_iter().filter(|pid| is_live(*pid)).collect()
-    }
-
-    /// The adopted processes that have left the group, unless they are spared.
-    pub fn daemons(&self) -> Vec<Pid> {
-        self.adopted().into_iter().filter(|pid| !self.is_member(*pid)).collect()
-    }
-
-    /// The daemons that are still in the command's session, as under `timeout`.
-    pub fn session_daemons(&self) -> Vec<Pid> {
-        self.daemons().into_iter().filter(|pid| self.is_in_session(*pid)).collect()
-    }
-
-    /// The processes in the command's session. Some may be no work, but keep a filter waiting.
-    pub fn session_processes(&self) -> Vec<Pid> {
-        [self.members(), self.session_daemons()].concat()
-    }
-
-    /// Those of them that may still be at work.
-    pub fn session_work(&self) -> Vec<Pid> {
-        self.session_processes().into_iter().filter(|pid| self.is_work(*pid)).collect()
-    }
-
-    /// The adopted processes that have left the session, even if they are spared.
-    pub fn detached(&self) -> Vec<Pid> {
-        self.children().into_iter().filter(|pid| !self.is_in_session(*pid)).collect()
-    }
-
-    /// Sends a signal to every daemon.
+    /// Sends a signal to every daemon that is not spared.
     pub fn signal_daemons(&mut self, signal: Signal) {
-        for pid in self.daemons() {
+        for pid in self.daemons(Role::is_stoppable) {
             let _ = kill(pid, signal);
             if demands_exit(signal) {
                 self.stopping_daemons.insert(pid);
@@ -356,9 +256,9 @@ impl ProcessGroup {
 
     /// Whether any process of the command is known to be still alive, unless it is spared.
     pub fn has_survivors(&self) -> bool {
-        let group = self.has_live_members()
+        let group = self.has_member(Role::is_stoppable)
             && (killpg(self.id(), None).is_ok() || self.is_owned_by_other_user());
-        self.ended.is_none() || group || !self.adopted().is_empty()
+        self.ended.is_none() || group || !self.children(Role::is_stoppable).is_empty()
     }
 
     /// Whether a member of the group has a suspended child in another group, as a nested `run` has.
@@ -414,51 +314,15 @@ impl ProcessGroup {
     /// need another round, once they are adopted in turn.
     pub fn send_kill(&mut self) {
         if self.spares_detached {
-            self.claim_descendants(&self.adopted());
+            self.claim_descendants(&self.children(Role::is_stoppable));
         }
         self.signal(Signal::SIGKILL);
         // Orphans are reparented to this process and only it can reap them, so none of these PIDs
         // can have been reused.
-        for pid in self.adopted() {
+        for pid in self.children(Role::is_stoppable) {
             let _ = kill(pid, Signal::SIGKILL);
         }
     }
-
-    /// Those of [`Self::children`] that are not spared.
-    fn adopted(&self) -> Vec<Pid> {
-        let mut children = self.children();
-        children.retain(|pid| !self.spares_detached || self.is_in_session(*pid));
-        children
-    }
-
-    /// The children of this process that belong to the command: the leader and adopted orphans.
-    fn children(&self) -> Vec<Pid> {
-        if !self.is_subreaper {
-            return Vec::new();
-        }
-        let mut children = own_children();
-        children.retain(|pid| Some(*pid) != self.watchdog && !self.is_stranger(*pid));
-        children
-    }
-
-    fn is_stranger(&self, pid: Pid) -> bool {
-        if !self.has_strangers {
-            return false;
-        }
-        // PIDs order the starts within one clock tick.
-        let is_older = (start_time(pid), pid) < (self.command_start, self.leader);
-        is_older || getpgid(Some(pid)) == Ok(getpgrp())
-    }
-}
-
-/// Whether a process may still run. Another's zombie can stay for ever. One of `run`'s own counts
-/// until it is reaped, because it may have left children that were not seen yet.
-fn is_live(pid: Pid) -> bool {
-    !procfs::is_zombie(pid) || parent(pid) == Some(Pid::this())
-}
-
-fn is_orphaned_sleep(pid: Pid) -> bool {
-    procfs::name(pid).as_deref() == Some("sleep") && parent(pid) == Some(Pid::this())
 }
 
 #[cfg(all(test, target_os = "linux"))]
