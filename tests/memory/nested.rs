@@ -625,3 +625,34 @@ fn inner_work_keeps_the_lock_of_blocking_work() {
         assert!(blocking.close(WORK) && !is_held(&cluster, "outer"));
     }
 }
+
+#[test]
+fn a_task_of_a_runtime_that_blocking_work_drives_keeps_no_outer_lock() {
+    let cluster = MemoryCluster::new(1);
+    let blocking = cluster.builder().build_blocking().unwrap();
+    let runtime = Builder::new_current_thread().enable_time().build().unwrap();
+    let redlock = runtime.block_on(cluster.builder().build()).unwrap();
+    let (begin, begun) = oneshot::channel();
+    let (finish, finished) = oneshot::channel();
+    let task = runtime.spawn(redlock.lock("inner").run_to_completion(async |_| {
+        begin.send(()).unwrap();
+        anyhow::Ok(finished.await?)
+    }));
+
+    blocking.with_lock("outer", |_| runtime.block_on(begun).unwrap()).unwrap();
+
+    assert_eq!(held_keys(cluster.node(0)), ["inner"]);
+    finish.send(()).unwrap();
+    runtime.block_on(task).unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_task_that_the_work_polls_keeps_no_outer_lock() {
+    let (cluster, [redlock]) = start(1).await;
+    let tasks = tokio::task::LocalSet::new();
+    tasks.spawn_local(redlock.lock("inner").run_to_completion(|_| pending::<Result<()>>()));
+
+    redlock.with_lock("outer", async |_| tasks.run_until(sleep(SECOND)).await).await.unwrap();
+
+    assert_eq!(held_keys(cluster.node(0)), ["inner"]);
+}

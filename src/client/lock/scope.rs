@@ -8,6 +8,8 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
+use tokio::task;
+
 use super::guard::LockGuard;
 use super::guard::enclosing::{Enclosing, HeldLocks};
 
@@ -24,13 +26,16 @@ pub(crate) struct Scope {
 
 struct Frame {
     guard: Arc<dyn HeldLocks>,
+    /// The task that polls the work. Work that drives a runtime polls other tasks too, which do not
+    /// run under its lock.
+    task: Option<task::Id>,
     /// The inner calls that have started here. Those that have not ended keep the guard.
     inner_calls: Vec<Weak<Enclosing>>,
 }
 
 impl Scope {
     pub(crate) fn new(guard: Arc<dyn HeldLocks>) -> Self {
-        Self { frame: Some(Frame { guard, inner_calls: Vec::new() }) }
+        Self { frame: Some(Frame { guard, task: None, inner_calls: Vec::new() }) }
     }
 
     /// Runs one poll of the work, or all of a blocking work.
@@ -55,6 +60,9 @@ struct Entered<'a>(&'a mut Scope);
 
 impl<'a> Entered<'a> {
     fn new(scope: &'a mut Scope) -> Self {
+        if let Some(frame) = &mut scope.frame {
+            frame.task = task::try_id();
+        }
         // This fails only in a thread that is ending, which starts no inner call either.
         let _ = ENTERED.try_with(|frames| frames.borrow_mut().extend(scope.frame.take()));
         Self(scope)
@@ -98,14 +106,23 @@ impl Frame {
     }
 }
 
+/// Calls `visit` with the frames of the task that is being polled, the outermost first. `None` if
+/// that task runs under no lock.
+///
+/// `visit` must wake nothing, since a waker may poll other work on this thread.
+fn with_own_frames<T>(visit: impl FnOnce(&mut [Frame]) -> T) -> Option<T> {
+    let visit_own = |entered: &RefCell<Vec<Frame>>| {
+        let mut frames = entered.borrow_mut();
+        let own = frames.iter().rev().take_while(|frame| frame.task == task::try_id()).count();
+        let first = frames.len() - own;
+        (own > 0).then(|| visit(&mut frames[first..]))
+    };
+    ENTERED.try_with(visit_own).ok().flatten()
+}
+
 /// Makes the new guard of an inner call keep the guards of the work that is being polled.
 pub(super) fn keep_enclosing_locks(locks: &[LockGuard]) {
-    let _ = ENTERED.try_with(|frames| {
-        let mut frames = frames.borrow_mut();
-        if frames.is_empty() {
-            return;
-        }
-
+    with_own_frames(|frames| {
         let callers = frames.iter().map(|frame| &frame.guard);
         let enclosing = Arc::new(Enclosing::new(locks[0].key().clone(), callers));
         frames.iter_mut().for_each(|frame| frame.add_inner_call(&enclosing));
