@@ -5,6 +5,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::protocol::lock::TtlError;
+use crate::protocol::lock::message::Key;
 
 /// An invalid setting or request. Nothing was sent to the nodes.
 ///
@@ -208,6 +209,16 @@ pub enum InvalidRequest {
     NotForReaders {
         /// The option.
         option: &'static str,
+    },
+    /// The work that makes the request holds the lock, and so would wait for itself.
+    #[error(
+        "lock \"{key}\" is held by the work that asks for it (locks are not reentrant): pass its \
+         guard on instead"
+    )]
+    #[non_exhaustive]
+    HeldByOwnWork {
+        /// The key on the servers.
+        key: Key,
     },
     /// The metadata is too long.
     #[error("the metadata has {length} bytes, at most {maximum} are allowed")]

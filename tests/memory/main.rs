@@ -13,6 +13,7 @@ mod metrics;
 mod nested;
 mod nodes;
 mod one_node;
+mod own_lock;
 mod primitives;
 mod reporting;
 mod request_log;

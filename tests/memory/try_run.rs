@@ -120,7 +120,8 @@ async fn a_retry_is_skipped_while_the_work_of_a_dropped_call_finishes() -> anyho
 async fn finishing_work_reports_inner_contention_a_loss_and_an_outage() -> Result<(), Error> {
     let cluster = MemoryCluster::new(1);
     let redlock = cluster.builder().build().await?;
-    let inner = redlock.lock("k");
+    let _held = redlock.lock("inner").await?;
+    let inner = redlock.lock("inner");
     let nested =
         redlock.lock("k").try_run_to_completion(async |_| inner.await.map_err(Error::from));
     assert!(nested.await.unwrap_err().is_contention());

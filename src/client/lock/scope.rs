@@ -1,5 +1,5 @@
 //! Which locks the work that is being polled runs under, so that a nested `run_to_completion` can
-//! keep them.
+//! keep them, and a request can tell that it is a part of such work.
 //!
 //! A scope is on its thread's stack only during a poll. So an inner call finds the locks of whoever
 //! polls it, and a future that moves to another task takes none along.
@@ -12,6 +12,8 @@ use tokio::task;
 
 use super::guard::LockGuard;
 use super::guard::enclosing::{Enclosing, HeldLocks};
+use crate::protocol::lock::message::Key;
+use crate::runtime::epoch::Epoch;
 
 thread_local! {
     /// The outermost first.
@@ -118,6 +120,19 @@ fn with_own_frames<T>(visit: impl FnOnce(&mut [Frame]) -> T) -> Option<T> {
         (own > 0).then(|| visit(&mut frames[first..]))
     };
     ENTERED.try_with(visit_own).ok().flatten()
+}
+
+/// The key of the outermost lock that the polled work runs under, that the client of `epoch` holds,
+/// and that `matches`.
+pub(super) fn enclosing_key(epoch: &Epoch, matches: impl Fn(&LockGuard) -> bool) -> Option<Key> {
+    with_own_frames(|frames| {
+        let callers = frames.iter().map(|frame| &frame.guard);
+        let guards = callers
+            .flat_map(|caller| caller.held_locks()[0].enclosing_guards().iter().chain([caller]));
+        let mut locks = guards.flat_map(|guard| guard.held_locks());
+        let lock = locks.find(|lock| lock.epoch().is_of_same_client(epoch) && matches(lock))?;
+        Some(lock.key().clone())
+    })?
 }
 
 /// Makes the new guard of an inner call keep the guards of the work that is being polled.

@@ -9,6 +9,7 @@ use tracing::Instrument;
 use super::guard::LockGuard;
 use super::options::Options;
 use super::request_log::RequestLog;
+use super::scope::enclosing_key;
 use super::span::if_enabled;
 use crate::client::error::AcquireError;
 use crate::client::nodes::epochs::{Epochs, RunningEpoch};
@@ -172,6 +173,20 @@ impl Target {
         Acquired { first, rest: leases.into_iter().map(guard).collect() }
     }
 
+    /// Whether this request cannot be granted while its client has that guard.
+    fn is_blocked_by(&self, held: &LockGuard) -> bool {
+        let Epoch { config, clock, .. } = held.epoch();
+        let name = &held.key().as_bytes()[config.prefix.len()..];
+        let is_in_the_way = match &self.kind {
+            // Another holder may free a permit.
+            Kind::Slots(_) => false,
+            Kind::All(names) => names.binary_search_by(|other| (**other).cmp(name)).is_ok(),
+            Kind::Read => *self.name == *name && !held.is_reader,
+            Kind::Plain | Kind::Campaign | Kind::Job | Kind::Write => *self.name == *name,
+        };
+        is_in_the_way && held.watched().lost_by(clock.now()).is_none()
+    }
+
     /// Validates the request against the client's settings. Also returns whether its lock is to be
     /// renewed.
     fn check(&self, epoch: &Epoch) -> Result<(Box<Spec>, bool), InvalidRequest> {
@@ -226,10 +241,18 @@ impl Target {
 
         let is_campaign = matches!(self.kind, Kind::Campaign);
         let default_wait = if is_campaign { Wait::Unlimited } else { config.wait() };
+        let wait = options.wait.unwrap_or(default_wait);
+        // A try gets its usual answer from the nodes.
+        if !wait.is_one_attempt()
+            && let Some(key) = enclosing_key(epoch, |held| self.is_blocked_by(held))
+        {
+            return Err(InvalidRequest::HeldByOwnWork { key });
+        }
+
         let spec = Spec {
             target,
             params,
-            wait: options.wait.unwrap_or(default_wait),
+            wait,
             queues: config.in_queue,
             backoff: Backoff::new(config.retry.0, config.retry.1),
             fenced: options.fenced,

@@ -11,6 +11,7 @@ use super::scope::Scope;
 use crate::client::error::{AcquireError, Error};
 use crate::client::{ReleaseError, WithLockError};
 use crate::clock::Process;
+use crate::config::InvalidRequest;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::Explanation;
 use crate::runtime::epoch::watched::Lost;
@@ -21,6 +22,7 @@ pub(crate) fn unless_held<G>(acquired: Result<G, AcquireError>) -> Result<Option
     match acquired {
         Ok(guard) => Ok(Some(guard)),
         Err(error) if error.is_contention() => Ok(None),
+        Err(AcquireError::Invalid(InvalidRequest::HeldByOwnWork { .. })) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

@@ -22,6 +22,11 @@ pub enum Wait {
 }
 
 impl Wait {
+    /// Whether the request never waits for a holder.
+    pub fn is_one_attempt(self) -> bool {
+        matches!(self, Self::No | Self::AtMost(Duration::ZERO))
+    }
+
     /// When a wait that began at `started` ends.
     pub fn deadline(self, started: Instant) -> Instant {
         match self {

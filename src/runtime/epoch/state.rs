@@ -76,6 +76,10 @@ impl Epoch {
         self.shutdown.is_cancelled() || self.has_ended()
     }
 
+    pub(crate) fn is_of_same_client(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.open_work.held, &other.open_work.held)
+    }
+
     /// Waits until each node's first connection attempt has ended. Each attempt has its own
     /// timeout.
     pub(crate) async fn first_connections(&self) {

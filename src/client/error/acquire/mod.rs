@@ -231,7 +231,8 @@ impl AcquireError {
     }
 
     /// Whether another guard of this client holds the lock. Locks are not reentrant, so a task that
-    /// already has the guard waits for itself. May be wrongly `false` on Redis 6.2 and Kvrocks,
+    /// keeps the guard in a variable waits for itself. Work in a closure gets
+    /// [`InvalidRequest::HeldByOwnWork`] at once. May be wrongly `false` on Redis 6.2 and Kvrocks,
     /// which do not name the holder when they refuse an attempt.
     ///
     /// ```no_run
@@ -243,6 +244,9 @@ impl AcquireError {
     /// # }
     /// ```
     pub fn is_held_by_this_client(&self) -> bool {
+        if let Self::Invalid(why) = self {
+            return matches!(why, InvalidRequest::HeldByOwnWork { .. });
+        }
         matches!(
             self.report().map(Report::cause_kind),
             Some(CauseKind::OwnLock | CauseKind::FullSemaphore { is_own_slot: true })

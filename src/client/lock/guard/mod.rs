@@ -75,6 +75,7 @@ pub struct LockGuard {
     key: Key,
     owner: Owner,
     token: Option<FencingToken>,
+    pub(super) is_reader: bool,
     epoch: Arc<Epoch>,
     /// The guards around a nested `run_to_completion`. Declared last, so that they are dropped
     /// after this one's lease.
@@ -93,6 +94,7 @@ impl LockGuard {
             key: driver.lease().key().clone(),
             owner: driver.lease().owner(),
             token: driver.lease().fencing_token(),
+            is_reader: driver.lease().is_reader(),
             lease: LeaseHandle::new(&running.renewer, driver, renew_to),
             gate: None,
             epoch: running.epoch.clone(),
