@@ -294,9 +294,10 @@ impl Redlock {
 /// # Shutdown
 impl Redlock {
     /// Closes the client and all its clones, as
-    /// [`redquorum::Redlock::close`](crate::Redlock::close) does. Acquires that wait on other
-    /// threads fail with [`AcquireError::Closed`]. Returns `true` if every lock was released and
-    /// cleaned up in time.
+    /// [`redquorum::Redlock::close`](crate::Redlock::close) does. Requests that wait on other
+    /// threads fail with [`AcquireError::Closed`], but work under a lock still gets further locks
+    /// for half of `deadline`. Returns `true` if no such work was refused, and every lock was
+    /// released and cleaned up in time.
     ///
     /// Release the guards of the calling thread first. Otherwise the call waits for them until its
     /// deadline.
@@ -306,12 +307,18 @@ impl Redlock {
     /// use std::time::Duration;
     ///
     /// if !redlock.close(Duration::from_secs(5)) {
-    ///     eprintln!("some locks are left to their TTL");
+    ///     eprintln!("some work was cut short, or some locks are left to their TTL");
     /// }
     /// # }
     /// ```
     pub fn close(&self, deadline: Duration) -> bool {
         self.runtime.wait(self.inner.close(deadline)).unwrap_or(false)
+    }
+
+    /// Whether [`close`](Self::close) has been called on any clone, or the client's tasks have
+    /// ended. Check it between the steps of a loop or of long work. Does not block.
+    pub fn is_closing(&self) -> bool {
+        self.inner.is_closing()
     }
 
     /// The number of deletions that a node has not confirmed. Does not block. See

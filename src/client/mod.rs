@@ -137,7 +137,7 @@ impl Redlock {
     /// # }
     /// ```
     pub fn has_quorum(&self) -> bool {
-        report::status::has_quorum(&self.epoch())
+        !self.is_closing() && report::status::has_quorum(&self.epoch())
     }
 
     /// The status of each node, in configured order: its connection, whether its vote counts, and
@@ -267,12 +267,22 @@ impl Redlock {
     /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call
     /// waits for its lock.
     ///
-    /// 1. Waiting and future acquires fail with [`AcquireError::Closed`]. That includes those of
-    ///    running work, so let such work take its inner locks before it changes anything.
+    /// 1. Waiting and future requests fail with [`AcquireError::Closed`], and
+    ///    [`closing`](Self::closing) resolves. Work under a lock of this client still gets further
+    ///    locks and permits for half of `deadline`, so **allow twice the time of your longest
+    ///    work.**
     /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted.
     ///    It stops waiting for an unresponsive node once the keys there must have expired. It waits
     ///    for a [minimum hold](LockRequest::hold_at_least) only if that ends in time.
     /// 3. The connections close, which takes up to another 500 ms.
+    ///
+    /// Only the requests that a call's closure polls count as its work. So a task that the work has
+    /// spawned is refused, and so is code that keeps a guard in a variable, as after
+    /// [`begin`](OnceRequest::begin). If work takes locks of two clients, close the outer lock's
+    /// client first.
+    ///
+    /// This call waits for locks, and not for your loops. So await a loop afterwards, such as a
+    /// consumer that has yet to acknowledge its last message.
     ///
     /// Drop long-lived guards first, such as one in `main` or in a WebSocket's task. After 5 s, or
     /// at an earlier deadline, the client logs a warning that names the locks that it waits for.
@@ -283,8 +293,9 @@ impl Redlock {
     /// [`LockGuard::remaining`] has shown. Guards without renewal stay valid for their remaining
     /// time, but can no longer be extended or released.
     ///
-    /// Returns `true` if no key of this client remains on any node. If the client's runtime has
-    /// ended, it returns immediately, with `false` if a lock was left to expire.
+    /// Returns `true` if no key of this client remains on any node, and no running work was refused
+    /// a lock. A warning names both locks of such a refusal. If the client's runtime has ended, it
+    /// returns immediately, with `false` if a lock was left to expire.
     ///
     /// The result is also `false` while a lock is left to expire because a runtime has dropped
     /// the work of `run_to_completion`.
@@ -303,7 +314,7 @@ impl Redlock {
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # use std::time::Duration;
     /// if !redlock.close(Duration::from_secs(5)).await {
-    ///     eprintln!("some locks are left to their TTL");
+    ///     eprintln!("some work was cut short, or some locks are left to their TTL");
     /// }
     /// # Ok(())
     /// # }
@@ -311,10 +322,49 @@ impl Redlock {
     ///
     /// # Cancellation safety
     ///
-    /// If the future is dropped, the client still rejects new acquires. Its connections stay open
-    /// until the last guard and clone are dropped.
+    /// If the future is dropped, the client still refuses new requests, but may go on serving
+    /// running work. Its connections stay open until the last guard and clone are dropped.
     pub async fn close(&self, deadline: Duration) -> bool {
         self.epochs.close(deadline).await
+    }
+
+    /// Whether [`close`](Self::close) has been called on any clone, or the client's tasks have
+    /// ended. Check it between the steps of long work, and return an error if steps remain.
+    ///
+    /// ```no_run
+    /// # async fn bill(_customer: u64) -> anyhow::Result<()> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock, customers: Vec<u64>) -> anyhow::Result<()> {
+    /// for customer in customers {
+    ///     anyhow::ensure!(!redlock.is_closing(), "this instance is shutting down");
+    ///     bill(customer).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn is_closing(&self) -> bool {
+        self.epochs.is_closing()
+    }
+
+    /// Resolves once the client [is closing](Self::is_closing). Use it to end a wait for input.
+    ///
+    /// ```no_run
+    /// # use tokio::sync::mpsc::Receiver;
+    /// # async fn example(redlock: redquorum::Redlock, mut messages: Receiver<String>) {
+    /// loop {
+    ///     let message = tokio::select! {
+    ///         biased;
+    ///         () = redlock.closing() => break,
+    ///         message = messages.recv() => message,
+    ///     };
+    ///     println!("handling {message:?}");
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// The future does not borrow the client. Dropping it changes nothing.
+    pub fn closing(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
+        let epochs = self.epochs.clone();
+        async move { epochs.closing().await }
     }
 
     /// The number of deletions that a node has not confirmed. The client retries them in the

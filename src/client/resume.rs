@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::client::Redlock;
 use crate::client::error::ResumeError;
+use crate::client::lock::closing::{is_turned_away, note_refusal};
 use crate::client::lock::guard::LockGuard;
 use crate::client::lock::options::Options;
 use crate::client::nodes::epochs::RunningEpoch;
@@ -196,7 +197,11 @@ impl ResumeRequest {
         let carry = token.map(|token| Carry { token, retention: epoch.config.retention() });
 
         let counted = Counted::new(epoch.clone());
-        if epoch.closing.is_cancelled() {
+        let epochs = &self.redlock.epochs;
+        if epoch.closing.is_cancelled() || is_turned_away(epochs) {
+            if !epochs.is_after(running) {
+                note_refusal(epochs, &key);
+            }
             return Err(ResumeError::Closed);
         }
         if epoch.has_ended() {

@@ -139,6 +139,14 @@ impl Backlog {
         due.into_iter().for_each(Waker::wake);
     }
 
+    /// Wakes every request. Each keeps its ticket and its deadline.
+    pub(crate) fn wake_all(&self) {
+        let state = self.state.lock();
+        let wakers: Vec<_> = state.sleepers.values().map(|sleeper| sleeper.waker.clone()).collect();
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
     /// The next deadline of a request, or timeout of the admission.
     pub(crate) fn timeout(&self) -> Option<Instant> {
         let mut state = self.state.lock();

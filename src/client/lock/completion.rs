@@ -118,8 +118,7 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// Call [`close`](crate::Redlock::close) before the runtime ends. It waits for work whose
     /// caller has left, which a web server's graceful shutdown does not. Work that outlasts the
-    /// deadline of `close` loses its lock. A closing client grants no more locks, so take all that
-    /// the work needs before it starts.
+    /// deadline of `close` loses its lock.
     ///
     /// A runtime that ends drops the work. A write may still be on its way, so its locks are left
     /// to expire, as after a crash, and `close` returns `false`.

@@ -9,6 +9,7 @@
 mod completion;
 mod run;
 
+pub(crate) mod closing;
 pub(crate) mod forward;
 pub(crate) mod guard;
 pub(crate) mod guard_trait;

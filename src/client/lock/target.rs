@@ -1,11 +1,13 @@
 //! What a request locks: checks it, acquires its leases in one epoch, and turns them into guards.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use tracing::Instrument;
 
+use super::closing::{note_refusal, unless_turned_away};
 use super::guard::LockGuard;
 use super::options::Options;
 use super::request_log::RequestLog;
@@ -15,7 +17,7 @@ use crate::client::error::AcquireError;
 use crate::client::nodes::epochs::{Epochs, RunningEpoch};
 use crate::config::InvalidRequest;
 use crate::metrics;
-use crate::protocol::lock::message::{GATE_SUFFIX, auxiliary_key};
+use crate::protocol::lock::message::{GATE_SUFFIX, Key, auxiliary_key};
 use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::primitives::holder::MAX_METADATA;
@@ -76,7 +78,7 @@ impl Target {
         epochs: &Epochs,
         mut on_end: impl FnMut(&End) + Send,
     ) -> Result<Acquired, AcquireError> {
-        let log = RequestLog::new(self.first_name(), epochs);
+        let log = RequestLog::new(|| self.key_for_log(epochs));
         if self.options.wait == Some(Wait::No) {
             epochs.first_connections().await;
         }
@@ -95,12 +97,20 @@ impl Target {
 
             let ttl = spec.params.ttl;
             let first_guarded = spec.target.first_guarded();
-            let admission = backlog::enter(&running.epoch, &spec, started).await;
-            let leases = self.start(admission, spec, started, &running, &mut on_end).await;
-            if matches!(leases, Err(AcquireError::Closed)) && epochs.is_after(&running) {
-                // The nodes were changed during the wait, so the request starts again on the new
-                // ones.
-                continue;
+            let leases = {
+                let request = pin!(async {
+                    let admission = backlog::enter(&running.epoch, &spec, started).await;
+                    self.start(admission, spec, started, &running, &mut on_end).await
+                });
+                unless_turned_away(epochs, request).await
+            };
+            if let Err(AcquireError::Closed) = leases {
+                if epochs.is_after(&running) {
+                    // The nodes were changed during the wait, so the request starts again on the
+                    // new ones.
+                    continue;
+                }
+                note_refusal(epochs, &self.key_for_log(epochs));
             }
 
             let lease = leases.as_ref().map(|leases| leases[first_guarded].lease());
@@ -109,11 +119,13 @@ impl Target {
         }
     }
 
-    fn first_name(&self) -> &[u8] {
-        match &self.kind {
+    /// The first key. It is not validated, since an invalid request is logged too.
+    pub(crate) fn key_for_log(&self, epochs: &Epochs) -> Key {
+        let name = match &self.kind {
             Kind::All(names) => names.first().unwrap_or(&self.name),
             _ => &self.name,
-        }
+        };
+        Key::new([&epochs.config().prefix, &**name].concat())
     }
 
     /// Starts the request in one epoch. The future is boxed, so that a call in the backlog needs no

@@ -10,6 +10,7 @@ use futures::stream::{self, BoxStream, Stream, StreamExt};
 
 use crate::client::error::{LeaderError, NodeTroubles, ReleaseError};
 use crate::client::inspect::key::holder_info;
+use crate::client::lock::closing::is_turned_away;
 use crate::client::lock::guard_trait::impl_guard;
 use crate::client::lock::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
@@ -109,7 +110,7 @@ impl Election {
         loop {
             let epoch = self.redlock.connected().await;
             let key = epoch.config.key(&self.name)?;
-            if epoch.closes() || epoch.is_shut_down() {
+            if epoch.closes() || epoch.is_shut_down() || is_turned_away(&self.redlock.epochs) {
                 return Err(LeaderError::Closed);
             }
 

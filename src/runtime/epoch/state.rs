@@ -37,11 +37,13 @@ pub(crate) struct Epoch {
     pub(crate) logged: Logged,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
-    /// Cancelled when this epoch takes no new locks, because the client is closing or has changed
-    /// its nodes.
+    /// Cancelled when this epoch takes no new locks, because `close` no longer serves running work,
+    /// or the client has changed its nodes.
     pub(crate) closing: CancellationToken,
     /// Cancelled with `closing`, and also when the client's runtime ends.
     pub(crate) stop_waiting: CancellationToken,
+    /// Cancelled with `stop_waiting`, and also when `close` begins.
+    pub(crate) wake_waiters: CancellationToken,
     /// Whether a newer epoch has replaced this one.
     pub(crate) replaced: AtomicBool,
     /// Stops the background tasks.
@@ -138,6 +140,19 @@ impl Epoch {
     /// false if `change_nodes` has only replaced this epoch, because such a lock may then be kept.
     pub(crate) fn closes(&self) -> bool {
         self.closing.is_cancelled() && !self.replaced.load(Ordering::SeqCst)
+    }
+
+    /// Wakes each request that waits, so that it finds out whether a closing client serves it.
+    pub(crate) fn wake_requests(&self) {
+        self.wake_waiters.cancel();
+        self.backlog.wake_all();
+    }
+
+    /// Resolves with `stop_waiting`, and before that lets [`Epoch::wake_requests`] wake its task.
+    /// To wait for both tokens at once would cost every request a second registration.
+    pub(crate) async fn waits_must_end(&self) {
+        self.wake_waiters.cancelled().await;
+        self.stop_waiting.cancelled().await;
     }
 
     /// Marks this epoch as replaced by a newer one.

@@ -57,7 +57,7 @@ pub(crate) fn acquire(
             let Running { request, host } = &mut *running;
             tokio::select! {
                 biased;
-                () = epoch.stop_waiting.cancelled(), if request.is_waiting() => host.interrupt(),
+                () = epoch.waits_must_end(), if request.is_waiting() => host.interrupt(),
                 () = poll_fn(|cx| host.poll_input(request, cx)) => {}
                 () = timer.wait(&epoch.clock) => host.handle_timeouts(request),
             }

@@ -167,7 +167,7 @@ impl SharedPlaces {
             caller.give_back(place);
             is_due = tokio::select! {
                 biased;
-                () = epoch.stop_waiting.cancelled() => false,
+                () = epoch.waits_must_end() => false,
                 () = poll_fn(|cx| caller.poll_news(cx)) => false,
                 () = timer.wait(&epoch.clock) => true,
             };

@@ -251,6 +251,7 @@ pub(crate) fn start(
         clock,
         random,
         closing,
+        wake_waiters: stop_waiting.child_token(),
         stop_waiting,
         replaced: AtomicBool::new(false),
         shutdown,

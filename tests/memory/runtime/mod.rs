@@ -9,6 +9,7 @@ mod cancel;
 mod ceding;
 mod checks;
 mod closing;
+mod deploys;
 mod drops;
 mod erratic_nodes;
 mod fencing;

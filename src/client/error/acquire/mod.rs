@@ -116,7 +116,7 @@ pub enum AcquireError {
         /// Why the last attempt failed.
         last: Box<AcquireError>,
     },
-    /// The client was closed.
+    /// The client is closing, or was closed. Leave the work to another instance.
     Closed,
     /// The request is invalid. Nothing was sent.
     Invalid(InvalidRequest),

@@ -5,11 +5,13 @@
 //! other, so a new epoch may start only after all locks of epochs that share no list with it have
 //! ended.
 
-use std::convert::Infallible;
+mod closing;
+
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use self::closing::Closing;
 use super::connect::{connected, first_attempts};
 use super::node_lists::Lists;
 use crate::client::error::{ChangeError, NodeTroubles};
@@ -47,11 +49,7 @@ impl Pauses {
 /// A change of nodes logs a message after waiting this long for locks.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 
-/// `close` names the guards that it still waits for after this time. The work of an ordinary
-/// shutdown has ended by then.
-const NAME_GUARDS_AFTER: Duration = Duration::from_secs(5);
-
-/// The most locks that those messages name.
+/// The most locks that a message names.
 const MAX_NAMED_LOCKS: usize = 8;
 
 /// An [`Epoch`], with what the client needs to take new locks in it.
@@ -74,6 +72,7 @@ pub(crate) struct Epochs {
     connecting_since: Option<Instant>,
     /// Not part of an epoch, because a standby outlasts a change of nodes.
     pub(crate) standbys: Standbys,
+    closing: Closing,
     /// Declared last, because dropping its executor may wait for the tasks of the epochs.
     settings: ClientSettings,
 }
@@ -82,6 +81,12 @@ struct InUse {
     present: Arc<RunningEpoch>,
     /// Replaced epochs. They take no new locks, and end with their last lock and cleanup.
     earlier: Vec<Arc<RunningEpoch>>,
+}
+
+impl InUse {
+    fn all(&self) -> Vec<Arc<RunningEpoch>> {
+        self.earlier.iter().chain([&self.present]).cloned().collect()
+    }
 }
 
 impl RunningEpoch {
@@ -164,6 +169,7 @@ impl Epochs {
             changing: tokio::sync::Mutex::default(),
             connecting_since,
             standbys: Standbys::default(),
+            closing: Closing::default(),
         }
     }
 
@@ -203,48 +209,7 @@ impl Epochs {
 
     /// All epochs that have not ended.
     pub(crate) fn all(&self) -> Vec<Arc<RunningEpoch>> {
-        let in_use = self.in_use.read();
-        in_use.earlier.iter().chain([&in_use.present]).cloned().collect()
-    }
-
-    /// Closes all epochs. Returns whether nothing was left open.
-    pub(crate) async fn close(&self, deadline: Duration) -> bool {
-        let now = self.clock().now();
-        let until = now.after(deadline);
-        let epochs = {
-            // Cancel under the lock, so that a concurrent change either precedes this or sees it.
-            let in_use = self.in_use.read();
-            in_use.present.epoch.closing.cancel();
-            in_use.earlier.iter().chain([&in_use.present]).cloned().collect::<Vec<_>>()
-        };
-
-        let warning = async {
-            if !deadline.is_zero() {
-                self.clock().sleep_until(now.after(deadline.min(NAME_GUARDS_AFTER))).await;
-                self.name_open_guards();
-            }
-            std::future::pending::<Infallible>().await
-        };
-        let ends = futures::future::join_all(epochs.iter().map(|running| running.end(until)));
-        tokio::select! {
-            biased;
-            never = warning => match never {},
-            ends = ends => ends.into_iter().all(|idle| idle),
-        }
-    }
-
-    fn name_open_guards(&self) {
-        let keys = self.present().epoch.open_work.guarded_keys();
-        if keys.is_empty() {
-            return;
-        }
-
-        tracing::warn!(
-            locks = %lock_names(&keys),
-            count = keys.len(),
-            "`close` is waiting for locks that are still in use: unless their work is about to \
-             end, drop their guards before you call it"
-        );
+        self.in_use.read().all()
     }
 
     /// Switches to `lists`, and returns once no lock depends on earlier lists.
@@ -289,13 +254,13 @@ impl Epochs {
         let next = RunningEpoch::start(&self.settings, lists.clone(), Some(&present));
         // A runtime that shuts down may never start the new epoch's tasks.
         let connecting = connected(&next.epoch, self.config().connect_timeout());
-        let Some(connected) = present.epoch.stop_waiting.run_until_cancelled(connecting).await
+        let Some(connected) = present.epoch.wake_waiters.run_until_cancelled(connecting).await
         else {
-            still_serves(&present)?;
+            self.check_open(&present)?;
             return Err(ChangeError::RuntimeEnded);
         };
         if let Err(error) = connected {
-            still_serves(&present)?;
+            self.check_open(&present)?;
             // A runtime that shuts down ends its tasks one by one, so the present epoch's may still
             // exist.
             let has_ended = next.epoch.nodes.iter().any(Node::has_ended);
@@ -310,7 +275,7 @@ impl Epochs {
     /// Whether any earlier epoch that matches `kind` still has locks.
     fn has_earlier_locks(&self, kind: impl Fn(&RunningEpoch) -> bool) -> Result<bool, ChangeError> {
         let in_use = self.in_use.read();
-        still_serves(&in_use.present)?;
+        self.check_open(&in_use.present)?;
         let now = self.clock().now();
         Ok(in_use
             .earlier
@@ -363,7 +328,7 @@ impl Epochs {
 
         let mut pauses = Pauses::new();
         loop {
-            still_serves(&self.present())?;
+            self.check_open(&self.present())?;
             let before = status::of(&present.epoch);
             let nodes = status::of(next);
             let enough = status::has_quorum(next);
@@ -392,7 +357,7 @@ impl Epochs {
         tracing::info!(nodes = %next.lists, "the client now takes new locks on the changed nodes");
         let before = {
             let mut in_use = self.in_use.write();
-            still_serves(&in_use.present)?;
+            self.check_open(&in_use.present)?;
             let before = std::mem::replace(&mut in_use.present, Arc::new(next));
             in_use.earlier.push(before.clone());
             before
@@ -413,14 +378,14 @@ impl Epochs {
             epochs.in_use.write().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &running));
         }
     }
-}
 
-/// Fails if the client was closed or its runtime has ended.
-fn still_serves(present: &RunningEpoch) -> Result<(), ChangeError> {
-    if present.epoch.closing.is_cancelled() {
-        return Err(ChangeError::Closed);
+    /// Fails if the client was closed or its runtime has ended.
+    fn check_open(&self, present: &RunningEpoch) -> Result<(), ChangeError> {
+        if self.close_has_begun() || present.epoch.closing.is_cancelled() {
+            return Err(ChangeError::Closed);
+        }
+        if present.epoch.has_ended() { Err(ChangeError::RuntimeEnded) } else { Ok(()) }
     }
-    if present.epoch.has_ended() { Err(ChangeError::RuntimeEnded) } else { Ok(()) }
 }
 
 impl fmt::Debug for Epochs {
@@ -430,7 +395,7 @@ impl fmt::Debug for Epochs {
         let nodes: Vec<_> = epoch.nodes.iter().map(Node::address).collect();
         f.debug_struct("Redlock")
             .field("nodes", &nodes)
-            .field("closed", &epoch.closing.is_cancelled())
+            .field("closed", &(self.close_has_begun() || epoch.closing.is_cancelled()))
             .finish()
     }
 }
