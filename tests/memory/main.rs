@@ -5,6 +5,7 @@ mod addresses;
 mod completion;
 mod data_keys;
 mod ergonomics;
+mod error_kinds;
 mod guard_defaults;
 mod holder_names;
 mod interface;

@@ -90,7 +90,8 @@ pub enum Error {
     /// The client was not built.
     #[error(transparent)]
     Build(#[from] BuildError),
-    /// The lock was not acquired.
+    /// The lock that this error names was not acquired. If that was an inner lock, the work around
+    /// it had started.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
     /// The lock was not extended.
@@ -117,7 +118,8 @@ pub enum Error {
     /// A setting or request is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
-    /// The lock was lost while it was in use. Stop the work.
+    /// The lock was lost while it was in use. Stop the work. [`is_lost`](Self::is_lost) also covers
+    /// a loss that an extension, a release or a resumption reports.
     /// [Troubleshooting](crate::docs::troubleshooting#a-lock-was-lost) has each reason's cure.
     #[error(fmt = lost)]
     #[non_exhaustive]
@@ -184,6 +186,30 @@ impl Error {
     /// [`AcquireError::is_contention`].
     pub fn is_contention(&self) -> bool {
         matches!(self, Self::Acquire(error) if error.is_contention())
+    }
+
+    /// Whether a lock had ended while it was in use, whichever call has found that: one that runs
+    /// work, an extension, a release or a resumption. The work may have overlapped with another
+    /// holder's. A lock whose extension, release or resumption is only unconfirmed is not lost.
+    ///
+    /// ```no_run
+    /// # async fn import(_: &redquorum::Redlock) -> Result<(), redquorum::Error> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::Error> {
+    /// match import(&redlock).await {
+    ///     Err(error) if error.is_lost() => println!("check what was imported: {error}"),
+    ///     result => result?,
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn is_lost(&self) -> bool {
+        matches!(
+            self,
+            Self::Lost { .. }
+                | Self::Extend(ExtendError::Lost { .. } | ExtendError::Expired { .. })
+                | Self::Release(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. })
+                | Self::Resume(ResumeError::Lost { .. } | ResumeError::Expired { .. })
+        )
     }
 }
 

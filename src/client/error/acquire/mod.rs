@@ -42,11 +42,10 @@ use crate::runtime::lease::cause::CauseKind;
 /// | --- | --- |
 /// | [`is_contention`](Self::is_contention) | 423 |
 /// | [`is_overload`](Self::is_overload) | 429 or 503 |
-/// | `NoQuorum`, `NodesTooYoung`, `TooSlow`, `PeriodUnknown`, `StartUnrecorded`, `Closed` | 503 |
-/// | `TimedOut` | As for its field `last` |
+/// | Otherwise [`is_retryable`](Self::is_retryable) | 503 |
 /// | `AttemptsExhausted` | 409 |
 /// | `Invalid` | 400 if your caller chose the name, otherwise 500 |
-/// | `NotALock`, `VolatileRecords`, `RuntimeEnded`, `TokensExhausted`, `NoRandomness` | 500, since no retry helps |
+/// | Any other | 500, since no retry helps |
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AcquireError {
@@ -204,6 +203,45 @@ impl AcquireError {
             Self::Held { .. } => true,
             Self::TimedOut { last, .. } => last.is_contention(),
             _ => false,
+        }
+    }
+
+    /// Whether the same request can succeed later, without a change of the program or the keys. That
+    /// is so after contention, an overload, an outage or a restart delay.
+    ///
+    /// It is also so for [`Closed`](Self::Closed), since another instance can serve the request.
+    /// This client cannot, so end a retry loop once it [is closing](crate::Redlock::is_closing).
+    ///
+    /// It speaks only of this lock. If that is an inner lock, the work around the request may have
+    /// taken steps that must not repeat.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// match redlock.lock("report").await {
+    ///     Ok(guard) => guard.release().await?,
+    ///     Err(error) if error.is_retryable() => println!("put the message back: {error}"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::Held { .. }
+            | Self::NoQuorum { .. }
+            | Self::NodesTooYoung { .. }
+            | Self::TooSlow { .. }
+            | Self::PeriodUnknown { .. }
+            | Self::StartUnrecorded { .. }
+            | Self::Closed => true,
+            Self::TimedOut { last, .. } => last.is_retryable(),
+            Self::NotALock { .. }
+            | Self::TokensExhausted { .. }
+            | Self::Invalid(_)
+            | Self::RuntimeEnded
+            | Self::NoRandomness(_)
+            | Self::AttemptsExhausted { .. }
+            | Self::VolatileRecords { .. } => false,
         }
     }
 
