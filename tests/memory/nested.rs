@@ -40,11 +40,12 @@ enum Outer {
     SeveralKeys,
     Job,
     ReportingJob,
+    JobToCompletion,
     Leader,
 }
 
 impl Outer {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Run,
         Self::TryRun,
         Self::RunToCompletion,
@@ -55,6 +56,7 @@ impl Outer {
         Self::SeveralKeys,
         Self::Job,
         Self::ReportingJob,
+        Self::JobToCompletion,
         Self::Leader,
     ];
 
@@ -81,6 +83,9 @@ impl Outer {
             Self::ReportingJob => {
                 request.once_per("today", DAY).run_reporting(async |_| work.await).await.map(drop)
             }
+            Self::JobToCompletion => {
+                request.once_per("today", DAY).run_to_completion(|_| work).await.map(drop)
+            }
             Self::Leader => {
                 let request = redlock.election("outer").campaign("me").max_hold(max_hold);
                 request.run_to_completion(|_| work).await
@@ -89,7 +94,10 @@ impl Outer {
     }
 
     fn survives_its_caller(self) -> bool {
-        matches!(self, Self::RunToCompletion | Self::TryRunToCompletion | Self::Leader)
+        matches!(
+            self,
+            Self::RunToCompletion | Self::TryRunToCompletion | Self::JobToCompletion | Self::Leader
+        )
     }
 }
 

@@ -1,24 +1,13 @@
-//! Work under a lock that runs in a task of its own, so that its caller cannot cut it off.
+//! The calls for work that must finish, even if its caller leaves.
 
-use std::future::poll_fn;
-use std::panic::resume_unwind;
-use std::pin::pin;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use tokio::runtime::Handle;
-use tokio::task::JoinError;
-use tracing::Instrument;
-
-use super::guard_trait::{Guard, first_loss};
-use super::last_validity::while_exclusive;
-use super::scope::{Scope, keep_enclosing_locks};
-use super::work::{finish, loss, unless_held};
+use super::guard_trait::Guard;
+use super::spawned::{complete_and_release, spawn_and_join};
+use super::work::unless_held;
+use crate::client::LockRequest;
 use crate::client::error::Error;
-use crate::client::{LockGuard, LockRequest};
-use crate::protocol::lock::message::Key;
 use crate::runtime::executor::thread::applications_runtime;
-use crate::sync::Mutex;
 
 /// # Work that must finish
 impl<G: Guard> LockRequest<G> {
@@ -175,7 +164,7 @@ impl<G: Guard> LockRequest<G> {
     {
         let runtime = applications_runtime().ok_or(Error::NoRuntime)?;
         let guard = self.acquire_renewed().await.map_err(Error::from)?;
-        spawn_and_join(&runtime, guard, work).await
+        spawn_and_join(&runtime, guard, |guard| complete_and_release(guard, work)).await
     }
 
     /// Returns `Ok(None)` if the lock is held, and otherwise runs `work` to its end under the
@@ -228,104 +217,6 @@ impl<G: Guard> LockRequest<G> {
         let Some(guard) = unless_held(self.without_default_wait().acquire_renewed().await)? else {
             return Ok(None);
         };
-        spawn_and_join(&runtime, guard, work).await.map(Some)
-    }
-}
-
-/// Starts the work in a task, and returns the future of its result. Not an `async fn`, whose
-/// arguments would take room in every call that still waits for its lock.
-fn spawn_and_join<G: Guard, T, E, F>(
-    runtime: &Handle,
-    guard: G,
-    work: impl FnOnce(Arc<G>) -> F + Send + 'static,
-) -> impl Future<Output = Result<T, E>>
-where
-    F: Future<Output = Result<T, E>> + Send + 'static,
-    T: Send + 'static,
-    E: From<Error> + Send + 'static,
-{
-    keep_enclosing_locks(guard.locks());
-    let key = guard.locks()[0].key().clone();
-    let slot = Arc::new(ResultSlot { key, state: Mutex::new(Completion::Unfinished) });
-    let task = {
-        let slot = slot.clone();
-        async move {
-            let result = complete_and_release(guard, work).await;
-            slot.replace(Completion::Finished(result));
-        }
-    };
-
-    crate::task::spawn(runtime, Box::pin(task.in_current_span())).map(move |joined| {
-        let completion = slot.replace(Completion::Delivered);
-        if let Err(Ok(panic)) = joined.map_err(JoinError::try_into_panic) {
-            resume_unwind(panic);
-        }
-        match completion {
-            Completion::Finished(result) => result?,
-            _ => Err(Error::Interrupted { key: slot.key.clone() }.into()),
-        }
-    })
-}
-
-/// Runs the work for as long as nobody else can get the lock. The error is a loss.
-///
-/// The work gets an `Arc`, because stable Rust cannot require a future that borrows its argument to
-/// be `Send`. An owned guard would be dropped at once by a closure that ignores it.
-async fn complete_and_release<G: Guard, F: Future>(
-    guard: G,
-    work: impl FnOnce(Arc<G>) -> F,
-) -> Result<F::Output, Error> {
-    // A busy runtime may start the task after the lock has ended.
-    check_held(guard.locks())?;
-    let guard = Arc::new(guard);
-    let output = {
-        let mut scope = Scope::new(guard.clone());
-        let mut work = pin!(work(guard.clone()));
-        let work = pin!(poll_fn(|cx| scope.enter(|| work.as_mut().poll(cx))));
-        while_exclusive(guard.locks(), work).await?
-    };
-    check_held(guard.locks())?;
-
-    // This also drops the enclosing guards, so that their calls can release them and await that.
-    Ok(finish(guard, Ok(output)).await?)
-}
-
-/// An enclosing lock's loss is no failure of work that has finished. Its own call reports it.
-fn check_held(locks: &[LockGuard]) -> Result<(), Error> {
-    if first_loss(locks).is_none() { Ok(()) } else { Err(loss(locks)) }
-}
-
-/// Passes the result from the task to its caller, and logs a failure that the caller never took.
-///
-/// Whichever of the two ends last drops it. A channel would miss a caller that leaves just after
-/// the result was sent.
-struct ResultSlot<T, E> {
-    key: Key,
-    state: Mutex<Completion<T, E>>,
-}
-
-enum Completion<T, E> {
-    Unfinished,
-    /// The work's result, or the loss of its lock.
-    Finished(Result<Result<T, E>, Error>),
-    /// The caller knows how the task ended.
-    Delivered,
-}
-
-impl<T, E> ResultSlot<T, E> {
-    fn replace(&self, next: Completion<T, E>) -> Completion<T, E> {
-        std::mem::replace(&mut self.state.lock(), next)
-    }
-}
-
-impl<T, E> Drop for ResultSlot<T, E> {
-    fn drop(&mut self) {
-        let why = match self.replace(Completion::Delivered) {
-            Completion::Delivered | Completion::Finished(Ok(Ok(_))) => return,
-            Completion::Finished(Ok(Err(_))) => "it returned an error".to_owned(),
-            Completion::Finished(Err(loss)) => loss.to_string(),
-            Completion::Unfinished => "it panicked, or its runtime shut down".to_owned(),
-        };
-        tracing::warn!(key = %self.key, %why, "work under a lock failed after its caller had left");
+        spawn_and_join(&runtime, guard, |guard| complete_and_release(guard, work)).await.map(Some)
     }
 }

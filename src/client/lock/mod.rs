@@ -19,5 +19,6 @@ pub(crate) mod request;
 mod request_log;
 pub(crate) mod scope;
 mod span;
+pub(crate) mod spawned;
 pub(crate) mod target;
 pub(crate) mod work;

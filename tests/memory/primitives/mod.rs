@@ -8,6 +8,7 @@ mod deadlines;
 mod election;
 mod endings;
 mod holders;
+mod job_completion;
 mod jobs;
 mod leaving;
 mod multi;

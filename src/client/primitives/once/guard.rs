@@ -114,6 +114,12 @@ impl OnceGuard {
         }
     }
 
+    /// The period that is due, as it was given to [`once_per`](crate::LockRequest::once_per). Bytes
+    /// that are not UTF-8 are replaced.
+    pub fn period(&self) -> String {
+        String::from_utf8_lossy(self.job.period()).into_owned()
+    }
+
     /// The number of this attempt within the period, from 1.
     pub fn attempt(&self) -> u32 {
         self.job.attempt()

@@ -2,19 +2,16 @@
 
 mod guard;
 mod lock;
+pub(crate) mod run;
 
-use std::fmt::Display;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 pub use self::guard::OnceGuard;
 use self::lock::JobLock;
 use crate::client::LockRequest;
-use crate::client::error::{
-    AcquireError, Error, InvalidRequest, NodeTroubles, QueryError, WithLockError,
-};
+use crate::client::error::{AcquireError, InvalidRequest, NodeTroubles, QueryError};
 use crate::client::lock::forward::forward_options;
-use crate::client::lock::work::{finish, watched};
 use crate::client::report::job_run::JobRun;
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::Retention;
@@ -28,7 +25,7 @@ use crate::runtime::query::admission::admitted_eventually;
 use crate::runtime::query::broadcast::Broadcast;
 use crate::runtime::query::job::{JobHost, NotStarted, Preparation};
 
-/// The outcome of [`OnceRequest::run`].
+/// The outcome of [`OnceRequest::run_to_completion`] and [`OnceRequest::run`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "the job may have failed, or may still be running elsewhere"]
 pub enum Once<T> {
@@ -81,40 +78,30 @@ impl LockRequest {
     /// makes a new period, and everybody is billed again. The nodes remember a period for
     /// `retention`, whatever the TTL.
     ///
-    /// The library has no timer. Run this daily job on every instance, at start-up and whenever
-    /// your timer fires:
+    /// Run this daily job on every instance, at start-up and whenever your timer fires:
     ///
     /// ```no_run
     /// # async fn open_days() -> std::io::Result<Vec<String>> { Ok(Vec::new()) }
-    /// # async fn unsent_invoices(_day: &str) -> std::io::Result<Vec<u64>> { Ok(Vec::new()) }
-    /// # async fn send(_invoice: u64) -> std::io::Result<()> { Ok(()) }
+    /// # async fn send_unsent_invoices(_day: String) -> std::io::Result<()> { Ok(()) }
     /// # async fn close_day(_day: &str) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// use redquorum::OnceStart;
+    /// use std::sync::Arc;
+    ///
+    /// use redquorum::{Once, OnceGuard};
     ///
     /// // At start-up, so that unsuitable servers do not first fail at night.
     /// redlock.check_job("billing").await?;
     ///
     /// let retention = std::time::Duration::from_secs(40 * 86_400);
+    /// let work = async |guard: Arc<OnceGuard>| send_unsent_invoices(guard.period()).await;
     /// // The database says which days are due, such as "2027-01-31". A timer would miss those of a
     /// // downtime.
     /// for day in open_days().await? {
-    ///     let job = redlock.lock("billing").once_per(&day, retention);
-    ///     match job.begin().await? {
-    ///         OnceStart::Due(guard) => {
-    ///             for invoice in unsent_invoices(&day).await? {
-    ///                 if !guard.is_valid() {
-    ///                     return Err(guard.lost().await.into());
-    ///                 }
-    ///                 send(invoice).await?;
-    ///             }
-    ///             guard.mark_done().await;
-    ///         }
-    ///         OnceStart::AlreadyDone => {}
+    ///     match redlock.lock("billing").once_per(&day, retention).run_to_completion(work).await? {
+    ///         Once::Ran { .. } | Once::AlreadyDone => close_day(&day).await?,
     ///         // Another day's run is in the way, so this day stays open.
-    ///         OnceStart::InProgress => break,
+    ///         Once::InProgress => break,
     ///     }
-    ///     close_day(&day).await?;
     /// }
     /// # Ok(())
     /// # }
@@ -123,15 +110,9 @@ impl LockRequest {
     /// One instance bills the day while the others wait. If it fails or crashes, the next starts
     /// from the beginning, so **make the work safe to repeat.** An attempt can stop after it has
     /// sent an invoice, but before it has marked that invoice as sent. An instance that was paused
-    /// can even overlap with the next. So check the guard between steps, and let the receiver
-    /// ignore duplicates.
+    /// can even overlap with the next. So let the receiver ignore duplicates.
     ///
-    /// A failure passes to each instance in turn, so your timer must
-    /// [outlive an error or a panic](crate::docs::reference::jobs#every-n-minutes).
-    ///
-    /// Work that may stop at any `await` can use [`run`](OnceRequest::run) instead of
-    /// [`begin`](OnceRequest::begin). A job has no `run_to_completion`, so start it from a timer's
-    /// task, which no HTTP caller can cancel.
+    /// A failure passes to each instance in turn, so your timer must outlive an error or a panic.
     ///
     /// [Scheduled jobs](crate::docs::jobs#from-rust) has more. `examples/service/src/invoices.rs`
     /// in the repository is a whole job, with its queries and its shutdown.
@@ -150,9 +131,14 @@ impl LockRequest {
     }
 }
 
-/// A request to run a job once per period, from [`LockRequest::once_per`]. End it with
-/// [`begin`](Self::begin) for work that stops only where it checks its guard, or with
-/// [`run`](Self::run) for work that may stop at any `await`.
+/// A request to run a job once per period, from [`LockRequest::once_per`]. End it with one of
+/// these calls:
+///
+/// | Call | For |
+/// | --- | --- |
+/// | [`run_to_completion`](Self::run_to_completion) | Work that must finish |
+/// | [`run`](Self::run) | Work that may stop at any `await` |
+/// | [`begin`](Self::begin) | A guard that you keep and check yourself |
 ///
 /// # Waiting
 ///
@@ -175,7 +161,7 @@ impl LockRequest {
 ///   written;
 /// - after the retention.
 #[derive(Clone, Debug)]
-#[must_use = "a request does nothing until `run` or `begin` is called"]
+#[must_use = "a request does nothing until `run_to_completion`, `run` or `begin` is called"]
 pub struct OnceRequest {
     lock: LockRequest,
     period: Vec<u8>,
@@ -278,110 +264,10 @@ impl OnceRequest {
         pub fn metadata(self, metadata: impl Into<String>) -> Self;
     }
 
-    /// If the period is due, renews the lock while running `work`, which is **cancelled** if the
-    /// lock is lost or this future is dropped. `Ok` marks the period as done. For work that must
-    /// finish, use [`begin`](Self::begin).
-    ///
-    /// ```no_run
-    /// # async fn purge_sessions() -> std::io::Result<u64> { Ok(0) }
-    /// # async fn example(
-    /// #     redlock: redquorum::Redlock,
-    /// #     retention: std::time::Duration,
-    /// # ) -> std::io::Result<()> {
-    /// use redquorum::Once;
-    ///
-    /// let job = redlock.lock("purge").once_per("2027-01-31", retention);
-    /// match job.run(async |_guard| purge_sessions().await).await? {
-    ///     Once::Ran { output, .. } => println!("purged {output} sessions"),
-    ///     Once::AlreadyDone => println!("nothing to do"),
-    ///     Once::InProgress => {
-    ///         println!("another period is still running: ask again later")
-    ///     }
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// **Never wrap the work's `Result` in `Ok`:** a job that has failed would count as done. Put
-    /// another crate's error
-    /// [into a type of your own](crate::Error#another-crates-error-type).
-    ///
-    /// After an `Err`, the history names only the error's type, unless the work called
-    /// [`OnceGuard::mark_failed`]. [`run_reporting`](Self::run_reporting) stores the message.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`begin`](Self::begin), [`Error::Lost`], or the work's own.
-    ///
-    /// # Cancellation safety
-    ///
-    /// Dropping the future drops the work and releases the lock. An attempt may have been counted.
-    pub async fn run<T, E: From<Error>>(
-        self,
-        work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
-    ) -> Result<Once<T>, E> {
-        self.run_if_due(work, error_type).await
-    }
-
-    /// Like [`run`](Self::run), and stores the first 128 bytes of the work's error in the history.
-    /// Use it if `redquorum status` should show why a run failed, and the error contains no secret:
-    /// anyone who can read the nodes can see it.
-    ///
-    /// ```no_run
-    /// # async fn purge_sessions() -> std::io::Result<u64> { Ok(0) }
-    /// # async fn example(
-    /// #     redlock: redquorum::Redlock,
-    /// #     retention: std::time::Duration,
-    /// # ) -> std::io::Result<()> {
-    /// let job = redlock.lock("purge").once_per("2027-01-31", retention);
-    /// let purged: Option<u64> =
-    ///     job.run_reporting(async |_guard| purge_sessions().await).await?.into_output();
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// As with [`run`](Self::run).
-    ///
-    /// # Cancellation safety
-    ///
-    /// As with [`run`](Self::run).
-    pub async fn run_reporting<T, E: From<Error> + Display>(
-        self,
-        work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
-    ) -> Result<Once<T>, E> {
-        self.run_if_due(work, error_message).await
-    }
-
-    async fn run_if_due<T, E: From<Error>>(
-        self,
-        work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
-        describe: fn(&E) -> String,
-    ) -> Result<Once<T>, E> {
-        let guard = match self.begin().await.map_err(Error::from)? {
-            OnceStart::Due(guard) => Arc::new(guard),
-            OnceStart::AlreadyDone => return Ok(Once::AlreadyDone),
-            OnceStart::InProgress => return Ok(Once::InProgress),
-        };
-        let ended = watched(&guard, work(&guard)).await;
-
-        // A job that succeeded after its lock had ended is done all the same.
-        let result = match &ended {
-            Ok(output) | Err(WithLockError::Lost { output: Some(output), .. }) => {
-                output.as_ref().map(drop).map_err(describe)
-            }
-            Err(_) => Err("the lock was lost".to_owned()),
-        };
-        let recorded = guard.record_outcome(result).await;
-
-        let output = finish(guard, ended).await.map_err(Error::from)??;
-        Ok(Once::Ran { output, recorded })
-    }
-
     /// Returns a renewed guard if the period is due, for work that must not be dropped when the
-    /// lock is lost. Call [`OnceGuard::mark_done`] after it has succeeded. For other work, prefer
-    /// [`run`](Self::run).
+    /// lock is lost. Call [`OnceGuard::mark_done`] after it has succeeded. Nothing stops that work,
+    /// and a [closing](crate::Redlock::close) client grants it no inner lock. So prefer
+    /// [`run_to_completion`](Self::run_to_completion).
     ///
     /// ```no_run
     /// # async fn unsent_invoices() -> std::io::Result<Vec<u64>> { Ok(Vec::new()) }
@@ -560,13 +446,4 @@ fn this_process() -> String {
         std::process::id(),
         HOST.as_deref().map_or("an unknown host", str::trim)
     )
-}
-
-/// The reason for a failure whose error need not implement `Display`.
-pub(crate) fn error_type<E>(_: &E) -> String {
-    format!("an error of type {}", std::any::type_name::<E>())
-}
-
-pub(crate) fn error_message<E: Display>(error: &E) -> String {
-    format!("{error:#}")
 }

@@ -250,6 +250,10 @@ impl Job {
         self.wait = wait;
     }
 
+    pub fn period(&self) -> &[u8] {
+        &self.params.period
+    }
+
     /// The most attempts in the period; `None` for no limit.
     pub fn max_attempts(&self) -> Option<u32> {
         self.params.max_attempts
