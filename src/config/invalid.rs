@@ -220,6 +220,9 @@ pub enum InvalidRequest {
         /// The key on the servers.
         key: Key,
     },
+    /// The request of [`lead`](crate::LockRequest::lead) has a `max_hold`.
+    #[error("`max_hold` would cut off a healthy step of a leader: rely on the step limit instead")]
+    MaxHoldOfLeader,
     /// The metadata is too long.
     #[error("the metadata has {length} bytes, at most {maximum} are allowed")]
     #[non_exhaustive]

@@ -9,6 +9,7 @@ mod error_kinds;
 mod guard_defaults;
 mod holder_names;
 mod interface;
+mod loops;
 mod metric_units;
 mod metrics;
 mod nested;

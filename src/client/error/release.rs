@@ -111,7 +111,10 @@ impl ReleaseError {
         loss: Option<Lost>,
         is_closed: bool,
     ) -> Self {
-        if matches!(loss, Some(Lost::Expired | Lost::MaxHoldReached | Lost::Closed)) {
+        if matches!(
+            loss,
+            Some(Lost::Expired | Lost::MaxHoldReached | Lost::StepLimitReached | Lost::Closed)
+        ) {
             report.set_cause_kind(CauseKind::RanOut);
         }
         match (released, loss) {

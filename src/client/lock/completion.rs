@@ -57,7 +57,8 @@ impl<G: Guard> LockRequest<G> {
     /// gets the lock before then. So short work still finishes. Longer work is then **dropped at
     /// its current `await`.** To keep a step whole, begin it only if
     /// [`remaining`](Guard::remaining) exceeds its length. A healthy lock has about two thirds of
-    /// its TTL left at least, so choose a TTL of twice your longest step.
+    /// its TTL left at least, so choose a TTL of twice your longest step. Each enclosing lock
+    /// needs that TTL too, since the guard shows the shortest validity.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> anyhow::Result<()> {
@@ -145,8 +146,8 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Panics
     ///
-    /// If the work panics. The client then releases the lock. The panic ends a loop around this
-    /// call, unless you [catch it](crate::docs::primitives#leader-election).
+    /// If the work panics. The client then releases the lock. The panic also ends a loop
+    /// around this call, whereas [`lead`](LockRequest::lead) survives it.
     ///
     /// # Cancellation safety
     ///

@@ -88,8 +88,11 @@ impl Redlock {
 /// A read that goes on after the release does no harm. So put `tokio::time::timeout` inside the
 /// work, or add [`max_hold`](Self::max_hold) to the request. Unlike a timeout, `max_hold` frees the
 /// lock even if your whole program is stuck. Such a program may wake up later, so
-/// [fence](crate::docs::fencing) any writes that it makes. For a leader that is stuck, see
-/// [`Election::campaign`](crate::Election::campaign).
+/// [fence](crate::docs::fencing) any writes that it makes. A leader has the step limit of
+/// [`lead`](Self::lead) instead.
+///
+/// **A timeout does not stop an inner `run_to_completion`,** whose work goes on and keeps the locks
+/// around it. Put the timeout inside that work. `max_hold` and a step limit reach it too.
 ///
 /// ## Work that writes to a database
 ///

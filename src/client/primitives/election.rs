@@ -30,14 +30,11 @@ impl Redlock {
     /// The election `name`. This sends nothing.
     ///
     /// ```no_run
-    /// # async fn lead(term: u64) {}
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let leadership = redlock.election("scheduler").campaign("worker-3").await?;
-    /// tokio::select! {
-    ///     lost = leadership.lost() => eprintln!("no longer the leader: {lost}"),
-    ///     () = lead(leadership.term()) => leadership.resign().await?,
-    /// }
-    /// # Ok(())
+    /// # async fn relay_next_message() -> std::io::Result<()> { Ok(()) }
+    /// # fn example(redlock: redquorum::Redlock) {
+    /// let step_limit = std::time::Duration::from_secs(5);
+    /// let candidate = redlock.election("outbox").campaign("web-3");
+    /// tokio::spawn(candidate.lead(step_limit, async |_leadership| relay_next_message().await));
     /// # }
     /// ```
     pub fn election(&self, name: impl AsRef<[u8]>) -> Election {
@@ -71,21 +68,8 @@ impl Election {
     /// By default it waits without limit, and the leadership is kept alive regardless of the
     /// client's `max_hold`. A crashed leader is replaced after the TTL.
     ///
-    /// Campaign again after an error or a panic, as the
-    /// [manual's loop](crate::docs::primitives#leader-election) does. Otherwise a fault that
-    /// hits each leader in turn leaves no candidate.
-    ///
-    /// # A leader whose thread is stuck
-    ///
-    /// The client renews on a thread of its own, so a leader that is stuck in a deadlock stays the
-    /// leader. To have it replaced, run its work on a current-thread Tokio runtime, and build a
-    /// separate client there with
-    /// [`on_current_runtime`](crate::RedlockBuilder::on_current_runtime). Renewal then stops with
-    /// the leader's thread, and another candidate leads after one TTL. A multi-thread runtime could
-    /// go on renewing on another thread.
-    ///
-    /// The price is that a healthy leader can lose its lock too, if any task blocks that thread for
-    /// two thirds of the TTL.
+    /// End the request with [`lead`](LockRequest::lead), which campaigns again after each failure,
+    /// and replaces a leader that hangs. Any other call serves for one term.
     pub fn campaign(&self, value: impl Into<String>) -> LockRequest<Leadership> {
         let mut request =
             LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Campaign, |acquired| {

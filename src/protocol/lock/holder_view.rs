@@ -37,6 +37,8 @@ pub enum Lost {
     TakenOver,
     /// The lock reached its `max_hold` limit.
     MaxHoldReached,
+    /// A step of [`lead`](crate::LockRequest::lead) has outlasted its limit.
+    StepLimitReached,
     /// The client was closed.
     Closed,
     /// The guard was released, dropped, or turned into parts for another process.
@@ -62,6 +64,7 @@ impl fmt::Display for Lost {
             Self::Forgotten => "too few nodes still hold its key",
             Self::TakenOver => "the lock was revoked or taken over",
             Self::MaxHoldReached => "the lock was held for its longest time (max_hold)",
+            Self::StepLimitReached => "a step of the leader outlasted its time limit",
             Self::Closed => "the client was closed",
             Self::Released => "the lock was released",
         })
@@ -134,7 +137,7 @@ impl HolderView {
     }
 
     /// Whether the lease is still valid, for example through a late extension, although its holder
-    /// was told that the lock had expired or reached `max_hold`. The lease must then be
+    /// was told that the lock had expired or reached a time limit. The lease must then be
     /// [forfeited](Lease::forfeit), or the lock would be renewed while nobody works under it.
     pub fn is_outlived_by(self, lease: &Lease, now: Instant) -> bool {
         self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
@@ -155,7 +158,7 @@ impl HolderView {
     }
 
     fn has_run_out(self) -> bool {
-        matches!(self, Self::Over(Lost::Expired | Lost::MaxHoldReached))
+        matches!(self, Self::Over(Lost::Expired | Lost::MaxHoldReached | Lost::StepLimitReached))
     }
 }
 

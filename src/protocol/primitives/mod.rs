@@ -6,6 +6,7 @@
 
 pub mod holder;
 pub mod long_lock;
+pub mod loops;
 pub mod once;
 pub mod owner;
 pub mod revocation;

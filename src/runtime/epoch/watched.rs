@@ -103,6 +103,15 @@ impl Watched {
         self.view().lost_by(now)
     }
 
+    /// Resolves once the view is no longer `seen`.
+    pub(crate) async fn changed_from(&self, seen: HolderView) {
+        // Before reading the view, so that no change is missed.
+        let changed = self.changed.get_or_init(Box::default).notified();
+        if self.view() == seen {
+            changed.await;
+        }
+    }
+
     /// Resolves when the holder must stop working, and makes that loss final.
     pub(crate) fn lost(
         self: &Arc<Self>,
