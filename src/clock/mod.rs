@@ -7,7 +7,7 @@
 //! | Manual | Set by the test | Until the test advances it |
 //!
 //! Deadlines never use the wall clock, which administrators and NTP step (rule 1). It only proposes
-//! fencing tokens and triggers probes.
+//! fencing tokens, numbers the periods of a timer, and triggers probes.
 //!
 //! The monotonic clock itself stops in a paused virtual machine, or across a restore from a
 //! snapshot. The nodes' clocks reveal that, and the client's is then
@@ -267,7 +267,7 @@ impl Clock {
 
 impl Clock {
     /// The wall clock, in microseconds since 1970. It may be wrong or step, so use it only for
-    /// fencing tokens. Test clocks return their own time, as the in-memory nodes do.
+    /// fencing tokens and periods. Test clocks return their own time, as the in-memory nodes do.
     pub(crate) fn wall_micros(&self) -> u64 {
         match self {
             Self::System(_) => {

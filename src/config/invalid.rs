@@ -223,6 +223,13 @@ pub enum InvalidRequest {
     /// The request of [`lead`](crate::LockRequest::lead) has a `max_hold`.
     #[error("`max_hold` would cut off a healthy step of a leader: rely on the step limit instead")]
     MaxHoldOfLeader,
+    /// The interval of [`every`](crate::LockRequest::every) is zero, or has a fraction of a second.
+    #[error("the interval {interval:?} must be a whole number of seconds, and at least one")]
+    #[non_exhaustive]
+    Interval {
+        /// The interval given.
+        interval: Duration,
+    },
     /// The metadata is too long.
     #[error("the metadata has {length} bytes, at most {maximum} are allowed")]
     #[non_exhaustive]

@@ -147,7 +147,8 @@ impl<G: Guard> LockRequest<G> {
     /// # Panics
     ///
     /// If the work panics. The client then releases the lock. The panic also ends a loop
-    /// around this call, whereas [`lead`](LockRequest::lead) survives it.
+    /// around this call, whereas [`lead`](LockRequest::lead) and [`every`](LockRequest::every)
+    /// survive it.
     ///
     /// # Cancellation safety
     ///

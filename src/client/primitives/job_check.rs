@@ -2,6 +2,8 @@
 
 use crate::client::Redlock;
 use crate::client::error::AcquireError;
+use crate::protocol::lock::message::Key;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::query::job::{connect, refusing_nodes};
 
 /// # Scheduled jobs
@@ -32,18 +34,27 @@ impl Redlock {
     pub async fn check_job(&self, key: impl AsRef<[u8]>) -> Result<(), AcquireError> {
         let epoch = self.epoch();
         let key = epoch.config.key(key.as_ref())?;
-        if epoch.config.allow_volatile_records {
-            return Ok(());
-        }
-
-        connect(&epoch).await;
-        if let Some(nodes) = refusing_nodes(&epoch, None).await {
-            return Err(AcquireError::volatile_records(key, nodes, &epoch));
-        }
-        if let Some(nodes) = refusing_nodes(&epoch, Some(1)).await {
-            let refusal = AcquireError::volatile_records(key, nodes, &epoch);
+        check_records(&epoch, &key, None).await?;
+        if let Err(refusal) = check_records(&epoch, &key, Some(1)).await {
             tracing::warn!("with attempts(1), this job would fail as follows: {refusal:#}");
         }
         Ok(())
+    }
+}
+
+/// Fails if the nodes would refuse a job with this limit on attempts.
+pub(super) async fn check_records(
+    epoch: &Epoch,
+    key: &Key,
+    max_attempts: Option<u32>,
+) -> Result<(), AcquireError> {
+    if epoch.config.allow_volatile_records {
+        return Ok(());
+    }
+
+    connect(epoch).await;
+    match refusing_nodes(epoch, max_attempts).await {
+        Some(nodes) => Err(AcquireError::volatile_records(key.clone(), nodes, epoch)),
+        None => Ok(()),
     }
 }

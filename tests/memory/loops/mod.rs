@@ -1,5 +1,6 @@
 //! The loops that run until their client closes.
 
+mod every;
 mod lead;
 
 use std::sync::{Arc, Mutex};

@@ -8,6 +8,7 @@ mod contender;
 mod discovery;
 mod jobs;
 mod lagging_names;
+mod loops;
 mod maintenance;
 mod mistakes;
 mod plain;

@@ -30,6 +30,18 @@ async fn connect(urls: impl IntoIterator<Item = String>) -> Redlock {
     Redlock::builder().nodes(urls).prefix(PREFIX).build().await.expect("connected")
 }
 
+#[tokio::test]
+async fn a_timer_fails_at_once_on_a_node_that_loses_records() {
+    let server = stock().start();
+    let redlock = connect([server.url()]).await;
+
+    let ended = redlock.lock("job").every(RETENTION, async |_| anyhow::Ok(())).await;
+
+    let is_refused =
+        matches!(ended, Err(redquorum::Error::Acquire(AcquireError::VolatileRecords { .. })));
+    assert!(is_refused, "{ended:?}");
+}
+
 /// It can start only if no refusal has counted as an attempt.
 fn job(redlock: &Redlock, period: &str) -> OnceRequest {
     redlock.lock("job").once_per(period, RETENTION).attempts(1).wait_forever()

@@ -1,6 +1,7 @@
 //! The loops that run until their client closes. This file has what they share: how they survive a
 //! failure, and which errors end them.
 
+mod every;
 mod lead;
 
 use std::fmt::Display;

@@ -113,6 +113,7 @@ impl LockRequest {
     /// can even overlap with the next. So let the receiver ignore duplicates.
     ///
     /// A failure passes to each instance in turn, so your timer must outlive an error or a panic.
+    /// For a fixed interval, [`every`](Self::every) is such a timer.
     ///
     /// [Scheduled jobs](crate::docs::jobs#from-rust) has more. `examples/service/src/invoices.rs`
     /// in the repository is a whole job, with its queries and its shutdown.

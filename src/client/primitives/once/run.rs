@@ -203,6 +203,10 @@ fn for_history<T, E>(
 
 /// The reason for a failure whose error need not implement `Display`.
 pub(crate) fn error_type<E>(_: &E) -> String {
+    type_of_error::<E>()
+}
+
+pub(crate) fn type_of_error<E>() -> String {
     format!("an error of type {}", std::any::type_name::<E>())
 }
 

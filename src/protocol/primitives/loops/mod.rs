@@ -2,6 +2,7 @@
 //! when to ask again: the locks keep the instances apart.
 
 pub mod leader;
+pub mod timer;
 
 use std::time::Duration;
 
