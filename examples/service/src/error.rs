@@ -30,6 +30,7 @@ impl Error {
     pub fn log(self, task: &str) {
         match self {
             Self::DoubleSubmit | Self::ReusedId | Self::ShuttingDown => {}
+            Self::Lock(redquorum::Error::Acquire(redquorum::AcquireError::Closed)) => {}
             Self::Lock(error) => tracing::warn!("{task} failed: {error:#}"),
             error => tracing::warn!("{task} failed: {:#}", anyhow::Error::new(error)),
         }
@@ -43,13 +44,10 @@ impl IntoResponse for Error {
         let status = match &self {
             Self::DoubleSubmit => StatusCode::CONFLICT,
             Self::ReusedId => StatusCode::UNPROCESSABLE_ENTITY,
-            Self::Lock(Acquire(redquorum::AcquireError::Invalid(_))) => {
-                StatusCode::INTERNAL_SERVER_ERROR
-            }
-            // The lock was not granted, so the work did not start:
+            // A lock was not granted, so the caller can repeat its request:
             Self::Lock(Acquire(error)) if error.is_contention() => StatusCode::LOCKED,
             Self::Lock(Acquire(error)) if error.is_overload() => StatusCode::TOO_MANY_REQUESTS,
-            Self::Lock(Acquire(_)) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Lock(Acquire(error)) if error.is_retryable() => StatusCode::SERVICE_UNAVAILABLE,
             // Anything else, such as a lost lock. The work may be half done:
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };

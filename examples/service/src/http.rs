@@ -24,6 +24,7 @@ pub fn routes(shop: Shop, metrics: PrometheusHandle) -> Router {
         .route("/orders/{id}", post(order))
         .route("/prices/{product}", get(price))
         .route("/ready", get(ready))
+        .route("/shipments/{id}", post(ship))
         .with_state(shop)
 }
 
@@ -51,6 +52,11 @@ async fn order(
 ) -> Result<String, Error> {
     shop.place_order(id, amount.cents.get().into()).await?;
     Ok(format!("order {id} is paid\n"))
+}
+
+async fn ship(shop: State<Shop>, Path(id): Path<i64>) -> Result<String, Error> {
+    shop.ship(id).await?;
+    Ok(format!("shipment {id} is on its way\n"))
 }
 
 async fn price(shop: State<Shop>, Path(product): Path<i64>) -> Result<String, Error> {

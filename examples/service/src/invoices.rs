@@ -3,15 +3,16 @@
 //! The schedule only says when to look, and the database says which days are open. So a changed
 //! schedule repeats no day, and a downtime skips none.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use croner::Cron;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use redquorum::{OnceGuard, OnceStart};
+use redquorum::OnceGuard;
 
 use crate::error::Error;
-use crate::shop::{Shop, with_timeout};
+use crate::shop::{PAUSE, Shop, with_timeout};
 
 /// How long the nodes remember a finished day. Until then, even a restored database does not have
 /// it billed again.
@@ -33,17 +34,17 @@ impl Shop {
         let start = now();
         let last = schedule.find_previous_occurrence(&start, true).ok();
         for tick in last.into_iter().chain(schedule.iter_after(start)) {
-            let due = tokio::time::sleep(tick.duration_since(now()).try_into().unwrap_or_default());
-            if self.shutdown.run_until_cancelled(due).await.is_none() {
-                return;
-            }
+            self.pause(tick.duration_since(now()).try_into().unwrap_or_default()).await;
             let day = tick.date().to_string();
-            while let Err(error) = self.bill_open_days(&day).await {
-                error.log("the billing job");
-                if self.shutdown.is_cancelled() {
+            loop {
+                if self.redlock.is_closing() {
                     return;
                 }
-                self.pause().await;
+                match self.bill_open_days(&day).await {
+                    Ok(()) => break,
+                    Err(error) => error.log("the billing job"),
+                }
+                self.pause(PAUSE).await;
             }
             tracing::info!("all days up to {day} are billed");
         }
@@ -59,25 +60,21 @@ impl Shop {
 
     async fn bill(&self, day: &str) -> Result<(), Error> {
         let request = self.redlock.lock("billing").metrics_kind("billing");
-        let job = request.once_per(day, RETENTION).wait_forever();
-        if let OnceStart::Due(guard) = self.unless_shutting_down(job.begin()).await?? {
-            self.send_unsent(day, &guard).await?;
-            guard.mark_done().await;
-        }
+        let shop = self.clone();
+        let work = async move |guard: Arc<OnceGuard>| shop.send_unsent(&guard.period()).await;
+        // With this wait, the day is done when the call succeeds, here or elsewhere.
+        let _ = request.once_per(day, RETENTION).wait_forever().run_to_completion(work).await?;
         with_timeout(async { Ok(self.pool.get().await?.execute(CLOSE_DAY, &[&day]).await?) })
             .await?;
         Ok(())
     }
 
-    async fn send_unsent(&self, day: &str, guard: &OnceGuard) -> Result<(), Error> {
+    async fn send_unsent(&self, day: &str) -> Result<(), Error> {
         let unsent = async { Ok(self.pool.get().await?.query(UNSENT, &[&day]).await?) };
         for row in with_timeout(unsent).await? {
             // Stopping early must be an error, or the day would count as done.
-            if self.shutdown.is_cancelled() {
+            if self.redlock.is_closing() {
                 return Err(Error::ShuttingDown);
-            }
-            if !guard.is_valid() {
-                return Err(guard.lost().await.into());
             }
             with_timeout(self.send_invoice(day, row.get("id"))).await?;
         }

@@ -13,18 +13,15 @@ mod orders;
 mod outbox;
 mod prices;
 mod provider;
+mod shipments;
 mod shop;
 mod top_ups;
 
 use std::env;
 
 use anyhow::Context;
-use croner::Cron;
-use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 
-use crate::error::Error;
 use crate::shop::{STEP_LIMIT, Shop};
 
 #[tokio::main]
@@ -35,55 +32,54 @@ async fn main() -> anyhow::Result<()> {
     let schedule = schedule.parse().context("INVOICE_SCHEDULE is not a cron schedule")?;
     let metrics = metrics::install()?;
     let shop = Shop::connect().await?;
-    cancel_on_signal(shop.shutdown.clone())?;
+    let mut stop = Box::pin(stop_signal()?);
 
-    // After TERM, `serve` returns once the open requests are answered.
-    let served = serve(&shop, &address, &schedule, metrics).await;
-    tracing::info!("waiting for work that still holds a lock");
-    if !shop.redlock.close(2 * STEP_LIMIT).await {
-        tracing::warn!("some locks may stay until their TTL ends");
-    }
-    served
-}
-
-async fn serve(
-    shop: &Shop,
-    address: &str,
-    schedule: &Cron,
-    metrics: PrometheusHandle,
-) -> anyhow::Result<()> {
-    match shop.migrate().await {
-        Err(Error::ShuttingDown) => return Ok(()),
-        migrated => migrated.context("cannot migrate the database")?,
+    tokio::select! {
+        migrated = shop.migrate() => migrated.context("cannot migrate the database")?,
+        () = &mut stop => {
+            finish_work(&shop).await;
+            return Ok(());
+        }
     }
 
     let listener =
-        TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+        TcpListener::bind(&address).await.with_context(|| format!("cannot listen on {address}"))?;
     let address = listener.local_addr()?.to_string();
     tracing::info!("ready; try: curl -X POST 'http://{address}/orders/1?cents=1999'");
-    let server = axum::serve(listener, http::routes(shop.clone(), metrics))
-        .with_graceful_shutdown(shop.shutdown.clone().cancelled_owned());
+    let server = axum::serve(listener, http::routes(shop.clone(), metrics));
+    let serve = async {
+        // After TERM, this returns once the open requests are answered.
+        let served = server.with_graceful_shutdown(stop).await;
+        finish_work(&shop).await;
+        anyhow::Ok(served?)
+    };
 
-    // The loops are not spawned, so a panic in one ends the process, which is then restarted. A
-    // spawned loop would end alone, and leave an instance that never leads or bills again.
-    let (served, (), ()) =
-        tokio::join!(server, shop.campaign(&address), shop.follow_schedule(schedule));
-    Ok(served?)
+    // Both loops end at `close`. They are not spawned, so a panic in the scheduled job ends the
+    // process, which is then restarted. A spawned loop would end alone, and never bill again.
+    let (served, led, ()) =
+        tokio::join!(serve, shop.relay_outbox(&address), shop.follow_schedule(&schedule));
+    served.and(led)
+}
+
+async fn finish_work(shop: &Shop) {
+    tracing::info!("waiting for work that still holds a lock");
+    // Running work gets its inner locks for half of this time.
+    if !shop.redlock.close(2 * STEP_LIMIT).await {
+        tracing::warn!("some work was cut short, or some locks may stay until their TTL ends");
+    }
 }
 
 /// Docker, Kubernetes and systemd stop a service with TERM. Unhandled, it would cut off all work.
-fn cancel_on_signal(shutdown: CancellationToken) -> std::io::Result<()> {
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     use tokio::signal::unix::{SignalKind, signal};
 
     let mut term = signal(SignalKind::terminate())?;
     let mut ctrl_c = signal(SignalKind::interrupt())?;
-    tokio::spawn(async move {
+    Ok(async move {
         tokio::select! {
             _ = term.recv() => {}
             _ = ctrl_c.recv() => {}
         }
-        shutdown.cancel();
         tracing::info!("shutting down");
-    });
-    Ok(())
+    })
 }

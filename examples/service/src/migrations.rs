@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::shop::Shop;
 
 /// Each is safe to repeat, since an instance can crash before it has recorded the version.
-const MIGRATIONS: [&[&str]; 5] = [
+const MIGRATIONS: [&[&str]; 6] = [
     &[include_str!("schema.sql")],
     // An interrupted build leaves an invalid index behind. Without CONCURRENTLY, dropping it would
     // block all orders.
@@ -20,20 +20,21 @@ const MIGRATIONS: [&[&str]; 5] = [
     // that has no key.
     &["ALTER TABLE billing REPLICA IDENTITY FULL"],
     &["CREATE TABLE IF NOT EXISTS carts (id bigint PRIMARY KEY, products bigint[] NOT NULL)"],
+    &["CREATE TABLE IF NOT EXISTS shipments (id bigint PRIMARY KEY)"],
 ];
 
 impl Shop {
     pub async fn migrate(&self) -> Result<(), Error> {
         // Another instance's migration may outlast the default wait.
         let request = self.redlock.lock("migration").metrics_kind("migration").wait_forever();
-        let guard = self.unless_shutting_down(request).await??;
-        for (version, statements) in (1..).zip(MIGRATIONS) {
-            if !guard.is_valid() {
-                return Err(guard.lost().await.into());
+        let shop = self.clone();
+        let work = async move |_guard| {
+            for (version, statements) in (1..).zip(MIGRATIONS) {
+                shop.apply_if_new(version, statements).await?;
             }
-            self.apply_if_new(version, statements).await?;
-        }
-        Ok(())
+            Ok(())
+        };
+        request.run_to_completion(work).await
     }
 
     async fn apply_if_new(&self, version: i32, statements: &[&str]) -> Result<(), Error> {

@@ -6,7 +6,6 @@ use anyhow::Context;
 use deadpool_postgres::{Hook, HookError, Manager, ManagerConfig, Pool, RecyclingMethod, Runtime};
 use redquorum::Redlock;
 use tokio_postgres::{Client, Config, NoTls};
-use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 use crate::provider::Provider;
@@ -20,7 +19,7 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(20);
 const TTL: Duration = Duration::from_secs(33);
 
 /// How long a background task rests after an error, or when it has nothing to do.
-const PAUSE: Duration = Duration::from_secs(1);
+pub const PAUSE: Duration = Duration::from_secs(1);
 
 /// Cheap to clone, so that work under a lock can own a copy.
 #[derive(Clone)]
@@ -30,7 +29,6 @@ pub struct Shop {
     /// holder needs.
     pub pool: Pool,
     pub provider: Provider,
-    pub shutdown: CancellationToken,
 }
 
 impl Shop {
@@ -57,19 +55,15 @@ impl Shop {
         let redlock = builder.holder_name(this_process()).build().await?;
         // Otherwise servers that cannot keep the job's records would first fail at night.
         redlock.check_job("billing").await?;
-        Ok(Self { redlock, pool, provider, shutdown: CancellationToken::new() })
+        Ok(Self { redlock, pool, provider })
     }
 
-    pub async fn pause(&self) {
-        self.shutdown.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
-    }
-
-    /// Drops `wait` at shutdown. Use it for waiting, never for work.
-    pub async fn unless_shutting_down<T>(
-        &self,
-        wait: impl IntoFuture<Output = T>,
-    ) -> Result<T, Error> {
-        self.shutdown.run_until_cancelled(wait.into_future()).await.ok_or(Error::ShuttingDown)
+    /// Sleeps, unless the shutdown comes first.
+    pub async fn pause(&self, duration: Duration) {
+        tokio::select! {
+            () = self.redlock.closing() => {}
+            () = tokio::time::sleep(duration) => {}
+        }
     }
 }
 

@@ -10,6 +10,7 @@ const RECORDED_CALLS: &str = "
     SELECT format('/charges %s cents for top-up %s/%s', cents, account, id) FROM top_ups;
     SELECT format('/charges %s cents for order %s', cents, id) FROM orders;
     SELECT format('/quotes/%s ', product) FROM prices;
+    SELECT format('/warehouse %s of shipment %s', item, id) FROM shipments, unnest('{label,parcel}'::text[]) item;
     SELECT format('/messages %s', message) FROM outbox;
     SELECT format('/invoices invoice of %s for account %s', period, account) FROM invoices";
 

@@ -10,6 +10,7 @@ mod billing;
 mod caller;
 mod copy;
 mod database;
+mod deploys;
 mod fencing;
 mod fleet;
 mod metrics;
@@ -68,8 +69,11 @@ async fn a_deploy_answers_open_requests_and_resumes_the_background_work() {
     let (mut fleet, callers) = Fleet::busy().await;
 
     fleet.terminate().await;
-    fleet.provider.release();
+    fleet.provider.release_only("/charges");
+    fleet.provider.release_only("/quotes");
     assert_eq!(join_all(callers.into_iter().map(Caller::status)).await, [Some(200); 3]);
+    fleet.all_print("waiting for work").await;
+    fleet.provider.release();
     fleet.await_exits().await;
     assert_eq!(
         fleet.database.run("SELECT count(*) FROM invoices").await,
@@ -85,11 +89,13 @@ async fn a_deploy_answers_open_requests_and_resumes_the_background_work() {
 async fn a_deploy_finishes_work_whose_callers_have_left() {
     let (mut fleet, callers) = Fleet::busy().await;
     join_all(callers.into_iter().map(Caller::hang_up)).await;
-    // Without the job, only `close` keeps the process running.
-    fleet.provider.release_only("/invoices");
 
     fleet.terminate().await;
     fleet.instances[0].prints("waiting for work").await;
+    // Without the two loops, only `close` keeps the process running.
+    fleet.provider.release_only("/invoices");
+    fleet.provider.release_only("/messages");
+    fleet.instances[0].prints("no longer leads").await;
     fleet.provider.release();
     fleet.await_exits().await;
     fleet.scale_to(3).await;
@@ -174,7 +180,7 @@ async fn all_instances_outwait_a_long_migration() {
     fleet.all_print(READY).await;
     assert_eq!(
         fleet.database.run("SELECT version FROM migrations ORDER BY 1").await,
-        ["1", "2", "3", "4", "5"]
+        ["1", "2", "3", "4", "5", "6"]
     );
 }
 
@@ -235,7 +241,7 @@ async fn a_paused_instance_overwrites_nothing_and_stops_its_work() {
     fleet.provider.release();
     fleet.instances[0].signal(Signal::CONT);
     assert_eq!(join_all(callers.into_iter().map(Caller::status)).await, [Some(500); 3]);
-    fleet.instances[0].prints("the relay failed").await;
+    fleet.instances[0].prints("no longer leads").await;
 
     fleet.audit(2, IN_FLIGHT).await;
     assert_eq!(fleet.database.run(fenced_rows).await, written_by_successors);
