@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use redquorum::{AcquireError, FencingToken, Redlock};
+use redquorum::{FencingToken, Redlock};
 use rusqlite::{Connection, params};
 use tokio::time::sleep;
 
@@ -94,8 +94,7 @@ async fn work(
             let guard = match request.without_waiting().await {
                 Ok(guard) => guard,
                 Err(error) if error.is_contention() => continue,
-                // Waiting does not help.
-                Err(error @ (AcquireError::Invalid(_) | AcquireError::Closed)) => {
+                Err(error) if !error.is_retryable() || redlock.is_closing() => {
                     return Err(error.into());
                 }
                 // Mostly too few nodes: the invoice stays open, and is booked later.

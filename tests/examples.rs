@@ -47,6 +47,15 @@ fn worker_example_holds_its_lock_beyond_the_ttl() {
 }
 
 #[test]
+fn loops_example_passes_both_loops_to_the_second_instance() {
+    let shown = shown("loops");
+
+    let (before, after) = shown.split_once("web-1 has stopped").expect("a deploy");
+    assert!(before.contains("web-1 has relayed") && !before.contains("web-2 has relayed"));
+    assert!(after.contains("web-2 has relayed") && after.contains("web-2 has refreshed"));
+}
+
+#[test]
 fn fencing_example_refuses_the_late_write() {
     shows(
         "fencing",

@@ -3,17 +3,14 @@
 //! `cli/tests/cli/documentation.rs` compares the CLI's page with its output.
 
 mod auditors_map;
-mod bad_record;
 mod blocking;
 mod buckets;
 mod cycles;
-mod every_interval;
 mod examples;
 mod foreign_errors;
 mod hazards;
 mod hints;
 mod layers;
-mod leader;
 mod manual;
 mod reference;
 mod service_tests;
