@@ -209,7 +209,6 @@ async fn no_step_is_cut_off_by_an_outage_and_the_leader_returns_after_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_term_survives_an_outage_that_its_lock_survives() {
-    // The wait for the renewal is longer than the second limit.
     for limit in [6 * SECOND, 2 * SECOND] {
         let (cluster, [a, b]) = start(3).await;
         let journal = Journal::default();

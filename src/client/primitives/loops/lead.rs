@@ -238,9 +238,9 @@ impl Term {
         let (steps, watched, ended) = (self.steps.clone(), lock.watched().clone(), lock.lost());
         let clock = lock.epoch().clock.clone();
         let watch = async move {
-            let next_check = || steps.lock().next_limit_check(clock.now());
-            while let Some(check) = next_check() {
-                clock.doze_until(check).await;
+            let limit_end = || steps.lock().limit_end();
+            while clock.now() < limit_end() {
+                clock.doze_until(limit_end()).await;
             }
             watched.end(Lost::StepLimitReached);
         };

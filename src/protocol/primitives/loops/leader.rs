@@ -50,8 +50,9 @@ impl Steps {
 
     /// The next action of a leader whose lock is valid.
     ///
-    /// The limit counts from the latest end of a wait. So that wait is no part of a step, and a
-    /// leader whose thread gets stuck during it is still replaced.
+    /// The limit begins again with each action. So a wait is no part of a step, and a leader whose
+    /// thread gets stuck during it is still replaced. A wait for a renewal cannot reach the limit,
+    /// since less validity than that is left.
     pub fn next(&mut self, validity: Validity, now: Instant) -> Next {
         if self.steps_in_burst == STEPS_PER_BURST {
             let burst_end = self.burst_began.min(now).after(MIN_BURST_DURATION).max(now);
@@ -63,12 +64,10 @@ impl Steps {
             }
         }
 
+        self.counts_from = now;
         if validity.remaining(now) < self.min_validity {
-            self.counts_from = validity.until();
             return Next::AwaitRenewal;
         }
-
-        self.counts_from = now;
         self.steps_in_burst += 1;
         Next::Step
     }
@@ -79,11 +78,9 @@ impl Steps {
         self.counts_from = now;
     }
 
-    /// When to ask again; `None` if the limit is reached, so that the lock must count as lost.
-    pub fn next_limit_check(&self, now: Instant) -> Option<Instant> {
-        // A wait can end early, and its limit with it.
-        let check = self.counts_from.min(now).after(self.limit);
-        (now < check).then_some(check)
+    /// When the lock must count as lost. It never moves closer.
+    pub fn limit_end(&self) -> Instant {
+        self.counts_from.after(self.limit)
     }
 }
 
@@ -123,13 +120,15 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_runs_from_the_latest_end_of_a_wait() {
+    fn a_wait_for_a_renewal_is_no_part_of_a_step() {
         let (mut steps, validity) = term(secs(2.0), Drift::default());
-        let waits_from = validity.until().before(secs(1.5));
+        let waits_from = validity.until().before(secs(1.9));
         assert_eq!(steps.next(validity, waits_from), Next::AwaitRenewal);
+        assert!(steps.limit_end() > validity.until());
 
-        assert_eq!(steps.next_limit_check(waits_from), Some(waits_from.after(secs(2.0))));
-        assert!(steps.next_limit_check(validity.until().after(secs(1.9))).is_some());
-        assert_eq!(steps.next_limit_check(validity.until().after(secs(2.0))), None);
+        let renewed_at = waits_from.after(secs(1.8));
+        let renewed = Validity::new(renewed_at, Ttl::unchecked(secs(12.0)), Drift::default());
+        assert_eq!(steps.next(renewed, renewed_at), Next::Step);
+        assert_eq!(steps.limit_end(), renewed_at.after(secs(2.0)));
     }
 }
