@@ -10,6 +10,10 @@
 //! | `Redlock::list` | Takes the limit as an argument. For options, use [`Redlock::list_request`], and end with `.list()` |
 //! | `LockRequest::run_to_completion` | [`LockRequest::run`], since nothing can cancel a function |
 //! | `LockRequest::try_run_to_completion` | Likewise: [`LockRequest::try_run`] |
+//! | `OnceRequest::run_to_completion` | Likewise: [`OnceRequest::run`] |
+//! | `Redlock::closing` | Check [`Redlock::is_closing`] between steps |
+//! | `LockRequest::lead` | None, since nothing can drop a step that hangs. Call `run` in a loop |
+//! | `LockRequest::every` | None. Call [`LockRequest::once_per`] from a timer of your own |
 //! | `LockRequest::with_boxed` | [`LockRequest::with`], since there is no future to box |
 //!
 //! ```no_run

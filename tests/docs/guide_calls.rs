@@ -52,7 +52,11 @@ async fn other_calls(key: &str, duration: Duration) -> Result<()> {
 }
 
 fn errors(error: &redquorum::AcquireError) -> bool {
-    error.is_contention() || error.is_overload()
+    error.is_contention() || error.is_overload() || error.is_retryable()
+}
+
+fn losses(error: &redquorum::Error) -> bool {
+    error.is_lost()
 }
 
 fn configured(settings: redquorum::Settings) {
