@@ -68,7 +68,7 @@ impl Deploy {
         let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
         let script = format!(
             "setsid -f ./service; {steps}
-            until [ -s subject ] && [ -s service.pid ]; do sleep 0.02; done; exit {}",
+            until [ -s subject ] && [ -s service.pid ]; do sleep 0.2; done; exit {}",
             i32::from(ending == Ending::Failure)
         );
         let mut running = start(&cluster, &scratch, Caller::Plain, flags, &script);
