@@ -263,6 +263,8 @@ const CALLS: &[(&str, i32)] = &[
     ("doctor --only foreign-keys,no-hash-tag", 0),
     ("--config unprefixed run bare -- true", 0),
     ("--config unprefixed --prefix= run -v bare -- true", 0),
+    ("run --ttl 30000 long -- true", 0),
+    ("run -v --ttl 30000s long -- true", 0),
 ];
 
 fn all_output(version: &str) -> BTreeSet<String> {

@@ -38,6 +38,7 @@ impl QuickStart {
         Running(
             program
                 .env("REDQUORUM_NODES", &self.nodes)
+                .env("REDQUORUM_PREFIX", prefix())
                 .stdout(Stdio::piped())
                 .spawn()
                 .expect("started"),
@@ -61,7 +62,7 @@ impl QuickStart {
     }
 }
 
-/// The prefix that the README gives its command lines.
+/// The prefix that the README exports.
 fn prefix() -> &'static str {
     README.lines().find_map(|line| line.strip_prefix("export REDQUORUM_PREFIX=")).expect("a prefix")
 }
@@ -160,7 +161,8 @@ fn the_readme_program_is_refused_on_a_hosted_server_until_its_address_has_confir
 
     let run = |url: String| {
         let mut program = Command::new(folder.path().join("main"));
-        let output = program.env("REDQUORUM_NODES", url).output().expect("started");
+        program.env("REDQUORUM_NODES", url).env("REDQUORUM_PREFIX", prefix());
+        let output = program.output().expect("started");
         (output.stdout, String::from_utf8_lossy(&output.stderr).into_owned())
     };
 

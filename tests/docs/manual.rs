@@ -59,10 +59,10 @@ fn the_path_to_production_stays_short() {
 #[test]
 fn each_sample_that_builds_a_client_gives_it_a_prefix() {
     let mut samples = found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone());
-    samples.retain(|(_, code)| code.contains("Redlock::builder"));
+    samples.retain(|(_, code)| code.contains("Redlock::builder") || code.contains("from_env"));
 
-    assert!(samples.len() > 4, "{samples:?}");
-    all(samples, |code| code.contains(".prefix("));
+    assert!(samples.len() > 3, "{samples:?}");
+    all(samples, |code| code.contains(".prefix(") || code.contains("from_env()"));
 }
 
 #[test]

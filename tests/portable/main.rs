@@ -46,6 +46,7 @@ fn run_program(program: &str, arguments: &[&str]) -> Output {
     let words: Vec<&str> = runner.split_whitespace().chain([program]).collect();
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).args(arguments).env("REDQUORUM_NODES", nodes());
+    command.env("REDQUORUM_PREFIX", "portable:");
     command.output().expect("the program starts")
 }
 
@@ -58,7 +59,7 @@ async fn the_program_of_the_readme_works_and_releases_its_lock() -> TestResult {
 
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains("paid"), "{output:?}");
-    Ok(next.lock("locks:billing:invoice:4711").wait(BEFORE_EXPIRY).await?.release().await?)
+    Ok(next.lock("invoice:4711").wait(BEFORE_EXPIRY).await?.release().await?)
 }
 
 #[tokio::test]

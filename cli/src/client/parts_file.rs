@@ -7,10 +7,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use redquorum::shared_settings::read_text;
 use redquorum::{CauseKind, LockGuard, LockParts, ResumeError};
 use serde::{Deserialize, Serialize};
 
-use crate::config::input::{read_text, unusable};
+use crate::config::input::unusable;
 use crate::exit::{Failure, Kind};
 use crate::output::Output;
 use crate::output::advice::{EVICTION_ADVICE, RAISE_TTL};

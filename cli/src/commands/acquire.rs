@@ -11,7 +11,7 @@ use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, sa
 use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
-use crate::config::duration::{WaitArgs, parse_duration};
+use crate::config::duration::{WaitArgs, WrittenTtl, parse_ttl};
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::file::{AtomicFile, MODE_PRIVATE};
@@ -40,8 +40,8 @@ pub struct Args {
 
     /// How long the lock is held unless it is extended. It is required, unless the configuration
     /// has a `ttl`
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    pub ttl: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    pub ttl: Option<WrittenTtl>,
 
     #[command(flatten)]
     pub wait: WaitArgs,
@@ -61,9 +61,9 @@ pub struct Args {
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let began = Instant::now();
-    let config = Config::find_for_locks(global)?;
+    let config = Config::find_for_locks(global, args.ttl)?;
     note_prefixed_name(&config, &args.key, output);
-    let ttl = args.ttl.or(config.ttl).ok_or_else(|| {
+    let ttl = config.ttl.ok_or_else(|| {
         Failure::usage("no TTL is given, and nothing renews the lock of `acquire`").next(
             "give a --ttl that lasts until the next `extend` or `release`, or use `redquorum run`",
         )

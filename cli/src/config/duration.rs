@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+pub use redquorum::shared_settings::{WrittenTtl, parse_duration};
+use redquorum::shared_settings::{Setting, WaitLimit};
 use redquorum::{AcquireError, CauseKind, LockRequest, NodeStatus, NodeVote, Redlock};
 
 /// How long to wait for a lock.
@@ -12,6 +14,16 @@ pub enum Wait {
     /// The library's default, which does not count a restart delay.
     Default,
     Forever,
+}
+
+impl From<WaitLimit> for Wait {
+    fn from(limit: WaitLimit) -> Self {
+        match limit {
+            WaitLimit::AtMost(Duration::ZERO) => Self::No,
+            WaitLimit::AtMost(limit) => Self::AtMost(limit),
+            WaitLimit::Forever => Self::Forever,
+        }
+    }
 }
 
 impl Wait {
@@ -93,15 +105,9 @@ fn delays_each_connection(node: &NodeStatus) -> bool {
 }
 
 pub fn parse_wait(text: &str) -> Result<Wait, String> {
-    match text {
-        "forever" => Ok(Wait::Forever),
-        text => parse_duration(text)
-            .map(|time| if time.is_zero() { Wait::No } else { Wait::AtMost(time) }),
-    }
+    WaitLimit::parse(text).map(Wait::from)
 }
 
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    redquorum::Settings::parse_duration(text).ok_or_else(|| {
-        "expected a duration such as 500ms, 10s or 1m30s, up to 100 years".to_owned()
-    })
+pub fn parse_ttl(text: &str) -> Result<WrittenTtl, String> {
+    WrittenTtl::parse(text)
 }

@@ -4,35 +4,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use redquorum::shared_settings::{KEYS, exists, read_text};
 use toml::{Spanned, Value};
 
-use super::input::{read_text, unusable};
-use super::path::exists;
+use super::input::unusable;
 use crate::exit::Failure;
 #[cfg(unix)]
 use crate::output::format::shell_quote;
-
-/// The keys of the file. Each also has an environment variable.
-pub const KEYS: &[&str] = &[
-    "nodes",
-    "next-nodes",
-    "prefix",
-    "ttl",
-    "wait",
-    "restart-delay",
-    "no-restart-delay",
-    "connect-timeout",
-    "reply-timeout",
-    "retry-delay",
-    "probe-interval",
-    "no-address-check",
-    "allow-unusual-prefix",
-    "allow-volatile-records",
-    "tls-roots",
-    "tls-cert",
-    "tls-key",
-    "password-file",
-];
 
 /// The line number and value of each key.
 type Entries = BTreeMap<&'static str, (usize, Value)>;

@@ -6,6 +6,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use redquorum::NodeAddress;
+use redquorum::shared_settings::HIDDEN_NODES;
 
 use super::Config;
 use super::args::GlobalArgs;
@@ -14,15 +15,12 @@ use crate::exit::Failure;
 
 const VARIABLES: [&str; 2] = ["REDQUORUM_NODES", "REDQUORUM_NEXT_NODES"];
 
-/// The variable with the digest.
-const MARKER: &str = "REDQUORUM_HIDDEN_NODES";
-
 /// The changes to the command's environment. `None` removes a variable.
 pub fn hide_nodes(config: &Config) -> Vec<(&'static str, Option<String>)> {
     let mut changes = VARIABLES.map(|name| (name, None)).to_vec();
     let is_set = |name: &&str| std::env::var(name).is_ok_and(|list| !list.trim().is_empty());
     if VARIABLES.iter().any(is_set) {
-        changes.push((MARKER, Some(digest(config))));
+        changes.push((HIDDEN_NODES, Some(digest(config))));
     }
     changes
 }
@@ -30,7 +28,7 @@ pub fn hide_nodes(config: &Config) -> Vec<(&'static str, Option<String>)> {
 /// Fails if the file's nodes have taken the place of others that an enclosing `run` has hidden.
 /// A call with `--config` has chosen that file itself.
 pub fn refuse_fallback(config: &Config, global: &GlobalArgs) -> Result<(), Failure> {
-    let Ok(hidden) = std::env::var(MARKER) else { return Ok(()) };
+    let Ok(hidden) = std::env::var(HIDDEN_NODES) else { return Ok(()) };
     let is_fallback = config.origins.of("nodes") == Source::File && global.config.is_none();
     if !is_fallback || hidden == digest(config) {
         return Ok(());

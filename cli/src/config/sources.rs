@@ -1,17 +1,17 @@
 //! Resolves each setting from its flag, its environment variable or the file, in that order.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use redquorum::NodeAddress;
+use redquorum::shared_settings::{
+    Setting, Variables, WaitLimit, WrittenTtl, locate, variable_name,
+};
 use toml::Value;
 
-use super::duration::{Wait, parse_duration, parse_wait};
 use super::file::ConfigFile;
-use super::path::locate;
 use crate::exit::Failure;
 
 /// Where a setting comes from, in order of precedence.
@@ -66,28 +66,22 @@ impl Resolver {
     }
 
     /// Returns the value from the source with the highest precedence, and records that source.
-    pub fn get<T: Setting>(
+    pub fn get<T: FileSetting>(
         &mut self,
         key: &'static str,
         flag: Option<T>,
     ) -> Result<Option<T>, Failure> {
-        // A blank variable counts as unset, except for the prefix.
-        let variable = variable(key)
-            .filter(|value| key == "prefix" || !value.to_string_lossy().trim().is_empty());
-
         let (source, value) = if let Some(value) = flag {
             (Source::Flag, value)
-        } else if let Some(value) = variable {
-            let parsed = value
-                .into_string()
-                .map_err(|_| "expected UTF-8".to_owned())
-                .and_then(|text| T::parse(&text.into()));
-            (Source::Environment, parsed.map_err(|why| invalid(variable_name(key), why))?)
+        } else if let Some(value) =
+            Variables::OF_PROCESS.get(key).map_err(|why| invalid(variable_name(key), why))?
+        {
+            (Source::Environment, value)
         } else if let Some(file) = &self.file
             && let Some((line, value)) = file.entries.get(key)
         {
             let place = format!("{}, line {line}: {key}", file.path.display());
-            (Source::File, T::parse(value).map_err(|why| invalid(place, why))?)
+            (Source::File, T::from_toml(value).map_err(|why| invalid(place, why))?)
         } else {
             return Ok(None);
         };
@@ -128,27 +122,16 @@ fn invalid(place: String, why: impl Display) -> Failure {
     Failure::config(format!("{place}: {why}")).next("`redquorum help nodes` describes the settings")
 }
 
-fn variable_name(key: &str) -> String {
-    format!("REDQUORUM_{}", key.to_uppercase().replace('-', "_"))
+/// A type of setting, as TOML writes it. Errors must not quote the value.
+pub trait FileSetting: Setting {
+    fn from_toml(value: &Value) -> Result<Self, String> {
+        Self::parse(&scalar(value)?)
+    }
 }
 
-/// Treats an empty variable as unset, because scripts and service units often pass on variables
-/// without a value.
-fn variable(key: &str) -> Option<OsString> {
-    std::env::var_os(variable_name(key)).filter(|value| !value.is_empty())
-}
-
-/// A type of setting. Environment variables arrive as TOML strings. Errors must not quote the
-/// value.
-pub trait Setting: Sized {
-    fn parse(value: &Value) -> Result<Self, String>;
-}
-
-/// Converts a single setting to text, and strips the white space and quotes that an env file may
-/// leave around it.
 fn scalar(value: &Value) -> Result<String, String> {
     match value {
-        Value::String(text) => Ok(text.trim().trim_matches(['"', '\'']).to_lowercase()),
+        Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),
         Value::Float(number) => Ok(number.to_string()),
         Value::Boolean(flag) => Ok(flag.to_string()),
@@ -156,63 +139,41 @@ fn scalar(value: &Value) -> Result<String, String> {
     }
 }
 
-impl Setting for String {
-    fn parse(value: &Value) -> Result<Self, String> {
-        value.as_str().map(str::to_owned).ok_or_else(|| "expected text in quotes".to_owned())
+fn text(value: &Value) -> Result<&str, String> {
+    value.as_str().ok_or_else(|| "expected text in quotes".to_owned())
+}
+
+impl FileSetting for bool {}
+impl FileSetting for Duration {}
+impl FileSetting for WaitLimit {}
+impl FileSetting for WrittenTtl {}
+
+impl FileSetting for String {
+    fn from_toml(value: &Value) -> Result<Self, String> {
+        Self::parse(text(value)?)
     }
 }
 
-impl Setting for PathBuf {
-    fn parse(value: &Value) -> Result<Self, String> {
-        match String::parse(value)?.trim_end_matches(['\r', '\n']) {
-            "" => Err("expected the path of a file, but it is empty".to_owned()),
-            path => Ok(path.into()),
+impl FileSetting for PathBuf {
+    fn from_toml(value: &Value) -> Result<Self, String> {
+        Self::parse(text(value)?)
+    }
+}
+
+impl FileSetting for [Duration; 2] {
+    fn from_toml(value: &Value) -> Result<Self, String> {
+        match value.as_array().map(Vec::as_slice) {
+            Some([least, most]) => Ok([Duration::from_toml(least)?, Duration::from_toml(most)?]),
+            Some(_) => Err("expected two durations, the shortest and the longest".to_owned()),
+            None => Self::parse(&scalar(value)?),
         }
     }
 }
 
-impl Setting for bool {
-    fn parse(value: &Value) -> Result<Self, String> {
-        match scalar(value)?.as_str() {
-            "true" | "1" | "yes" | "on" => Ok(true),
-            "false" | "0" | "no" | "off" => Ok(false),
-            _ => Err("expected true or false".to_owned()),
-        }
-    }
-}
-
-impl Setting for Duration {
-    fn parse(value: &Value) -> Result<Self, String> {
-        parse_duration(&scalar(value)?)
-    }
-}
-
-impl Setting for Wait {
-    fn parse(value: &Value) -> Result<Self, String> {
-        parse_wait(&scalar(value)?)
-    }
-}
-
-impl Setting for [Duration; 2] {
-    fn parse(value: &Value) -> Result<Self, String> {
-        let durations: Result<Vec<_>, _> = match value {
-            Value::Array(values) => values.iter().map(Duration::parse).collect(),
-            value => scalar(value)?.split(',').map(parse_duration).collect(),
-        };
-        durations?
-            .try_into()
-            .map_err(|_| "expected two durations, the shortest and the longest".to_owned())
-    }
-}
-
-impl Setting for Vec<NodeAddress> {
-    fn parse(value: &Value) -> Result<Self, String> {
-        let nodes = match value {
-            Value::Array(values) => NodeAddress::parse_each(
-                values.iter().map(String::parse).collect::<Result<Vec<_>, _>>()?,
-            ),
-            value => NodeAddress::parse_list(&String::parse(value)?),
-        };
-        nodes.map_err(|error| error.to_string())
+impl FileSetting for Vec<NodeAddress> {
+    fn from_toml(value: &Value) -> Result<Self, String> {
+        let Value::Array(values) = value else { return Self::parse(text(value)?) };
+        let addresses = values.iter().map(text).collect::<Result<Vec<_>, _>>()?;
+        NodeAddress::parse_each(addresses).map_err(|error| error.to_string())
     }
 }

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use redquorum::shared_settings::read_bytes;
 use redquorum::{Redlock, RedlockBuilder};
 
-use super::input::{read_bytes, unusable};
+use super::input::unusable;
 use crate::exit::Failure;
 use crate::output::format::shell_quote;
 

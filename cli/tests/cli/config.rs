@@ -285,3 +285,39 @@ fn a_path_may_have_a_tilde_quotes_or_stray_spaces() {
     std::fs::write(&padded, "Yak").expect("a file");
     assert_eq!(setting(&config("", &[], &["--password-file", &padded]), "password-file"), padded);
 }
+
+#[test]
+fn only_commands_that_lock_refuse_a_ttl_that_looks_like_milliseconds() {
+    let (servers, scratch) = (harness::ServerSet::start(1), Scratch::new());
+    std::fs::write(scratch.path("file"), "ttl = 30000").expect("a file");
+    let run = |words: &str, variable: &str| {
+        let mut command = cli(&servers, &words.split(' ').collect::<Vec<_>>());
+        command.env("REDQUORUM_TTL", variable).current_dir(scratch.dir());
+        run_to_end(command)
+    };
+
+    for (words, variable, source) in [
+        ("run --ttl 30000 job -- true", "", "--ttl"),
+        ("acquire --ttl 30000 --parts parts job", "", "--ttl"),
+        ("run job -- true", "30000", "REDQUORUM_TTL"),
+        ("--config file acquire --parts parts job", "", "file"),
+    ] {
+        let output = run(words, variable);
+        let message = err(&output);
+        assert_eq!(code(&output), exit::CONFIG, "{words}: {message}");
+        for part in [&format!("{source}: "), "8 h", "30000ms", "30000s"] {
+            assert!(message.contains(part), "{words}: {message}");
+        }
+    }
+
+    for words in [
+        "config",
+        "status job",
+        "run --ttl 30000s job -- true",
+        "run --ttl 3600 job -- true",
+        "run --no-restart-delay --ttl 86400 job -- true",
+    ] {
+        let output = run(&format!("--config file {words}"), "");
+        assert_eq!(code(&output), 0, "{words}: {output:?}");
+    }
+}

@@ -178,7 +178,8 @@ fn bench_output_matches_the_manual() {
 #[test]
 fn readme_commands_work() {
     let home = Home::new();
-    let (export, calls) = block(README, "sh\n", "redquorum doctor").split_once('\n').unwrap();
+    let calls = block(README, "sh\n", "redquorum doctor");
+    let export = README.lines().find(|line| line.starts_with("export REDQUORUM_PREFIX=")).unwrap();
     let nodes = home.cluster.urls().join(",");
     let mut seen = 0;
     // `bench` has its own test.

@@ -19,6 +19,7 @@ mod drills;
 mod exit;
 mod first_connection;
 mod forgotten;
+mod from_env;
 mod full_cache;
 mod general;
 mod group_doctor;

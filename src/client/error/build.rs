@@ -6,6 +6,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::NodeTroubles;
+use crate::client::report::format::rounded;
 use crate::config::InvalidRequest;
 use crate::node::faults::describe_fault;
 use crate::protocol::lock::message::{Explanation, ServerMessage};
@@ -194,12 +195,35 @@ pub enum BuildError {
     },
     /// No [prefix](crate::RedlockBuilder::prefix) was given, not even an empty one.
     #[error(
-        "no prefix given. Do not invent one for a lock or job that is in use: it would get two \
-         holders, or run again. Give the prefix that its other clients have, and `.prefix(\"\")` \
-         if it has had none so far. Only a new lock may get a new prefix, such as \
-         \"locks:billing:\""
+        "no prefix is set by `prefix` or, with `from_env`, by REDQUORUM_PREFIX. Do not invent one \
+         for a lock or job that is in use: it would get two holders, or run again. Give the \
+         prefix that its other clients have, and `.prefix(\"\")` if it has had none so far. Only \
+         a new lock may get a new prefix, such as \"locks:billing:\""
     )]
     NoPrefix,
+    /// [`RedlockBuilder::from_env`](crate::RedlockBuilder::from_env) cannot use an environment
+    /// variable.
+    #[error("{name}: {reason}")]
+    #[non_exhaustive]
+    Variable {
+        /// The variable's name.
+        name: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// A TTL in a file or a variable is a bare number, from 5000 up, that ends in 000. That means
+    /// seconds, but was probably meant as milliseconds.
+    #[error(
+        "the TTL {number} has no unit, so a crashed holder would block its lock for {}: write \
+         {number}ms or {number}s. If clients already run with it, first write {number}s, and then \
+         lower it by \"Raise a TTL\" in docs/operations.md",
+        rounded(Duration::from_secs(*number))
+    )]
+    #[non_exhaustive]
+    TtlWithoutUnit {
+        /// The number as it was written.
+        number: u64,
+    },
 }
 
 fn not_connected(

@@ -5,10 +5,11 @@
 pub(crate) mod builder;
 mod connection_options;
 pub(crate) mod diagnostics;
-#[cfg(feature = "serde")]
-mod duration;
+mod from_env;
 pub(crate) mod prefix;
 mod provider_runtime;
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
+#[doc(hidden)]
+pub mod shared;
 pub(crate) mod start;

@@ -41,7 +41,7 @@ pub(crate) struct Validated {
 
 impl RedlockBuilder {
     pub(crate) fn validate(self) -> Result<Validated, BuildError> {
-        if let Some(error) = self.error {
+        if let Some(error) = self.error.or(self.ttl_error) {
             return Err(error);
         }
         let lists =

@@ -1,20 +1,16 @@
 //! Files that another program renews while the client runs. This module does not know what they
 //! hold.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, thread};
+use std::{fmt, fs, io, thread};
 
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::config::input::{read_bytes, secret_in_place_of_path};
 use crate::hazard::{Details, Hazard};
 use crate::sync::Mutex;
-
-/// A large CA bundle is about a tenth of this.
-const MAX_FILE_MIB: u64 = 4;
 
 /// How long a connection waits for its files. A hung disk must not keep it from using what it has.
 const READ_TIMEOUT: Duration = Duration::from_millis(250);
@@ -24,9 +20,8 @@ pub(super) struct PemPath(PathBuf);
 
 impl PemPath {
     pub(super) fn new(path: &Path) -> Result<Self, String> {
-        // Errors show the path, so it must not be a key.
-        if path.to_string_lossy().contains("-----BEGIN") {
-            return Err("expected the path of a PEM file, not its contents".into());
+        if let Some(mistake) = secret_in_place_of_path(path) {
+            return Err(mistake.into());
         }
         std::path::absolute(path)
             .map(Self)
@@ -43,15 +38,7 @@ impl PemPath {
                 "it must be a regular file, because it is read for each connection",
             ));
         }
-        let mut bytes = Vec::new();
-        let mut limited = File::open(&self.0)?.take((MAX_FILE_MIB << 20) + 1);
-        limited.read_to_end(&mut bytes)?;
-        if limited.limit() == 0 {
-            return Err(io::Error::other(format!(
-                "it is larger than the limit of {MAX_FILE_MIB} MiB"
-            )));
-        }
-        Ok(bytes)
+        read_bytes(&self.0)
     }
 }
 

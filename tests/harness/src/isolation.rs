@@ -12,13 +12,24 @@ const INSIDE: &str = "REDQUORUM_TEST_ALONE";
 /// `name` is the test's full path, including its modules.
 #[track_caller]
 pub fn alone(name: &str) -> bool {
-    if env::var_os(INSIDE).is_some_and(|inside| inside == name) {
+    if is_alone(name) {
         return true;
     }
-    let mut program = Command::new(env::current_exe().expect("this program"));
-    let output = rerun(program.env(INSIDE, name), name).expect("run this program again");
-    assert_passed(&output, name);
+    rerun_alone(name, &[]);
     false
+}
+
+/// Whether this process is the one that [`rerun_alone`] has started for this test.
+pub fn is_alone(name: &str) -> bool {
+    env::var_os(INSIDE).is_some_and(|inside| inside == name)
+}
+
+/// Reruns a test in its own process, with these environment variables. Panics if it fails there.
+#[track_caller]
+pub fn rerun_alone(name: &str, variables: &[(&str, &str)]) {
+    let mut program = Command::new(env::current_exe().expect("this program"));
+    program.env(INSIDE, name).envs(variables.iter().copied());
+    assert_passed(&rerun(&mut program, name).expect("run this program again"), name);
 }
 
 /// Runs only the test `name`. The arguments of `command` must end with this test program.

@@ -40,7 +40,7 @@ pub use application_data::ApplicationData;
 pub use command_proxy::command_proxy;
 pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
 pub use group::Group;
-pub use isolation::alone;
+pub use isolation::{alone, is_alone, rerun_alone};
 pub use kvrocks::Kvrocks;
 pub use late_node::{no_late_node, no_late_replies};
 pub use log_capture::LogCapture;

@@ -15,7 +15,7 @@ use super::calendar::zone::{local_zone, parse_zone};
 use super::help::{MORE, TRAILER};
 use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::Access;
-use crate::config::duration::{WaitArgs, parse_duration};
+use crate::config::duration::{WaitArgs, WrittenTtl, parse_duration, parse_ttl};
 use crate::exit::Failure;
 
 /// Runs a command while holding a lock.
@@ -59,8 +59,8 @@ pub struct Args {
     /// --restart-delay of at least this time [default: 10s]
     ///
     /// It must be at least 100ms.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    pub ttl: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    pub ttl: Option<WrittenTtl>,
 
     #[command(flatten)]
     pub wait: WaitArgs,

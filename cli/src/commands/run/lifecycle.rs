@@ -55,11 +55,11 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     let signal = signals::parse(&args.signal)?;
     let period = args.period(Timestamp::now())?;
     // A job that its settings stop must raise its alerts too.
-    let config = Config::find_for_locks(global)
+    let config = Config::find_for_locks(global, args.ttl)
         .inspect_err(|failure| write_metrics(args, output, Err(failure), Measured::default()))?;
     refuse_password_in_flag(global)?;
     args.keys().for_each(|key| note_prefixed_name(&config, key, output));
-    let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
+    let ttl = config.ttl.unwrap_or(TTL);
     let deadlines = match args.max_hold {
         Some(_) => Deadlines::with_max_hold(ttl, args.grace)?,
         None => Deadlines::new(ttl, args.grace)?,

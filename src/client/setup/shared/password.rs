@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use redis::ConnectionInfo;
-use redquorum::{Credentials, RedlockBuilder};
 
-use super::input::read_text;
-use crate::exit::Failure;
+use crate::client::RedlockBuilder;
+use crate::config::Credentials;
+use crate::config::input::read_text;
 
 #[derive(Clone)]
 pub struct PasswordFile {
@@ -16,12 +16,10 @@ pub struct PasswordFile {
 
 impl PasswordFile {
     /// Fails unless the file currently contains a password.
-    pub fn open(path: PathBuf) -> Result<Self, Failure> {
+    pub fn open(path: PathBuf) -> Result<Self, String> {
         let file = Self { path };
         // The path is not shown: it may be the password itself, given by mistake.
-        file.read().map_err(|error| {
-            Failure::config(format!("the password file cannot be used: {error}"))
-        })?;
+        file.read().map_err(|error| format!("the password file cannot be used: {error}"))?;
         Ok(file)
     }
 
