@@ -2,7 +2,7 @@
 //! password.
 
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
-use redquorum::{IntoNode, LedgerRemoval, NodeAddress, NodeFault, ServerMessage};
+use redquorum::{IntoNode, LedgerRemoval, NodeAddress, NodeFault, NodeStatus, ServerMessage, lone_user};
 
 use super::tls::Tls;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
@@ -97,12 +97,22 @@ impl Endpoint {
         }
     }
 
-    /// The ACL user as which the client is logged in.
+    /// The ACL user as which the client is logged in. Messages use [`Self::shown_user`].
     pub fn user(&self) -> &str {
-        // Without a password the client does not log in. Do not show the user name then, because
-        // `word` in `redis://word@host` may be a misplaced password.
-        let settings = self.info.redis_settings();
-        settings.password().and(settings.username()).unwrap_or("default")
+        self.info.redis_settings().username().unwrap_or("default")
+    }
+
+    /// Whether the address has a user but no password, so that the name may be a misplaced one.
+    pub fn has_lone_user(&self) -> bool {
+        lone_user(self.info.redis_settings()).is_some()
+    }
+
+    /// How a message names that user.
+    pub fn shown_user(&self) -> String {
+        if self.has_lone_user() {
+            return "the address's user".to_owned();
+        }
+        format!("user \"{}\"", self.user())
     }
 
     /// Advice for a refused login, if the password has what an editor or a paste may have added. It
@@ -182,7 +192,7 @@ impl Endpoint {
 
     /// Masks the password in text from the server and makes it safe to print.
     pub fn sanitize(&self, text: &str) -> String {
-        sanitize(&ServerMessage::redact(text, self.info.redis_settings().password()))
+        sanitize(&ServerMessage::redact_login(text, self.info.redis_settings()))
     }
 }
 

@@ -194,3 +194,32 @@ fn a_password_is_sent_as_it_is_and_a_refusal_names_its_space_or_quotes() {
         }
     }
 }
+
+#[test]
+fn a_user_without_a_password_is_logged_in_and_never_shown() {
+    let server = Server::start();
+    server.command(&["ACL", "SETUSER", "Zebra", "on", "nopass", "~locks:*", "&*", "+@all"]);
+    let call = |user: &str, words: &str| {
+        let url = format!("redis://{user}@127.0.0.1:{}", server.port());
+        let output = run_to_end(cli_with(&[url], &words.split(' ').collect::<Vec<_>>()));
+        let text = out(&output) + &err(&output);
+        assert!(!text.contains("Zebra"), "{text}");
+        (code(&output), text.split_whitespace().collect::<Vec<_>>().join(" "))
+    };
+    let job = "-vv run --wait 0 job -- true";
+
+    assert_eq!(call("Zebra", job).0, 0);
+    assert_eq!(call("default", job).0, 0);
+
+    // The default user could still take the lock.
+    server.command(&["ACL", "SETUSER", "Zebra", "-set"]);
+    let (code, text) = call("Zebra", job);
+    assert!(code != 0 && text.contains("SET"), "{text}");
+    let (code, text) = call("Zebra", "doctor");
+    assert!(code == exit::DANGER && text.contains("refuses SET to the address's user"), "{text}");
+
+    for (words, expected) in [(job, exit::NO_QUORUM), ("doctor", exit::DANGER)] {
+        let (code, text) = call("Zebra-as-password", words);
+        assert!(code == expected && text.contains("is unknown, is disabled or needs"), "{text}");
+    }
+}

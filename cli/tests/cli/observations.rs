@@ -262,11 +262,12 @@ fn a_short_password_does_not_change_the_settings_that_are_read() {
 #[test]
 fn a_missing_password_is_named() {
     let server = Server::builder().args(["--requirepass", "s3cret"]).start();
+    let misplaced = server.url().replace("://", "://s3cret@");
 
-    for url in [server.url(), server.url().replace("://", "://s3cret@")] {
+    for (url, what) in [(server.url(), "no password"), (misplaced, "needs a password")] {
         for command in ["run job -- true", "nodes", "doctor"] {
             let text = text(std::slice::from_ref(&url), command);
-            assert!(text.contains("no password") && text.contains("colon"), "{text}");
+            assert!(text.contains(what) && text.contains("colon"), "{text}");
             assert!(!text.contains("HELLO") && !text.contains("s3cret"), "{text}");
         }
     }

@@ -38,6 +38,14 @@ impl Failed {
                 );
                 return Self::refused(reason);
             }
+            NodeFault::LoginRefused if address.has_login() && !address.has_password() => {
+                let text = format!(
+                    "{}: the user in the address is unknown, is disabled or needs a password (in \
+                     an address, that follows a colon)",
+                    error.code().unwrap_or("WRONGPASS")
+                );
+                return Self::refused(message.reworded(text));
+            }
             // The server's own text is about the syntax of `HELLO`.
             NodeFault::LoginRefused if !address.has_password() => {
                 let text = format!(
@@ -87,7 +95,7 @@ fn is_dropped(error: &RedisError) -> bool {
 /// What the error of a dial or a handshake shows. `is_accepted` says whether the socket was
 /// connected.
 pub(super) fn setback(error: &RedisError, address: &Address, is_accepted: bool) -> Setback {
-    match hello_support(error, address.has_password()) {
+    match hello_support(error, address.has_login()) {
         _ if lacks_select(error) => Setback::Other,
         HelloSupport::No => Setback::NoHello,
         HelloSupport::Unknown => Setback::MaybeNoHello,

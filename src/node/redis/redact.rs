@@ -1,8 +1,8 @@
 //! Keeps a node's password out of the replies that callers see.
 
-use redis::Value;
+use redis::{RedisConnectionInfo, Value};
 
-use super::address::{Address, REDACTED};
+use super::address::{Address, REDACTED, lone_user};
 use crate::protocol::lock::message::{Auxiliary, Operation, Owner, ServerMessage};
 
 /// From this many characters on, the start of a password is taken for an echo. A shorter one may be
@@ -10,8 +10,17 @@ use crate::protocol::lock::message::{Auxiliary, Operation, Owner, ServerMessage}
 const MIN_ECHO_CHARS: usize = 16;
 
 impl ServerMessage {
+    /// Removes the secret of a login from a server's text: its password, or else its user.
+    pub fn redact_login(text: &str, login: &RedisConnectionInfo) -> String {
+        let Some(user) = lone_user(login) else { return Self::redact(text, login.password()) };
+        // A user's name is often a part of other words, as `app` is of `appendonly`.
+        let is_user = |word: &str| word.trim_matches(['\'', '"', '`', ',']) == user;
+        let words = without_arguments(text).split(' ');
+        words.map(|word| if is_user(word) { REDACTED } else { word }).collect::<Vec<_>>().join(" ")
+    }
+
     /// Removes `password` from a server's text, even if the server has cut it short.
-    pub fn redact(text: &str, password: Option<&str>) -> String {
+    fn redact(text: &str, password: Option<&str>) -> String {
         let Some(password) = password.filter(|password| !password.is_empty()) else {
             return text.to_owned();
         };

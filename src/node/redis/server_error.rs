@@ -60,7 +60,7 @@ impl ServerError {
     /// classification does not depend on the password.
     pub(super) fn without_password(self, address: &Address) -> Self {
         let is_cluster = address.topology().is_cluster();
-        let shown = (is_cluster || address.has_password())
+        let shown = (is_cluster || address.has_login())
             .then(|| shown(&address.redact(&self.text(is_cluster))));
         Self { shown, ..self }
     }

@@ -70,11 +70,15 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
         if endpoint.info.redis_settings().password().is_none() {
             let advice = "write the password after a colon, as in redis://:password@host or \
                           redis://user:password@host, or give a --password-file";
-            let what = "demands a login (NOAUTH), and doctor was given no password";
+            let what = if endpoint.has_lone_user() {
+                "refuses the address's user, who is unknown, is disabled or needs a password"
+            } else {
+                "demands a login (NOAUTH), and doctor was given no password"
+            };
             return Some(Finding::new(what, Fix::advise(advice)).on(index));
         }
 
-        let what = format!("refuses the login of user \"{}\": {why}", endpoint.user());
+        let what = format!("refuses the login of {}: {why}", endpoint.shown_user());
         let advice = "correct the user and the password in the address \
                       (redis://user:password@host), or in your --password-file";
         let advice = endpoint.password_advice().unwrap_or(advice);

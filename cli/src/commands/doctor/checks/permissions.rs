@@ -52,9 +52,9 @@ fn renamed_command_fix() -> Fix {
 /// Names the ACL rules that the address's user lacks, and where the manual has the steps.
 fn add_rules(endpoint: &Endpoint, rules: &[String]) -> String {
     format!(
-        "add {} to the ACL rule of user \"{}\". \"Change a rule\" in docs/acl.md has the steps",
+        "add {} to the ACL rule of {}. \"Change a rule\" in docs/acl.md has the steps",
         rules.join(" "),
-        endpoint.user()
+        endpoint.shown_user()
     )
 }
 
@@ -105,7 +105,7 @@ fn describe(prefix: &str, endpoint: &Endpoint, refused: &[&Refusal]) -> Option<F
         let names = channel_commands.join(" and ");
         denied.push(format!("{names} on the channels {prefix}redquorum:wake:*"));
     }
-    let what = format!("refuses {} to user \"{}\"", denied.join(", "), endpoint.user());
+    let what = format!("refuses {} to {}", denied.join(", "), endpoint.shown_user());
     Some(Finding::new(what, Fix::advise(add_rules(endpoint, &rules))))
 }
 
@@ -114,10 +114,10 @@ fn describe(prefix: &str, endpoint: &Endpoint, refused: &[&Refusal]) -> Option<F
 fn denied_keys(prefix: &str, endpoint: &Endpoint, other_rules: Vec<String>) -> Finding {
     const WHY: &str = "a lock's key begins with the prefix, and an ACL rule usually allows only \
                        that prefix";
-    let user = endpoint.user();
+    let user = endpoint.shown_user();
 
     if prefix.is_empty() {
-        let what = format!("denies user \"{user}\" access to keys, and doctor has no --prefix");
+        let what = format!("denies {user} access to keys, and doctor has no --prefix");
         let advice = "run doctor again with your service's --prefix. If the locks have none, this \
                       user needs ~redquorum:* beside the locks' own keys. The rule ~* has those, \
                       but opens every key on the server to it";
@@ -129,7 +129,7 @@ fn denied_keys(prefix: &str, endpoint: &Endpoint, other_rules: Vec<String>) -> F
         "check that --prefix is your service's prefix. Only if it is, {}",
         add_rules(endpoint, &rules)
     ));
-    let what = format!("denies user \"{user}\" access to keys under the prefix \"{prefix}\"");
+    let what = format!("denies {user} access to keys under the prefix \"{prefix}\"");
     Finding::new(what, fix).because(WHY)
 }
 
@@ -217,7 +217,7 @@ pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
 
         let finding = describe(&survey.prefix, endpoint, &scripted);
         Some(finding.unwrap_or_else(|| {
-            let advice = format!("let user \"{}\" run EVAL and EVALSHA", endpoint.user());
+            let advice = format!("let {} run EVAL and EVALSHA", endpoint.shown_user());
             Finding::new("does not run Lua scripts", Fix::advise(advice))
         }))
     })
@@ -246,13 +246,13 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, endpoint, server| {
         // It is harmless that the default user can read `requirepass`, since that is its own
         // password.
-        let user = endpoint.user();
-        if !server.reveals_password || user == "default" {
+        if !server.reveals_password || endpoint.user() == "default" {
             return None;
         }
 
+        let user = endpoint.shown_user();
         let what = format!(
-            "lets user \"{user}\" read the default user's password, with CONFIG GET requirepass"
+            "lets {user} read the default user's password, with CONFIG GET requirepass"
         );
         let advice = "take +config|get from this user, or replace requirepass by a rule for the \
                       default user. \"The default user\" in docs/acl.md has both ways";
