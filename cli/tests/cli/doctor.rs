@@ -144,7 +144,7 @@ fn unsafe_settings_are_reported() {
         ),
         (&[("maxmemory", &nearly, "0")], exit::DANGER, "memory-full"),
         (&[("min-replicas-to-write", "1", "0")], exit::DANGER, "needs-replicas"),
-        (&[("appendfsync", "everysec", "always")], exit::WARNING, "fsync"),
+        (&[("appendfsync", "everysec", "always")], 0, "fsync"),
         (&[("no-appendfsync-on-rewrite", "yes", "no")], exit::WARNING, "fsync-on-rewrite"),
         (&[("aof-load-truncated", "yes", "no")], exit::WARNING, "aof-load-truncated"),
         (&[("timeout", "2", "0")], exit::WARNING, "idle-timeout"),
@@ -251,7 +251,7 @@ fn invalid_node_lists_are_reported() {
     for again in [twice.replace("127.0.0.1", "localhost"), format!("{twice}/3")] {
         assert_found(&[twice.clone(), second.clone(), again], &[], exit::DANGER, &["same-server"]);
     }
-    assert_found(std::slice::from_ref(&first), &[], exit::WARNING, &["one-node"]);
+    assert_found(std::slice::from_ref(&first), &[], 0, &["one-node"]);
     let fourth = good().start();
     assert_found(&[cluster.urls(), vec![fourth.url()]].concat(), &[], exit::WARNING, &["even"]);
 
@@ -378,7 +378,7 @@ fn findings_are_deduplicated_and_can_be_ignored() {
 #[test]
 fn missing_persistence_and_recent_data_loss_are_reported() {
     let cluster = ServerSet::start(3);
-    assert_found(&cluster.urls(), &[], exit::WARNING, &["no-append-only-file"]);
+    assert_found(&cluster.urls(), &[], 0, &["no-append-only-file"]);
     cluster.iter().for_each(Server::restart);
     assert_found(
         &cluster.urls(),

@@ -128,7 +128,12 @@ fn each_finding_shows_the_name_by_which_it_is_ignored() {
     let Report { text, .. } = doctor(&servers.urls(), &[]);
 
     assert_in_order(&text, &["has appendonly no", "[no-append-only-file]", "[one-node]"]);
-    assert_eq!(doctor(&servers.urls(), &["--ignore", "no-append-only-file,one-node"]).code, 0);
+    let ignoring = doctor(&servers.urls(), &["--ignore", "no-append-only-file,one-node"]);
+    assert!(
+        !ignoring.text.contains('[') && ignoring.text.contains("(2 ignored)"),
+        "{}",
+        ignoring.text
+    );
 }
 
 #[test]

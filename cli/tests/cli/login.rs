@@ -111,7 +111,7 @@ fn a_running_job_survives_the_rotation_of_its_password() {
     let output = running.end();
     assert!(code(&output) == 0 && !err(&output).contains("Zebra"), "{output:?}");
     server.command(&["ACL", "SETUSER", "default", "off"]);
-    let (code, _, report) = diagnose(&urls, &[&flags[..], &["--ignore", "one-node"]].concat());
+    let (code, _, report) = diagnose(&urls, &flags);
     assert_eq!(code, 0, "{report:#}");
 }
 

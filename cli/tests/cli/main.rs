@@ -14,6 +14,7 @@ mod descendants;
 mod doctor;
 mod doctor_fixes;
 mod doctor_messages;
+mod doctor_stages;
 mod documentation;
 mod drills;
 mod exit;

@@ -38,6 +38,9 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
         found.retain(|finding| {
             is_selected(check) || availability::is_affected(survey, check, finding)
         });
+        if check.level == Level::Price && is_named(only, check) {
+            found = found.into_iter().map(Finding::into_warning).collect();
+        }
         findings.extend(found.into_iter().map(|finding| (check, finding)));
 
         if is_named(ignore, check) {

@@ -22,6 +22,10 @@ impl Merged {
         &self.findings[0]
     }
 
+    pub fn level(&self) -> Level {
+        self.first().level(self.check)
+    }
+
     fn is_like(&self, check: &Check, finding: &Finding) -> bool {
         let first = self.first();
         self.check.name == check.name
@@ -104,6 +108,13 @@ fn is_effect(
         "too-young" | "failover-ttl" => finding.node.is_some_and(has_named_outage),
         // With `confirm`, a primary that has replicas is a group.
         "one-node" => has_named_outage(0) || is_found_on("has-replicas", Some(0)),
+        // No file keeps what a cache evicts.
+        "no-append-only-file" | "fsync"
+            if finding.level(check) == Level::Price
+                && ["eviction", "safe-cache"].iter().any(|name| is_found_on(name, finding.node)) =>
+        {
+            true
+        }
         "group" => is_found_on("has-replicas", finding.node),
         "replica" | "sharded-cluster" => false,
         // The settings of a server do not matter if its address is the mistake.

@@ -57,7 +57,7 @@ use survey::{NodeView, Survey};
 /// counts until then.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks fail or are in danger"
+    after_help = "Exit codes:\n  0 only notes, or nothing   1 warnings   2 locks fail or are in danger"
 )]
 pub struct Args {
     /// The TTL of your locks, against which latency and timeouts are checked [default: 10s]
@@ -69,6 +69,9 @@ pub struct Args {
     pub clocks: Duration,
 
     /// Runs only these checks, separated by commas; exits with 1 if one cannot be made
+    ///
+    /// The notes one-node, fsync, no-append-only-file and no-spare-replica are warnings if they are
+    /// named here.
     ///
     /// For monitoring, `availability` selects the checks for faults that keep a node from granting
     /// locks. They take test locks with random names, so the ACL must allow every key under the
@@ -119,14 +122,14 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         true => output.value(&value(&survey, &diagnosis))?,
         false => show(output, &survey, &diagnosis)?,
     }
-    Ok(exit_code(diagnosis.findings.iter().map(|(fault, _)| fault.level).max()))
+    Ok(exit_code(diagnosis.worst_level()))
 }
 
 fn exit_code(worst: Option<Level>) -> u8 {
     match worst {
         Some(Level::Danger) => EXIT_DANGER,
         Some(Level::Warning) => EXIT_WARNING,
-        Some(Level::Note) | None => exit::OK,
+        Some(Level::Note | Level::Price) | None => exit::OK,
     }
 }
 

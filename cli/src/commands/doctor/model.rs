@@ -8,6 +8,8 @@ use super::survey::Survey;
 pub enum Level {
     /// Informational. It does not affect the exit code.
     Note,
+    /// The known price of a sound set-up. It is a note, unless `--only` names its check.
+    Price,
     /// Should be fixed, although locks still work.
     Warning,
     /// Locks fail, or may be held twice.
@@ -17,7 +19,7 @@ pub enum Level {
 impl Level {
     pub fn name(self) -> &'static str {
         match self {
-            Self::Note => "note",
+            Self::Note | Self::Price => "note",
             Self::Warning => "warning",
             Self::Danger => "danger",
         }
@@ -69,6 +71,8 @@ pub struct Finding {
     pub what: String,
     /// Replaces the check's explanation.
     pub why: Option<&'static str>,
+    /// Replaces the check's level.
+    level: Option<Level>,
     pub fix: Fix,
     /// Whether the fault ends by itself, after a known time.
     pub is_temporary: bool,
@@ -77,7 +81,7 @@ pub struct Finding {
 impl Finding {
     /// A finding about the nodes as a whole, until [`Self::on`] names one.
     pub fn new(what: impl Into<String>, fix: Fix) -> Self {
-        Self { node: None, member: None, what: what.into(), why: None, fix, is_temporary: false }
+        Self { node: None, member: None, what: what.into(), why: None, level: None, fix, is_temporary: false }
     }
 
     pub fn on(self, node: usize) -> Self {
@@ -90,6 +94,15 @@ impl Finding {
 
     pub fn because(self, why: &'static str) -> Self {
         Self { why: Some(why), ..self }
+    }
+
+    /// Makes this finding a warning, although its check reports a price.
+    pub fn into_warning(self) -> Self {
+        Self { level: Some(Level::Warning), ..self }
+    }
+
+    pub fn level(&self, check: &Check) -> Level {
+        self.level.unwrap_or(check.level)
     }
 
     pub fn temporary(self) -> Self {
@@ -130,4 +143,10 @@ pub struct Diagnosis {
     pub not_checked: Vec<&'static str>,
     /// Findings that `--ignore` left out.
     pub ignored: usize,
+}
+
+impl Diagnosis {
+    pub fn worst_level(&self) -> Option<Level> {
+        self.findings.iter().map(|(check, finding)| finding.level(check)).max()
+    }
 }

@@ -93,7 +93,7 @@ impl Page<'_> {
 
         // A command is never shown without its condition and its price.
         if !fix.commands().is_empty() || previous.is_none_or(|previous| previous.fix != *fix) {
-            let label = if merged.check.level == Level::Note { "hint:" } else { "fix:" };
+            let label = if merged.level() < Level::Warning { "hint:" } else { "fix:" };
             self.field(Tone::Good, label, fix.advice());
             self.field(Tone::Warning, "cost:", fix.price());
         }
@@ -108,11 +108,11 @@ impl Page<'_> {
     }
 
     fn headline(&mut self, merged: &Merged) {
-        let (tone, mark) = match merged.check.level {
+        let (tone, mark) = match merged.level() {
             _ if merged.first().is_temporary => (Tone::Warning, "wait"),
             Level::Danger => (Tone::Bad, "danger"),
             Level::Warning => (Tone::Warning, "warning"),
-            Level::Note => (Tone::Faint, "note"),
+            Level::Note | Level::Price => (Tone::Faint, "note"),
         };
         let names = [&[merged.check.name], &merged.also[..]].concat().join(",");
         let text = format!("{}{} [{names}]", self.subject(merged), merged.first().what);
@@ -200,7 +200,7 @@ impl Page<'_> {
 
         let (waits, lasting): (Vec<_>, Vec<_>) =
             shown.merged.iter().partition(|merged| merged.first().is_temporary);
-        let at = |level: Level| lasting.iter().filter(|it| it.check.level == level).count();
+        let at = |level: Level| lasting.iter().filter(|it| it.level() == level).count();
         let (dangers, warnings) = (at(Level::Danger), at(Level::Warning));
         let mut parts = Vec::new();
         if dangers > 0 {
@@ -239,7 +239,7 @@ pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
     let &Diagnosis { ref findings, completed, ref not_checked, ignored, .. } = diagnosis;
     let finding = |(fault, finding): &(&Check, Finding)| json::Finding {
         fault: fault.name,
-        level: fault.level.name(),
+        level: finding.level(fault).name(),
         node: finding.node.map(|index| format!("n{}", index + 1)),
         address: finding
             .node

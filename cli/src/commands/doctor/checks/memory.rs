@@ -25,7 +25,7 @@ fn evicting_policy(server: &ServerInfo, limit: Option<u64>) -> Option<&str> {
 }
 
 /// The policy by which the server can evict keys at present.
-fn active_eviction(server: &ServerInfo) -> Option<&str> {
+pub(super) fn active_eviction(server: &ServerInfo) -> Option<&str> {
     evicting_policy(server, server.setting_number("maxmemory"))
 }
 

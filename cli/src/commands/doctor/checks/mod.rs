@@ -331,26 +331,6 @@ pub const CHECKS: &[Check] = &[
         "each round trip uses up part of a lock's TTL, which should last at least ten of them"
     ),
     check!(
-        "no-append-only-file",
-        Warning,
-        Unaffected,
-        Needs::Info("aof_enabled"),
-        persistence::no_append_only_file,
-        "this is safe for locks, but after a restart this node grants none for one TTL. It also \
-         forgets which jobs have run, so scheduled jobs need a majority of nodes with an \
-         append-only file. With --allow-volatile-records they need none, but a finished job can \
-         run again"
-    ),
-    check!(
-        "fsync",
-        Warning,
-        Unaffected,
-        Needs::Setting("appendfsync"),
-        persistence::fsync,
-        "this is safe for locks, but after a restart this node grants none for one TTL, since a \
-         crash of its host can lose the latest writes"
-    ),
-    check!(
         "fsync-on-rewrite",
         Warning,
         Unaffected,
@@ -402,15 +382,6 @@ pub const CHECKS: &[Check] = &[
         Needs::Nothing,
         failover::no_failover,
         "if the primary fails, this node grants no locks until that server is back"
-    ),
-    check!(
-        "no-spare-replica",
-        Warning,
-        Unaffected,
-        Needs::Nothing,
-        group::no_spare_replica,
-        "if one more server of this group fails or restarts, it grants no locks until that server \
-         is back"
     ),
     check!(
         "seed-failed",
@@ -542,8 +513,37 @@ pub const CHECKS: &[Check] = &[
         "an even number of nodes tolerates no more failures than the odd number below it"
     ),
     check!(
+        "no-append-only-file",
+        Price,
+        Unaffected,
+        Needs::Info("aof_enabled"),
+        persistence::no_append_only_file,
+        "this is safe for locks, but after a restart this node grants none for one TTL. It also \
+         forgets which jobs have run, so scheduled jobs need a majority of nodes with an \
+         append-only file. With --allow-volatile-records they need none, but a finished job can \
+         run again"
+    ),
+    check!(
+        "fsync",
+        Price,
+        Unaffected,
+        Needs::Setting("appendfsync"),
+        persistence::fsync,
+        "this is safe for locks, but after a restart this node grants none for one TTL, since a \
+         crash of its host can lose the latest writes"
+    ),
+    check!(
+        "no-spare-replica",
+        Price,
+        Unaffected,
+        Needs::Nothing,
+        group::no_spare_replica,
+        "if one more server of this group fails or restarts, it grants no locks until that server \
+         is back"
+    ),
+    check!(
         "one-node",
-        Warning,
+        Price,
         Unaffected,
         Needs::Nothing,
         quorum::one_node,

@@ -8,6 +8,7 @@ use redquorum::protocol::primitives::once::Storage;
 
 use super::each::each_server;
 use super::jobs;
+use super::memory::active_eviction;
 use super::replication::advised_confirm;
 use crate::commands::doctor::fix::{Fix, Note};
 use crate::commands::doctor::model::Finding;
@@ -23,11 +24,13 @@ fn unsafe_io_threads(server: &ServerInfo) -> Option<u64> {
         .filter(|_| server.as_read_by_clients().persistence().can_reply_before_sync())
 }
 
-/// Offers to accept a setting under which locks stay safe, or else names the `wanted` one.
-fn accept_or(check: &str, wanted: &str, server: &ServerInfo) -> Fix {
-    let fix = Fix::advise(format!(
-        "if you can accept that, pass --ignore {check}. Otherwise {STEPS}, to get {wanted}"
-    ));
+/// The advice on a cache, whose other findings advise against making it a store.
+const NOTHING_ON_A_CACHE: &str = "there is nothing to do on a cache, which can evict the records \
+                                  of jobs whatever it writes to disk";
+
+/// Names the `wanted` setting, for those who cannot accept one under which locks stay safe.
+fn steps_to(wanted: &str, server: &ServerInfo) -> Fix {
+    let fix = Fix::advise(format!("if you cannot accept that, {STEPS}, to get {wanted}"));
     // Otherwise the wanted setting would not make the server durable.
     match unsafe_io_threads(server) {
         Some(threads) => fix.and(&format!(
@@ -84,8 +87,11 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
         if server.as_read_by_clients().has_append_only_file() != Some(false) {
             return None;
         }
-        let fix = accept_or("no-append-only-file", "an append-only file", server)
-            .and("do not just edit its configuration: it then loses all its data in a restart");
+        let fix = match active_eviction(server) {
+            Some(_) => Fix::advise(NOTHING_ON_A_CACHE),
+            None => steps_to("an append-only file", server)
+                .and("do not just edit its configuration: it then loses all its data in a restart"),
+        };
         Some(Finding::new("has appendonly no", fix))
     };
     let unfinished = each_server(survey, |_, _, server| {
@@ -95,7 +101,7 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
         let advice = "do not restart it, and do not edit its configuration yet. Run doctor again \
                       later. If this remains, its log says why the rewrite fails";
         let what = "has not finished writing its first append-only file";
-        Some(Finding::new(what, Fix::advise(advice)).because(IN_REWRITE))
+        Some(Finding::new(what, Fix::advise(advice)).because(IN_REWRITE).into_warning())
     });
 
     let mut missing = each_addressed_server(survey, check, IN_GROUP);
@@ -104,7 +110,10 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
         let Some(index) = finding.node.filter(|index| survey.confirm(*index) <= Some(0)) else {
             continue;
         };
-        finding.fix = finding.fix.clone().and(&without_file(&survey.servers[index]));
+        let primary = &survey.servers[index];
+        if active_eviction(primary).is_none() {
+            finding.fix = finding.fix.clone().and(&without_file(primary));
+        }
     }
     let loses_records = |node: Storage| node.lacks_append_only_file && !node.is_replicated;
     [jobs::note_refusal(survey, missing, loses_records), unfinished].concat()
@@ -133,7 +142,10 @@ pub fn fsync(survey: &Survey) -> Vec<Finding> {
         if server.as_read_by_clients().has_append_only_file() != Some(true) || policy == "always" {
             return None;
         }
-        let fix = accept_or("fsync", "appendfsync always", server);
+        let fix = match active_eviction(server) {
+            Some(_) => Fix::advise(NOTHING_ON_A_CACHE),
+            None => steps_to("appendfsync always", server),
+        };
         Some(Finding::new(format!("has appendfsync {policy}"), fix))
     };
     each_addressed_server(survey, check, IN_GROUP)
@@ -145,7 +157,8 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
         if server.as_read_by_clients().has_append_only_file() != Some(true) || setting != "yes" {
             return None;
         }
-        let fix = accept_or("fsync-on-rewrite", "no-appendfsync-on-rewrite no", server);
+        let fix = steps_to("no-appendfsync-on-rewrite no", server)
+            .and("otherwise pass --ignore fsync-on-rewrite");
         Some(Finding::new("has no-appendfsync-on-rewrite yes", fix))
     })
 }

@@ -189,9 +189,6 @@ pub fn one_node(survey: &Survey) -> Vec<Finding> {
     {
         return Vec::new();
     }
-    let fix = Fix::advise(
-        "if you can accept that, pass --ignore one-node. Otherwise use three or five independent \
-         servers",
-    );
+    let fix = Fix::advise("if locks must go on meanwhile, use three or five independent servers");
     vec![Finding::new("there is only one node", fix.changes_nodes())]
 }

@@ -63,8 +63,7 @@ fn stock_set_ups_give_their_snapshots() {
     }
 
     for (name, survey) in surveys() {
-        let findings = diagnose(&survey, &[], &[]).findings;
-        let worst = findings.iter().map(|(check, _)| check.level).max();
+        let worst = diagnose(&survey, &[], &[]).worst_level();
         let shown = format!("{}\n[exit {}]", text(&survey, &[], &[]), super::exit_code(worst));
         insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
             insta::assert_snapshot!(name, shown);
@@ -81,13 +80,45 @@ fn each_finding_is_shown_if_it_is_selected_or_the_others_are_ignored() {
 
         for (check, _) in findings.iter().filter(|(check, _)| check.level > Level::Note) {
             let others: Vec<_> = found.iter().filter(|it| *it != check.name).cloned().collect();
-            for shown in [text(&survey, &[check.name.to_owned()], &[]), text(&survey, &[], &others)]
-            {
+            for (shown, may_pass) in [
+                (text(&survey, &[check.name.to_owned()], &[]), false),
+                (text(&survey, &[], &others), check.level == Level::Price),
+            ] {
                 let is_named = shown.contains(&format!("[{}]", check.name));
-                assert!(is_named && !shown.contains("passed"), "{name}: {shown}");
+                assert!(is_named, "{name}: {shown}");
+                assert!(may_pass || !shown.contains("passed"), "{name}: {shown}");
             }
         }
     }
+}
+
+#[test]
+fn the_price_of_a_sound_set_up_fails_only_the_check_that_names_it() {
+    for (name, price) in [
+        ("one", "one-node"),
+        ("one", "no-append-only-file"),
+        ("volatile-lru", "no-append-only-file"),
+        ("sentinel", "no-append-only-file"),
+    ] {
+        let code = |only| super::exit_code(diagnose(&survey(name), only, &[]).worst_level());
+
+        assert_eq!((code(&[]), code(&[price.to_owned()])), (0, 1), "{name}: {price}");
+    }
+}
+
+#[test]
+fn an_unfinished_first_file_is_a_warning_even_on_a_cache() {
+    let mut survey = survey("volatile-lru");
+    for (field, value) in
+        [("aof_enabled", "1"), ("aof_rewrite_in_progress", "1"), ("aof_base_size", "0")]
+    {
+        survey.servers[0].info.insert(field.to_owned(), value.to_owned());
+    }
+
+    let shown = text(&survey, &[], &[]);
+
+    assert!(shown.starts_with("warning") && shown.contains("has not finished"), "{shown}");
+    assert_eq!(super::exit_code(diagnose(&survey, &[], &[]).worst_level()), 1);
 }
 
 /// On a busy machine, `doctor` can look before the first marker has been written.
