@@ -304,3 +304,26 @@ fn a_unix_socket_path_is_escaped() {
         assert!(shown.contains("[31m") && !shown.contains('\x1b'), "{shown:?}");
     }
 }
+
+#[test]
+fn sentinels_that_cannot_log_in_to_a_working_primary_are_reported() {
+    let group = Group::stable(2, 2);
+    assert_eq!(findings(&[group.url()], &[], "flagged-down"), [""; 0]);
+
+    // One Sentinel is too few to start a failover.
+    group[0].command(&["ACL", "SETUSER", "watcher", "on", ">right", "~*", "&*", "+@all"]);
+    group[0].command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all"]);
+    group[0].command(&["CONFIG", "SET", "requirepass", "other"]);
+    let sentinel = &group.sentinels()[1];
+    let settings =
+        ["auth-user", "watcher", "auth-pass", "wrong", "down-after-milliseconds", "1000"];
+    sentinel.command(&[&["SENTINEL", "SET", Group::NAME][..], &settings].concat());
+    sentinel.command(&["SENTINEL", "RESET", Group::NAME]);
+    eventually("it flags the primary", || {
+        sentinel.info("sentinel", "master0").is_some_and(|state| state.contains("status=sdown"))
+    });
+
+    let url = group.url().replacen("://", "://app:secret@", 1);
+    let parts = ["warning", &endpoint(sentinel), "s_down", "auth-pass", "tls-expected-peer-name"];
+    assert_finds(&url, &[], "flagged-down", &parts);
+}

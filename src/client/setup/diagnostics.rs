@@ -35,6 +35,8 @@ pub struct SeedReport {
     pub down_after: Option<Duration>,
     /// A Sentinel's quorum, and how many Sentinels it knows.
     pub quorum: Option<(u64, u64)>,
+    /// Whether a Sentinel flags the primary `s_down`.
+    pub sees_primary_down: bool,
 }
 
 impl NodeAddress {
@@ -153,6 +155,7 @@ impl RedlockBuilder {
                     .is_some_and(|reply| reply.epoch.is_some() || reply.id.is_some()),
                 down_after: seed.reply().and_then(|reply| reply.down_after),
                 quorum: seed.reply().and_then(|reply| reply.quorum),
+                sees_primary_down: seed.reply().is_some_and(|reply| reply.sees_primary_down),
             })
         });
         reports.collect()

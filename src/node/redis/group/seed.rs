@@ -141,6 +141,8 @@ pub(crate) struct Reply {
     /// The Sentinel quorum for declaring the primary down, and the number of Sentinels that this
     /// one knows, including itself.
     pub(crate) quorum: Option<(u64, u64)>,
+    /// Whether a Sentinel flags the primary as down.
+    pub(crate) sees_primary_down: bool,
     /// A cluster node's own ID.
     pub(crate) id: Option<Id>,
     /// A remembered replica's present and previous replication ID.
@@ -231,6 +233,9 @@ impl Asker<'_> {
             down_after: number("down-after-milliseconds").map(Duration::from_millis),
             quorum: number("quorum")
                 .zip(number("num-other-sentinels").map(|others| others.saturating_add(1))),
+            sees_primary_down: state
+                .get("flags")
+                .is_some_and(|flags| flags.split(',').any(|flag| flag == "s_down")),
             id: None,
             histories: Default::default(),
             run: Info::of([&server], self.address).run(),
@@ -266,6 +271,7 @@ impl Asker<'_> {
             epoch: None,
             down_after: None,
             quorum: None,
+            sees_primary_down: false,
             id,
             histories: [info.replication, info.former],
             run: Info::of([&value(server)], self.address).run(),

@@ -170,6 +170,30 @@ pub fn seed_failed(survey: &Survey) -> Vec<Finding> {
     found.collect()
 }
 
+/// Reports Sentinels that take a working primary for a failed one.
+pub fn flagged_down(survey: &Survey) -> Vec<Finding> {
+    const WHAT: &str = "flags the primary as down (s_down), although it answers doctor";
+    const ADVICE: &str = "run doctor again, since that also shows briefly after a stall. If it \
+                          remains, give the Sentinel the servers' login, with auth-user and \
+                          auth-pass. With TLS, Redis 8.12 or newer also checks a server's \
+                          certificate against the address that the Sentinel dials: add that \
+                          address to it, or set tls-expected-peer-name on the Sentinel";
+
+    // If the Sentinels disagree, some speak of another server than the one that has answered.
+    let disagreements = seeds_disagree(survey);
+    let mut findings = Vec::new();
+    for (index, ..) in survey.reachable() {
+        if disagreements.iter().any(|finding| finding.node == Some(index)) {
+            continue;
+        }
+        let seeds = survey.members.get(index).into_iter().flat_map(|members| &members.seeds);
+        findings.extend(seeds.filter(|seed| seed.sees_primary_down).map(|seed| {
+            Finding::new(WHAT, Fix::advise(ADVICE)).on(index).of_member("Sentinel", &seed.seed)
+        }));
+    }
+    findings
+}
+
 /// Reports replicas that could not be examined. `is_discovered` selects the nodes with a Sentinel
 /// or cluster address, as opposed to a plain one.
 fn unexamined_replicas(survey: &Survey, is_discovered: bool, advice: &str) -> Vec<Finding> {

@@ -384,6 +384,15 @@ pub const CHECKS: &[Check] = &[
         "if the primary fails, this node grants no locks until that server is back"
     ),
     check!(
+        "flagged-down",
+        Warning,
+        Unaffected,
+        Needs::Nothing,
+        group::flagged_down,
+        "a Sentinel that cannot use the group's servers cannot promote a replica. So if the \
+         primary fails, no failover may come, and this node then grants no locks"
+    ),
+    check!(
         "seed-failed",
         Warning,
         Unaffected,

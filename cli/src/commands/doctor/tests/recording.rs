@@ -257,18 +257,45 @@ pub struct RecordedSeed {
     is_verifiable: bool,
     down_after: Option<Duration>,
     quorum: Option<(u64, u64)>,
+    #[serde(default)]
+    sees_primary_down: bool,
 }
 
 impl Recorded for SeedReport {
     type Form = RecordedSeed;
 
     fn record(&self) -> RecordedSeed {
-        let Self { seed, primary, fault, is_verifiable, down_after, quorum } = self.clone();
-        RecordedSeed { seed, primary, fault: fault.record(), is_verifiable, down_after, quorum }
+        let Self { seed, primary, fault, is_verifiable, down_after, quorum, sees_primary_down } =
+            self.clone();
+        RecordedSeed {
+            seed,
+            primary,
+            fault: fault.record(),
+            is_verifiable,
+            down_after,
+            quorum,
+            sees_primary_down,
+        }
     }
 
     fn restore(form: RecordedSeed) -> Self {
-        let RecordedSeed { seed, primary, fault, is_verifiable, down_after, quorum } = form;
-        Self { seed, primary, fault: Recorded::restore(fault), is_verifiable, down_after, quorum }
+        let RecordedSeed {
+            seed,
+            primary,
+            fault,
+            is_verifiable,
+            down_after,
+            quorum,
+            sees_primary_down,
+        } = form;
+        Self {
+            seed,
+            primary,
+            fault: Recorded::restore(fault),
+            is_verifiable,
+            down_after,
+            quorum,
+            sees_primary_down,
+        }
     }
 }
