@@ -58,9 +58,9 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let holder = holder_to_revoke(args, &stored_key, &found)?;
     let revoked = redlock.revoke(&key, &holder).await;
     let has_ledger = redlock.nodes().iter().any(|node| node.has_ledger);
+    let endpoints: Vec<_> = config.primaries(&redlock).into_iter().flatten().collect();
     redlock.close(Duration::ZERO).await;
 
-    let endpoints: Vec<_> = config.all_nodes().filter_map(|node| config.endpoint(node)).collect();
     let owner = owner_named(&holder, &found);
     // Another library's lock has no entry in the ledger.
     let is_recorded = has_ledger && (owner.is_some() || found.details().readers.is_some());

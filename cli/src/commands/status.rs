@@ -18,7 +18,7 @@ use crate::client::prefixed_name::note_prefixed_name;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
-use crate::config::endpoint::pasteable;
+use crate::config::endpoint::{Endpoint, pasteable};
 use crate::exit::{self, Failure, Kind};
 use crate::output::Output;
 use crate::output::format::{escape_controls, millis, sanitize, strip_errno, time};
@@ -62,6 +62,8 @@ struct Named {
     history: Option<Vec<JobRun>>,
     latest_period: Option<LatestPeriod>,
     ages: DataAges,
+    /// For each node, the server that has its keys.
+    primaries: Vec<Option<Endpoint>>,
 }
 
 impl Named {
@@ -79,7 +81,8 @@ impl Named {
             Err(_) => (None, None),
         };
         let ages = DataAges::of(config, &current(redlock));
-        Ok(Self { lock, permits: permits?, history, latest_period, ages })
+        let primaries = config.primaries(redlock);
+        Ok(Self { lock, permits: permits?, history, latest_period, ages, primaries })
     }
 
     fn state(&self) -> State {
@@ -102,7 +105,7 @@ impl Named {
     fn show(&self, output: &Output, config: &Config, key: &str) -> Result<(), Failure> {
         let Self { lock, permits, history, .. } = self;
         if (permits.is_empty() && permits.unknown.is_empty()) || lock.state() == State::Held {
-            show_lock(output, config, key, lock)?;
+            show_lock(output, config, key, lock, &self.primaries)?;
         }
         if !permits.is_empty() {
             output.line(format!(
@@ -113,7 +116,7 @@ impl Named {
             output.show_records(&permits.table())?;
         }
         for permit in &permits.unknown {
-            show_lock(output, config, &permit.name, &permit.lock)?;
+            show_lock(output, config, &permit.name, &permit.lock, &self.primaries)?;
         }
 
         self.ages.show(output)?;
@@ -195,7 +198,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
 }
 
-fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> Result<(), Failure> {
+fn show_lock(
+    output: &Output,
+    config: &Config,
+    key: &str,
+    found: &LockView,
+    primaries: &[Option<Endpoint>],
+) -> Result<(), Failure> {
     let shown = sanitize(key);
     output.line(format!("lock \"{shown}\": {}", output.paint(Tone::Strong, &found.summary())))?;
     if let Some(description) = found.description() {
@@ -215,8 +224,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
                 match (state.remaining, &state.holder) {
                     (Some(left), _) => plain(time(left)),
                     (None, Some(_)) => {
-                        let endpoint =
-                            config.all_nodes().nth(index).and_then(|node| config.endpoint(node));
+                        let endpoint = primaries.get(index).and_then(Option::as_ref);
                         // A key of another type is certainly an application's data, so no delete is
                         // suggested.
                         endless.extend(
@@ -251,7 +259,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
 /// The JSON output of `status`.
 fn value(
     key: &str,
-    named @ Named { lock: found, permits, history, latest_period, ages }: &Named,
+    named @ Named { lock: found, permits, history, latest_period, ages, .. }: &Named,
 ) -> json::Status {
     let ages_ms = ages.ages_ms();
     let node = |(number, node): (usize, &NodeInspection)| {

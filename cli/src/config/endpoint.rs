@@ -2,7 +2,9 @@
 //! password.
 
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
-use redquorum::{IntoNode, LedgerRemoval, NodeAddress, NodeFault, NodeStatus, ServerMessage, lone_user};
+use redquorum::{
+    IntoNode, LedgerRemoval, NodeAddress, NodeFault, NodeStatus, ServerMessage, lone_user,
+};
 
 use super::tls::Tls;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
@@ -58,6 +60,16 @@ impl Endpoint {
             host: Some(host.to_owned()),
             tls_flags: self.tls_flags.clone(),
         }
+    }
+
+    /// The server that has the node's keys: for a Sentinel or cluster address, the primary that the
+    /// client has found. `None` if it has found none.
+    pub fn at_primary(&self, status: &NodeStatus) -> Option<Self> {
+        if !self.node.has_seeds() {
+            return Some(self.clone());
+        }
+        let (host, port) = status.group.as_ref()?.primary.as_ref()?.rsplit_once(':')?;
+        Some(self.at(host.trim_matches(['[', ']']), port.parse().ok()?))
     }
 
     /// The `redis-cli` invocation that connects to this server as the configured user.

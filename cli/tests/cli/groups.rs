@@ -199,3 +199,44 @@ fn run_is_refused_if_it_cannot_check_for_replicas() {
         assert_eq!((code(&output), found), expected, "{output:?}");
     }
 }
+
+/// Runs each command that `status` and `revoke` print for a node with this address and primary.
+fn assert_printed_commands_reach(url: String, prefix: &str, primary: &harness::Server) {
+    let key = format!("{prefix}job");
+    let call = |words: &str| {
+        let words = format!("--prefix {prefix} --no-restart-delay {words}");
+        let output = run_to_end(cli_with(&[url.clone()], &words.split(' ').collect::<Vec<_>>()));
+        assert_eq!(code(&output), 0, "{words}: {output:?}");
+        out(&output)
+    };
+    let paste = |printed: &str| {
+        let command = printed.lines().find(|line| line.starts_with("  redis-cli")).expect(printed);
+        assert_eq!(code(&run_to_end(cli_at("sh", &["-c", command]))), 0, "{command}");
+    };
+
+    primary.command(&["SET", &key, &"F".repeat(32), "EX", "600"]);
+    paste(&call("revoke job"));
+    assert!(!primary.exists(&key));
+
+    primary.command(&["SET", &key, "data", "EX", "600"]);
+    paste(call("revoke --holder data job").split_once("restore").expect("advice").1);
+    assert_eq!(primary.get(&key).as_deref(), Some("data"));
+
+    primary.command(&["PERSIST", &key]);
+    paste(&call("status job"));
+    assert!(!primary.exists(&key));
+}
+
+#[test]
+fn printed_commands_go_to_the_primary_and_not_to_a_sentinel() {
+    let group = Group::stable(2, 1);
+    assert_printed_commands_reach(group.url(), PREFIX, &group[0]);
+}
+
+#[test]
+fn printed_commands_go_to_the_shard_that_has_the_key() {
+    let Some(cluster) = Sharded::start() else { return };
+    // The only seed is a replica, which would redirect them.
+    let url = format!("redis+cluster://127.0.0.1:{}?confirm=1", cluster[1].port());
+    assert_printed_commands_reach(url, Sharded::PREFIX, &cluster[0]);
+}

@@ -52,6 +52,12 @@ impl NodeAddress {
         self.address().topology().is_some_and(|topology| topology.confirm.is_some())
     }
 
+    /// Whether the address names Sentinels or cluster nodes, instead of the server itself.
+    #[doc(hidden)]
+    pub fn has_seeds(&self) -> bool {
+        self.address().topology().is_some_and(|topology| topology.discovery.is_some())
+    }
+
     /// Whether the address has `mode=test`.
     #[doc(hidden)]
     pub fn is_test(&self) -> bool {

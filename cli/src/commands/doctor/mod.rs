@@ -24,12 +24,11 @@ use redquorum::{BuildError, Health, NodeFault};
 
 use crate::client::data_ages::DataAges;
 use crate::client::nodes::{
-    NodeProbe, conflicting_list, connect_observer, probe_nodes, topology_error, try_all_nodes,
+    conflicting_list, connect_observer, probe_nodes, topology_error, try_all_nodes,
     until_markers_are_read,
 };
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
-use crate::config::endpoint::Endpoint;
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
@@ -160,8 +159,11 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     let (probes, lists, prefix_fingerprint) = probing.await?;
 
     let endpoints = config.all_nodes().filter_map(|node| config.endpoint(node)).enumerate();
-    let endpoints: Vec<_> =
-        endpoints.map(|(index, endpoint)| at_primary(endpoint, probes.get(index))).collect();
+    let endpoints: Vec<_> = endpoints
+        .map(|(index, endpoint)| {
+            probes.get(index).and_then(|node| endpoint.at_primary(&node.status)).unwrap_or(endpoint)
+        })
+        .collect();
     let mut servers = join_all(
         endpoints.iter().map(|endpoint| probe::probe_with_timeout(endpoint, config, args.clocks)),
     )
@@ -215,16 +217,4 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         reply_timeout: config.reply_timeout.unwrap_or(max_adaptive_timeout),
         delay_is_off: config.delay == RestartDelay::Off,
     })
-}
-
-/// The server that holds a node's locks: for a Sentinel or cluster address, the primary that the
-/// client found.
-fn at_primary(endpoint: Endpoint, node: Option<&NodeProbe>) -> Endpoint {
-    let primary =
-        node.and_then(|node| node.status.group.as_ref()?.primary.as_ref()?.rsplit_once(':'));
-    primary
-        .and_then(|(host, port)| {
-            Some(endpoint.at(host.trim_matches(['[', ']']), port.parse().ok()?))
-        })
-        .unwrap_or(endpoint)
 }
