@@ -59,7 +59,7 @@ pub(super) async fn run(
     let first = timeout(settings.stall_timeout(), sampler.begin(established)).await;
     let Ok(Some((own, pace))) = first else { return CheckResult::Unclear };
     let mut others = Vec::new();
-    let _ = timeout(limit, sampler.on_new_connections(established, pace, &mut others)).await;
+    let _ = timeout(limit, sampler.on_new_connections(established, own, pace, &mut others)).await;
     let now = if own.compare(&others) == Servers::One { None } else { on_established().await };
     let verdict = own.judge(&others, now);
 
@@ -97,7 +97,7 @@ pub(crate) async fn diagnose_address(
     let (own, pace) =
         sampler.begin(established).await.filter(|(own, _)| own.identifies_server())?;
     let mut others = Vec::new();
-    sampler.on_new_connections(established, pace, &mut others).await;
+    sampler.on_new_connections(established, own, pace, &mut others).await;
     if others.is_empty() {
         return None;
     }
@@ -141,6 +141,7 @@ impl Sampler<'_> {
     async fn on_new_connections(
         &self,
         established: &MultiplexedConnection,
+        own: Sample,
         pace: Pace,
         samples: &mut Vec<Sample>,
     ) {
@@ -155,7 +156,8 @@ impl Sampler<'_> {
 
         let counts = before.accepted_connections.zip(after.accepted_connections);
         let accepted = counts.map(|(before, after)| after.saturating_sub(before));
-        let pace = Pace::after_first_samples(after.free_connections(), accepted);
+        let own_samples = samples.iter().filter(|sample| **sample == own).count();
+        let pace = Pace::after_first_samples(after.free_connections(), accepted, own_samples);
         self.take(CONNECTIONS - FIRST_SAMPLES, pace, &mut targets, samples).await;
     }
 

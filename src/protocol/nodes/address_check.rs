@@ -55,14 +55,21 @@ impl Pace {
         }
     }
 
-    /// The pace after the [`FIRST_SAMPLES`], during which the server has `accepted` so many
-    /// connections, those included.
+    /// The pace after the [`FIRST_SAMPLES`], of which `own_samples` have reached this server.
+    /// Meanwhile it has `accepted` so many connections, by its own count.
     ///
     /// A balancer that prefers the server with the fewest connections gives every lone sample to
     /// the same one. So samples must overlap, unless other clients are connecting too. Those may be
     /// checks that together would fill the server, and they tip the balancer themselves.
-    pub fn after_first_samples(free: Option<u64>, accepted: Option<u64>) -> Self {
-        if accepted.is_some_and(|accepted| accepted > FIRST_SAMPLES as u64 + QUIET_CONNECTIONS) {
+    pub fn after_first_samples(
+        free: Option<u64>,
+        accepted: Option<u64>,
+        own_samples: usize,
+    ) -> Self {
+        // A hosted proxy may report its counts late. If they miss these samples, they miss other
+        // clients too.
+        let quiet = own_samples as u64..=FIRST_SAMPLES as u64 + QUIET_CONNECTIONS;
+        if accepted.is_some_and(|accepted| !quiet.contains(&accepted)) {
             return Self::SERIAL;
         }
         // The application keeps half of the free connections.
@@ -192,9 +199,20 @@ mod tests {
         assert_eq!(paces.map(Pace::connections_at_once), [4, 4, 1, 1]);
 
         let later =
-            |free, accepted| Pace::after_first_samples(free, accepted).connections_at_once();
+            |free, accepted| Pace::after_first_samples(free, accepted, 4).connections_at_once();
         assert_eq!([Some(6), Some(7), None].map(|accepted| later(Some(28), accepted)), [4, 1, 4]);
         assert_eq!([Some(5), Some(0), None].map(|free| later(free, Some(4))), [2, 1, 4]);
+    }
+
+    #[test]
+    fn a_check_stays_serial_if_the_servers_count_has_missed_its_own_samples() {
+        let later = |accepted, own_samples| {
+            Pace::after_first_samples(Some(28), Some(accepted), own_samples).connections_at_once()
+        };
+
+        assert_eq!([0, 3, 4].map(|accepted| later(accepted, 4)), [1, 1, 4]);
+        // A balancer has given the other samples to other servers.
+        assert_eq!([later(2, 2), later(0, 0)], [4, 4]);
     }
 
     #[test]

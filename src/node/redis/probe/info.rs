@@ -138,7 +138,8 @@ impl Info {
                 "unexpected_error_replies" => self.replay_errors = value.parse().ok(),
                 "connected_clients" => self.connections = value.parse().ok(),
                 "total_connections_received" => self.accepted_connections = value.parse().ok(),
-                "maxclients" => self.max_connections = value.parse().ok(),
+                // Dragonfly has the second spelling.
+                "maxclients" | "max_clients" => self.max_connections = value.parse().ok(),
                 "sync_full" => self.full_syncs = value.parse().ok(),
                 "sync_partial_ok" => self.partial_syncs = value.parse().ok(),
                 _ if is_numbered(field, "slave") && self.replicas.len() < MAX_LISTED => {
@@ -438,6 +439,14 @@ mod tests {
             let mut found = Info::default();
             found.read_config(&Value::Map(vec![(name, value)]));
             assert_eq!(found.fsync.as_deref(), Some("always"));
+        }
+    }
+
+    #[test]
+    fn free_connections_are_read_in_the_spellings_of_redis_and_dragonfly() {
+        for limit in ["maxclients", "max_clients"] {
+            let text = format!("connected_clients:5\r\n{limit}:30\r\n");
+            assert_eq!(info(&text).free_connections(), Some(25), "{limit}");
         }
     }
 
