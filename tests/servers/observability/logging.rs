@@ -242,3 +242,21 @@ async fn each_missing_permission_is_logged_once() {
         assert_eq!(warned.len(), 1, "{permission}: {warned:#?}");
     }
 }
+
+#[tokio::test]
+async fn a_refused_node_is_not_said_to_vote_when_its_restart_delay_ends() {
+    let (log, _listening) = LogCapture::start();
+    let server = Server::builder().just_started().start();
+    let replica = Server::builder().just_started().start();
+    replica.command(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]);
+    eventually(SOON, "the replica is connected", || server.synced_replicas() == 1).await;
+
+    let builder = Redlock::builder().node(server.url()).prefix(PREFIX).ttl(TTL);
+    let redlock = builder.probe_interval(ms(100)).build_lazy().expect("valid settings");
+    eventually(SOON, "it is refused", || redlock.nodes()[0].vote == NodeVote::Unsafe).await;
+    server.command(&["FLUSHALL"]);
+    eventually(SOON, "the delay begins", || redlock.nodes()[0].data_age < Some(TTL)).await;
+    eventually(SOON, "the delay is over", || redlock.nodes()[0].data_age > Some(2 * TTL)).await;
+
+    assert!(!log.text().contains("this node votes"), "{}", log.text());
+}

@@ -8,6 +8,7 @@ use crate::hazard::{Details, Hazard};
 use crate::metrics;
 use crate::node::redis::permissions::{USES, lost_feature};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Eligibility, Episode, Evidence};
 
@@ -36,7 +37,7 @@ struct Last {
     logged_missing: usize,
     eligibility: Option<Eligibility>,
     polls: bool,
-    /// Whether the node had no vote after the last probe.
+    /// Whether a probe has found the node ineligible, and it has not voted since.
     is_excluded: bool,
     /// Whether the node has had a vote after any probe.
     has_voted: bool,
@@ -166,9 +167,15 @@ impl Log {
         }
     }
 
-    /// Logs changes in the vote eligibility. `cause` is the evidence, if any, that has just
-    /// postponed the node's vote.
-    pub(super) fn vote(&mut self, eligibility: Eligibility, cause: Option<Evidence>, now: Instant) {
+    /// Logs changes in the `eligibility` that the server's data gives it. `cause` is the evidence,
+    /// if any, that has just postponed the node's vote. Only the `verdict` says whether it votes.
+    pub(super) fn vote(
+        &mut self,
+        eligibility: Eligibility,
+        verdict: Verdict,
+        cause: Option<Evidence>,
+        now: Instant,
+    ) {
         let Self { node, address, last, .. } = self;
         match eligibility {
             _ if Some(eligibility) == last.eligibility => {}
@@ -188,7 +195,7 @@ impl Log {
         }
         last.eligibility = Some(eligibility);
 
-        let votes = eligibility.objection(now).is_none();
+        let votes = verdict.votes(now);
         if last.is_excluded && votes {
             if last.has_voted {
                 tracing::info!(%node, %address, "this node votes again");
@@ -201,9 +208,9 @@ impl Log {
 
         // A client that may not write the marker misses it for one round trip after every probe.
         // That is no news.
-        let only_lacks_marker =
-            cause.is_none() && eligibility == Eligibility::CountsFrom(Instant::FAR_FUTURE);
-        last.is_excluded = !votes && (last.is_excluded || !only_lacks_marker);
+        let only_lacks_marker = cause.is_none() && eligibility == Eligibility::UNSEEN;
+        let is_ineligible = eligibility.objection(now).is_some() && !only_lacks_marker;
+        last.is_excluded = !votes && (last.is_excluded || is_ineligible);
         last.has_voted |= votes;
 
         let is_change = last.episode.handle(cause, eligibility, now);
