@@ -131,6 +131,7 @@ fn summarize(error: &AcquireError, has_readers: bool) -> String {
             Some(holder) if report.is_foreign() => {
                 format!("the key of lock \"{key}\" has {holder}, {NOT_OURS}")
             }
+            Some(_) if report.is_revoked() => error.to_string(),
             Some(holder) => format!("{error}: {holder}"),
             None if has_readers => format!("lock \"{key}\" is held by readers"),
             None => error.to_string(),

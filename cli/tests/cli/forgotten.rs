@@ -20,7 +20,9 @@ fn a_command_that_is_slow_to_stop_keeps_rivals_out_until_it_has() {
 
     cluster[0].command(&["FLUSHDB"]);
     holder.wait_until("the tombstone", || cluster[0].exists("locks:job"));
-    call(&cluster, "run --ttl 2s --wait 4s job -- true", exit::HELD);
+    let refused = err(&call(&cluster, "run --ttl 2s --wait 4s job -- true", exit::HELD));
+    assert!(refused.contains("held by a revoked or lost holder"), "{refused}");
+    assert!(!refused.contains("revoked:"), "{refused}");
     assert!(out(&call(&cluster, "--no-restart-delay status job", 0)).contains("revoked or lost"));
 
     std::fs::write(may_stop, "").expect("a file");

@@ -67,6 +67,9 @@ impl AcquireError {
                      not reentrant)"
                 )?;
             }
+            Self::Held { key, report } if report.is_revoked() => {
+                write!(f, "lock \"{key}\" is held by a revoked or lost holder")?;
+            }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
             Self::NotALock { key, .. } => write!(f, "the key of lock \"{key}\" is taken")?,
             Self::NoQuorum { key, report } if self.is_overload() => {
