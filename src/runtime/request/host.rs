@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use smallvec::SmallVec;
 
+use super::first_holder::FirstHolder;
 use crate::metrics;
 use crate::node::{Node, Outgoing, State};
 use crate::protocol::load::admission::shedding::Traffic;
@@ -35,10 +35,6 @@ use crate::runtime::epoch::timer::Timer;
 use crate::runtime::epoch::{Counted, Epoch};
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::query::broadcast::Broadcast;
-
-/// A request logs a message after waiting this long for a lock that its own client holds, because
-/// the waiting task may be the holder.
-const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
 
 /// The held leases of a request, which have no guards yet.
 pub(crate) type Leases = SmallVec<Box<Driver>, 1>;
@@ -82,9 +78,7 @@ struct Waiting {
     /// block the next owner's writes too.
     mailbox: Arc<Mailbox>,
     listening: Option<Listening>,
-    /// When the wait began; `None` after the message about [`LONG_WAIT_FOR_OWN_LOCK`] has been
-    /// logged.
-    since: Option<Instant>,
+    first_holder: FirstHolder,
     _counted: Option<Counted>,
     _gauge: metrics::Waiting,
 }
@@ -263,13 +257,9 @@ impl RequestHost {
             metrics::queue_position(position.before.saturating_add(1));
         }
 
-        let is_own =
-            || position.holder.as_ref().is_some_and(|holder| epoch.open_work.holds(&holder.value));
-        let Some(waiting) = &mut self.waiting else { return };
-        if waiting
-            .since
-            .take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own())
-            .is_some()
+        let (Some(waiting), Some(holder)) = (&mut self.waiting, &position.holder) else { return };
+        if waiting.first_holder.has_lasted(&holder.value, now)
+            && epoch.open_work.holds(&holder.value)
         {
             tracing::info!(
                 %key,
@@ -421,16 +411,16 @@ impl Host for RequestHost {
 
     fn listen(&mut self, owner: Owner, key: &Key, node: NodeId) {
         let mailbox = Mailbox::new();
-        let now = self.now();
         let listening = Some(self.epoch.wakeups.listen(owner, key.clone(), mailbox.clone()));
         self.epoch.waiter_hints.note_contended(key, node);
-        let since = self.waiting.as_ref().map_or(Some(now), |earlier| {
+        let first_holder = self.waiting.as_ref().map_or(FirstHolder::Unseen, |earlier| {
             earlier.mailbox.end();
-            earlier.since
+            earlier.first_holder
         });
         let _counted = self.counted.take();
         let _gauge = metrics::Waiting::new();
-        self.waiting = Some(Box::new(Waiting { mailbox, listening, since, _counted, _gauge }));
+        self.waiting =
+            Some(Box::new(Waiting { mailbox, listening, first_holder, _counted, _gauge }));
     }
 
     fn stop_listening(&mut self) {

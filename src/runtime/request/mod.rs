@@ -5,6 +5,7 @@
 //! are worded.
 
 pub(crate) mod acquire;
+mod first_holder;
 pub(crate) mod host;
 pub(crate) mod places;
 mod running;

@@ -125,6 +125,21 @@ async fn a_timed_out_waiter_leaves_the_queue() {
     nothing_is_left(&cluster, &redlock, "a wait that ended").await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn callers_of_one_client_that_take_turns_get_no_hint_about_a_deadlock() {
+    let (_cluster, [redlock]) = start_delayed(3).await;
+    let (logs, _listening) = LogCapture::start();
+    let take_turn = async |_| {
+        let guard = redlock.lock(KEY).wait_forever().await.unwrap();
+        tokio::time::sleep(ms(3_000)).await;
+        guard.release().await.unwrap();
+    };
+
+    futures::future::join_all((0..8).map(take_turn)).await;
+
+    assert!(!logs.text().contains("deadlock"), "{}", logs.text());
+}
+
 /// If a client waits for a lock that it holds itself, the error says so, and a long wait also logs
 /// it. Neither happens for another client.
 #[tokio::test(start_paused = true)]
