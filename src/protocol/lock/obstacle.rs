@@ -49,8 +49,10 @@ impl Obstacle {
     /// unreachable only while the round waits for it.
     pub fn of(round: &Round) -> Option<Self> {
         let outage = outage(round);
+        let held_by_waiters = round.held() - round.held_by_successors();
         let obstacle = |(node, reply): (NodeId, Option<&Reply>)| {
             let kind = match reply {
+                Some(_) if held_by_waiters.contains(node) => Kind::KeyMissing,
                 Some(reply) => Kind::of_reply(reply)?,
                 None if round.tally() == Tally::Pending => Kind::Unreachable,
                 None => return None,

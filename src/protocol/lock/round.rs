@@ -35,6 +35,8 @@ pub struct Vote<'a> {
 struct PackedVote {
     kind: VoteKind,
     micros: u32,
+    /// See [`Round::note_delayed_holder`].
+    is_delayed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -128,7 +130,7 @@ impl Round {
         if cast.kind == VoteKind::Other {
             self.others.retain(|(other, _)| *other != node);
         }
-        *cast = PackedVote { kind, micros };
+        *cast = PackedVote { kind, micros, ..*cast };
         if kind == VoteKind::Other {
             self.others.push((node, reply));
         }
@@ -288,6 +290,19 @@ impl Round {
     /// The nodes that hold the key for another owner.
     pub fn held(&self) -> NodeSet {
         self.nodes_where(|reply| matches!(reply, Reply::Held(_)))
+    }
+
+    /// Notes that this node reports another owner during its restart delay. It has granted no lock
+    /// since its loss of data, so that key is a waiter's.
+    pub(super) fn note_delayed_holder(&mut self, node: NodeId) {
+        if let Some(cast) = self.votes.get_mut(node.index()) {
+            cast.is_delayed = true;
+        }
+    }
+
+    /// Those of the [`held`](Self::held) nodes whose key may be a new holder's.
+    pub fn held_by_successors(&self) -> NodeSet {
+        self.held().filter(|node| !self.votes[node.index()].is_delayed).collect()
     }
 
     /// The nodes that granted during their restart delay.

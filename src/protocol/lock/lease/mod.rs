@@ -459,15 +459,6 @@ impl Lease {
             return refusal;
         }
 
-        // An only node in its restart delay has no new holder. The key is a waiter's, and the cause
-        // is the data loss.
-        let has_other_key =
-            !is_new && matches!(reply, Reply::Held(_)) && !reply.revokes(self.owner);
-        let is_only_node = self.params.quorum.all().len() == 1;
-        if has_other_key && is_only_node && eligibility.remaining(self.round.started()).is_some() {
-            return Reply::NotOurs;
-        }
-
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
             // The lock's original deadline is unknown, so the lock may have expired before this
@@ -508,7 +499,15 @@ impl Lease {
             && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let may_have_waited = is_deferrable || (self.is_attempt() && self.validity().is_some());
 
-        let Answer { node, call, connection, creates, .. } = answer;
+        let Answer { node, call, connection, creates, eligibility, .. } = answer;
+        let has_other_key =
+            !creates && matches!(reply, Reply::Held(_)) && !reply.revokes(self.owner);
+        if has_other_key
+            && call == self.call
+            && eligibility.remaining(self.round.started()).is_some()
+        {
+            self.round.note_delayed_holder(node);
+        }
         if call == UNDO || (call == self.call && self.request == Purpose::Release) {
             self.releasing.remove(node);
         }

@@ -195,6 +195,6 @@ impl Lease {
     /// report a different one. A quorum of such reports cannot be required, because the round ends
     /// before all nodes have replied.
     pub(super) fn looks_taken_over(&self) -> bool {
-        2 * self.round.held().len() > self.round.denied().len()
+        2 * self.round.held_by_successors().len() > self.round.denied().len()
     }
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::protocol::fixtures::{at, ttl};
 use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{Holder, HolderValue, Uncounted, Unknown};
+use crate::protocol::lock::obstacle;
 
 mod fenced;
 mod healing;
@@ -434,6 +435,20 @@ fn calls_to_unknown_nodes_are_ignored() {
     answer(&mut lease, &ToSend { node: NodeId::new(9), ..send }, Reply::Granted, at(0));
     assert_eq!(lease.poll_event(), None);
     assert_eq!(lease.poll_timeout(), Some(at(200)));
+}
+
+#[test]
+fn a_waiters_key_on_nodes_in_their_restart_delay_is_no_takeover() {
+    for nodes in [1, 3] {
+        let (mut lease, sends) = extending(nodes, at(100));
+        for send in sends.iter().take(2) {
+            weighed_answer(&mut lease, send, held(), Eligibility::CountsFrom(at(9_000)), at(101));
+        }
+
+        let obstacle = obstacle::Obstacle::of(lease.round());
+        assert_eq!(lease.end(), Some(End::Lost), "{nodes}");
+        assert_eq!(obstacle.map(|it| it.kind), Some(obstacle::Kind::KeyMissing));
+    }
 }
 
 /// Rule 7: a lock is reported as "taken over" if most of the nodes without this owner have another
