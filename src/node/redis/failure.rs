@@ -4,9 +4,10 @@ use redis::{ErrorKind, RedisError};
 
 use crate::node::faults::cure_for;
 use crate::node::redis::address::Address;
+use crate::node::redis::names;
 use crate::node::redis::query::is_unknown_command;
 use crate::node::redis::server_error;
-use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::protocol::lock::message::{Key, NodeFault, ServerMessage};
 use crate::protocol::nodes::attempt::Setback;
 pub(crate) use crate::protocol::nodes::reconnect::Failed;
 use crate::protocol::nodes::reconnect::Failure;
@@ -76,6 +77,20 @@ impl Failed {
         let failure = if backs_off { Failure::Refused } else { Failure::Away };
         Self { reason: ServerMessage::new(fault, format!("{message}{hint}")), failure }
     }
+
+    /// The server has closed a working connection during the handshake. That connection subscribes
+    /// to wake-ups, so the server limits the size of its replies.
+    pub(crate) fn dropped_subscriber(prefix: &[u8]) -> Self {
+        let [fields, marker] = [names::probe_counters(prefix), names::marker(prefix)].map(Key::new);
+        Self::refused(
+            format!(
+                "the server closed the connection during the handshake (if that repeats, look for \
+                 a value in {fields} or {marker} that exceeds its client-output-buffer-limit for \
+                 pubsub, 32 MB by default)"
+            )
+            .into(),
+        )
+    }
 }
 
 /// Whether the server actively rejected the client, which calls for a longer backoff. Temporary
@@ -88,7 +103,7 @@ fn is_refusal(error: &RedisError) -> bool {
 }
 
 /// Whether the server accepted the connection and then closed it.
-fn is_dropped(error: &RedisError) -> bool {
+pub(super) fn is_dropped(error: &RedisError) -> bool {
     error.is_connection_dropped() && !error.is_connection_refusal()
 }
 

@@ -45,3 +45,21 @@ async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_value_above_the_servers_output_limit_is_not_blamed_on_tls() {
+    let server = harness::Server::start();
+    server.command(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"]);
+    let field = format!("alone:127.0.0.1:{}", server.port());
+    server.command(&["HSET", "locks:redquorum:beat", &field, &"x".repeat(2 << 20)]);
+
+    let builder = redquorum::Redlock::builder().node(server.url()).prefix(harness::PREFIX);
+    let error = builder.startup_timeout(clients::FAIL_FAST).build().await.expect_err("dropped");
+
+    let text = format!("{error:#}");
+    assert!(
+        text.contains("locks:redquorum:beat") && text.contains("output-buffer-limit"),
+        "{text}"
+    );
+    assert!(!text.contains("TLS"), "{text}");
+}

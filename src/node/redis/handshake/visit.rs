@@ -14,7 +14,7 @@ use crate::hazard::{Details, Hazard};
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::bounds::Unread;
 use crate::node::redis::connect::{Connected, Dialer, open_brief};
-use crate::node::redis::failure::{Aborted, lacks_select, setback};
+use crate::node::redis::failure::{Aborted, is_dropped, lacks_select, setback};
 use crate::node::redis::group::discovery::{Locator, Named, members};
 use crate::node::redis::group::seed::{Server, redirect};
 use crate::node::redis::group::watch::Discovered;
@@ -193,7 +193,16 @@ impl<'a> Visit<'a> {
         let (pushes, polls) = (self.pushes.take(), target.wakeup_error.clone());
         let exchange =
             exchange::run(connection, self.settings, login, findings, pushes.as_deref(), polls);
-        let negotiated = io.run(exchange.boxed()).await?;
+        let negotiated = match io.run(exchange.boxed()).await {
+            // The server has answered `HELLO`, so neither TLS nor a proxy's route is the cause.
+            Err(Aborted::Error(error))
+                if pushes.is_some() && is_dropped(&error) && self.unread.why().is_none() =>
+            {
+                let failed = Failed::dropped_subscriber(&self.settings.prefix);
+                return Ok(Event::Failed(Setback::Dropped, failed));
+            }
+            negotiated => negotiated?,
+        };
         if let Subscription::Unproven(reason) = negotiated.subscription {
             return Ok(Event::Failed(Setback::NoWakeups, Failed::refused(reason)));
         }
