@@ -15,7 +15,9 @@ use crate::node::redis::{
     Asker, Sampler, ask_all, diagnose_address, diagnostic_connection, permission_probes,
     resolve_primaries,
 };
-pub use crate::node::redis::{Info, LedgerRemoval, OLDEST_REDIS, lone_user, with_hash_tag};
+pub use crate::node::redis::{
+    Info, LedgerRemoval, OLDEST_REDIS, is_needed_by_ledger, lone_user, lost_features, with_hash_tag,
+};
 pub use crate::protocol::lock::message::{Denial, Explanation, NodeFault, ServerMessage};
 pub use crate::registry::can_evict;
 pub use crate::runtime::lease::cause::{Cause, CauseKind};

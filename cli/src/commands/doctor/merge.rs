@@ -29,7 +29,7 @@ impl Merged {
     fn is_like(&self, check: &Check, finding: &Finding) -> bool {
         let first = self.first();
         self.check.name == check.name
-            && (&first.what, first.why) == (&finding.what, finding.why)
+            && (&first.what, &first.why) == (&finding.what, &finding.why)
             && first.fix.full_text() == finding.fix.full_text()
     }
 }
@@ -111,7 +111,9 @@ fn is_effect(
         // No file keeps what a cache evicts.
         "no-append-only-file" | "fsync"
             if finding.level(check) == Level::Price
-                && ["eviction", "safe-cache"].iter().any(|name| is_found_on(name, finding.node)) =>
+                && ["eviction", "safe-cache"]
+                    .iter()
+                    .any(|name| is_found_on(name, finding.node)) =>
         {
             true
         }

@@ -70,7 +70,7 @@ pub struct Finding {
     /// What was observed. If there is a node, this continues a sentence that begins with its name.
     pub what: String,
     /// Replaces the check's explanation.
-    pub why: Option<&'static str>,
+    pub why: Option<String>,
     /// Replaces the check's level.
     level: Option<Level>,
     pub fix: Fix,
@@ -81,7 +81,15 @@ pub struct Finding {
 impl Finding {
     /// A finding about the nodes as a whole, until [`Self::on`] names one.
     pub fn new(what: impl Into<String>, fix: Fix) -> Self {
-        Self { node: None, member: None, what: what.into(), why: None, level: None, fix, is_temporary: false }
+        Self {
+            node: None,
+            member: None,
+            what: what.into(),
+            why: None,
+            level: None,
+            fix,
+            is_temporary: false,
+        }
     }
 
     pub fn on(self, node: usize) -> Self {
@@ -92,8 +100,8 @@ impl Finding {
         Self { member: Some(Member { role, address: address.to_owned() }), ..self }
     }
 
-    pub fn because(self, why: &'static str) -> Self {
-        Self { why: Some(why), ..self }
+    pub fn because(self, why: impl Into<String>) -> Self {
+        Self { why: Some(why.into()), ..self }
     }
 
     /// Makes this finding a warning, although its check reports a price.

@@ -88,7 +88,7 @@ impl Page<'_> {
             self.field(Tone::Faint, "at:", &addresses.join(", "));
         }
         if previous.is_none_or(|previous| previous.why != *why) {
-            self.field(Tone::Faint, "why:", why.unwrap_or(merged.check.why));
+            self.field(Tone::Faint, "why:", why.as_deref().unwrap_or(merged.check.why));
         }
 
         // A command is never shown without its condition and its price.
@@ -251,7 +251,7 @@ pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
             }
             None => finding.what.clone(),
         },
-        why: finding.why.unwrap_or(fault.why),
+        why: finding.why.as_deref().unwrap_or(fault.why).to_owned(),
         mend: finding.fix.full_text(),
         commands: finding.fix.commands().to_vec(),
     };

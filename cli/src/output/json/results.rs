@@ -262,7 +262,7 @@ pub struct Finding {
     pub node: Option<String>,
     pub address: Option<String>,
     pub what: String,
-    pub why: &'static str,
+    pub why: String,
     /// What to do. If there are commands, it says when to run them, and what they cost.
     pub mend: String,
     /// Shell commands that fix the fault. They can affect other users of the server: see `mend`.

@@ -1,4 +1,4 @@
-//! What stops working without each permission, for the log.
+//! What a client loses without each permission, for the log and for `doctor`.
 
 /// Uses of a command that an ACL may forbid by their key, although it allows the command.
 pub(crate) const GET_MARKER: &str = "GET of redquorum:node";
@@ -14,87 +14,121 @@ pub(crate) const USES: [(&str, &str); 4] = [
     (INCREMENT_COUNTER, "HINCRBY"),
 ];
 
-const NO_FLUSH_NOTIFICATIONS: &str = "flush notifications: each grant costs one more GET";
+const FLUSH_NOTIFICATIONS: &str = "flush notifications, so each grant costs one more GET";
+const QUEUE: &str = "the wait queue, so waiters can get a lock late or out of order";
+const WAKE_UPS: &str = "wake-ups, so waiters poll";
+const FENCING: &str = "fenced locks";
+const LEDGER: &str = "the ledger, which restores the locks that a cache evicts";
+const ROLLBACKS: &str = "the detection of a restored backup, which can give a lock two holders";
+const DIAGNOSIS: &str = "some help in diagnosing connections";
 
-/// For each permission, what stops working without it.
-const LOST_FEATURES: [(&str, &str); 37] = [
-    ("PING", "nothing but convenience"),
-    ("CLIENT SETNAME", "the client's name in CLIENT LIST"),
-    ("CLIENT TRACKING", NO_FLUSH_NOTIFICATIONS),
+/// For each permission, what a client loses without it.
+const LOST_FEATURES: &[(&str, &[&str])] = &[
+    ("PING", &[DIAGNOSIS]),
+    ("CLIENT SETNAME", &[DIAGNOSIS]),
+    ("CLIENT TRACKING", &[FLUSH_NOTIFICATIONS]),
+    ("CLIENT TRACKING (RESP2 only)", &[FLUSH_NOTIFICATIONS]),
+    ("PUBLISH", &[WAKE_UPS]),
+    ("SUBSCRIBE", &[WAKE_UPS]),
     (
         "INFO",
-        "the list of replicas: the node is refused, unless its address has confirm; run ID and \
-         uptime: each new connection waits out the restart delay; use of newer commands",
+        &[
+            "the list of replicas, so the node is refused unless its address has confirm",
+            "the run ID and the uptime, so each new connection waits out the restart delay",
+            "the use of newer commands",
+        ],
     ),
     (
         "TIME",
-        "writing redquorum:node: the node is refused while that is missing; the age of the \
-         node's data; the wait queue, fenced locks",
+        &[
+            "the means to write redquorum:node, so the node is refused while that is missing",
+            "the age of the node's data",
+            QUEUE,
+            FENCING,
+            LEDGER,
+        ],
     ),
-    ("CONFIG", "a durable node is not recognised, and waits out the restart delay after a restart"),
-    (GET_MARKER, "all locks: the node is refused, since a flush would not be noticed"),
-    (SET_MARKER, "all locks while that key is missing, since a flush would not be noticed"),
-    (READ_COUNTER, "detection of a restored backup"),
-    (INCREMENT_COUNTER, "detection of a restored backup"),
-    ("SCRIPT LOAD", "noticing that a node was flushed while no client was connected"),
-    ("EVALSHA", "scripts are sent as text each time"),
-    ("EVAL", "scripts that the server forgot are there again with the next connection only"),
-    ("SET", "everything: no lock can be set"),
-    ("GET", "extending and releasing by scripts, the holder's name in refusals"),
-    ("GETRANGE", "some speed, if a lock's key holds a long value"),
-    ("MGET", "batching: each release is a separate command"),
-    ("DEL", "releasing by scripts"),
-    ("PEXPIRE", "extending by scripts"),
-    ("PTTL", "how much longer a lock is held; before Redis 7.0, extending"),
-    ("EXISTS", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("EXPIRE", "the wait queue: waiters retry"),
-    ("HDEL", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("HGET", "the wait queue: waiters retry"),
-    ("HKEYS", "pruning of old probe counters"),
-    ("HSET", "the wait queue: waiters retry"),
-    ("ZADD", "fenced locks; the wait queue: waiters retry"),
-    ("ZCARD", "the wait queue: waiters retry"),
-    ("ZPOPMIN", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("ZRANGE", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("ZRANK", "the wait queue: waiters retry"),
-    ("ZREM", "the wait queue: a release does not pass the lock to the next waiter"),
-    ("ZREVRANGE", "the wait queue: waiters retry"),
-    ("ZSCORE", "fenced locks; the wait queue: waiters retry"),
+    ("CONFIG", &["the proof that the node is durable, so each restart costs the restart delay"]),
+    (GET_MARKER, &["all locks: the node is refused, since a flush would not be noticed"]),
+    (SET_MARKER, &["all locks while that key is missing, since a flush would not be noticed"]),
+    (READ_COUNTER, &[ROLLBACKS]),
+    (INCREMENT_COUNTER, &[ROLLBACKS]),
     (
-        "scripts",
-        "order among waiters, and fenced locks: locks are extended by SET IFEQ and released \
-         natively",
+        "SCRIPT LOAD",
+        &[
+            "the detection of a flush while no client was connected, which can give a lock two holders",
+        ],
     ),
+    ("EVALSHA", &["some speed, since scripts are sent as text", LEDGER]),
+    ("EVAL", &["scripts that the server has forgotten, until the next connection", LEDGER]),
+    ("SET", &["all locks"]),
+    ("GET", &["extending and releasing by scripts", "the holder's name in refusals"]),
+    ("GETRANGE", &["some speed, if a lock's key holds a long value"]),
+    ("MGET", &["some speed, since each release is a separate command"]),
+    ("DEL", &["releasing by scripts"]),
+    ("PEXPIRE", &["extending by scripts"]),
+    ("PTTL", &["how much longer a lock is held", "extending, before Redis 7.0"]),
+    ("EXISTS", &[QUEUE]),
+    ("EXPIRE", &[QUEUE]),
+    ("HDEL", &[QUEUE]),
+    ("HGET", &[ROLLBACKS, QUEUE]),
+    ("HINCRBY", &[ROLLBACKS]),
+    ("HKEYS", &["the pruning of old probe counters"]),
+    ("HSET", &[QUEUE]),
+    ("ZADD", &[FENCING, QUEUE, LEDGER]),
+    ("ZCARD", &[QUEUE]),
+    ("ZPOPMIN", &[QUEUE]),
+    ("ZRANGE", &[QUEUE, LEDGER]),
+    ("ZRANK", &[QUEUE]),
+    ("ZREM", &[QUEUE, LEDGER]),
+    ("ZREVRANGE", &[QUEUE]),
+    ("ZSCORE", &[FENCING, QUEUE, LEDGER]),
+    ("scripts", &[QUEUE, FENCING, LEDGER]),
     (
         "scripts, and SET IFEQ in their place",
-        "all locks: none is set that could not be extended or released",
+        &["all locks: none is set that could not be extended or released"],
     ),
-    ("CLIENT TRACKING (RESP2 only)", NO_FLUSH_NOTIFICATIONS),
 ];
 
-/// Describes what stops working without `permission`.
-pub(crate) fn lost_feature(permission: &str) -> &'static str {
-    LOST_FEATURES
-        .iter()
-        .find(|(name, _)| *name == permission)
-        .map_or("", |(_, lost_feature)| lost_feature)
+fn lost_without(permission: &str) -> &'static [&'static str] {
+    let row = LOST_FEATURES.iter().find(|(name, _)| *name == permission);
+    row.map_or(&[], |(_, lost)| lost)
+}
+
+/// Lists what a client loses without these permissions.
+#[doc(hidden)]
+pub fn lost_features(permissions: &[&str]) -> String {
+    let mut all = Vec::new();
+    for lost in permissions.iter().flat_map(|permission| lost_without(permission)) {
+        if !all.contains(lost) {
+            all.push(*lost);
+        }
+    }
+    all.join("; ")
+}
+
+/// Whether a cache's ledger needs this permission.
+#[doc(hidden)]
+pub fn is_needed_by_ledger(permission: &str) -> bool {
+    lost_without(permission).contains(&LEDGER)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::script_commands;
+    use super::super::permission_probes;
     use super::*;
 
     #[test]
-    fn each_optional_permission_describes_its_lost_feature() {
-        for (name, _) in script_commands(true) {
-            assert!(!lost_feature(name).is_empty(), "{name}");
+    fn each_probed_permission_says_what_is_lost_without_it() {
+        // `doctor` does not report `CONFIG GET`, and the log calls it `CONFIG`.
+        for (name, _) in permission_probes(b"", "") {
+            assert!(!lost_without(name.trim_end_matches(" GET")).is_empty(), "{name}");
         }
-        assert!(
-            LOST_FEATURES
-                .iter()
-                .all(|(name, lost_feature)| !name.is_empty() && lost_feature.len() > 5)
-        );
-        assert_eq!(lost_feature("something else"), "");
+        assert_eq!(lost_features(&["something else"]), "");
+    }
+
+    #[test]
+    fn what_several_permissions_share_is_listed_once() {
+        assert_eq!(lost_features(&["ZCARD", "ZRANK", "ZREM"]), format!("{QUEUE}; {LEDGER}"));
     }
 }

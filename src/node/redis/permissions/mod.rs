@@ -16,8 +16,9 @@ use redis::{Cmd, RedisResult, Value};
 
 use self::asked::Asked;
 pub(super) use self::lost_features::{
-    GET_MARKER, INCREMENT_COUNTER, READ_COUNTER, SET_MARKER, USES, lost_feature,
+    GET_MARKER, INCREMENT_COUNTER, READ_COUNTER, SET_MARKER, USES,
 };
+pub use self::lost_features::{is_needed_by_ledger, lost_features};
 use super::command::{Capabilities, Form, NativeDelete, RUN_SCRIPTS, delete_if, script_probes};
 use super::names;
 use super::query::{Response, command, is_forbidden, is_withheld, query_all, query_some};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::reading::{MarkerValue, Probe};
 use crate::hazard::{Details, Hazard};
 use crate::metrics;
-use crate::node::redis::permissions::{USES, lost_feature};
+use crate::node::redis::permissions::{USES, lost_features};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::verdict::Verdict;
 use crate::protocol::lock::{Instant, NodeId};
@@ -91,7 +91,8 @@ impl Log {
     pub(crate) fn flush_missing(&mut self) {
         let Self { node, address, last, .. } = self;
         let news = last.missing.iter().skip(last.logged_missing);
-        let news: Vec<_> = news.map(|what| format!("{what} ({})", lost_feature(what))).collect();
+        let news: Vec<_> =
+            news.map(|what| format!("{what} ({})", lost_features(&[what]))).collect();
         last.logged_missing = last.missing.len();
         if !news.is_empty() {
             let forbidden = news.join(", ");

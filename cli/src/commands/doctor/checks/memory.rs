@@ -4,7 +4,7 @@
 //! application, so these checks first advise other cures.
 
 use redquorum::protocol::nodes::ledger::{CacheTraits, EvictionRisk};
-use redquorum::{can_evict, with_hash_tag};
+use redquorum::{can_evict, is_needed_by_ledger, with_hash_tag};
 
 use super::each::{each_node, each_server};
 use super::jobs;
@@ -29,15 +29,12 @@ pub(super) fn active_eviction(server: &ServerInfo) -> Option<&str> {
     evicting_policy(server, server.setting_number("maxmemory"))
 }
 
-/// The commands of the ledger's script.
-const LEDGER_COMMANDS: [&str; 7] = ["EVAL", "EVALSHA", "TIME", "ZADD", "ZRANGE", "ZREM", "ZSCORE"];
-
 /// Why the ledger cannot keep the locks on a server that evicts by this policy, if it cannot.
 fn eviction_risk(server: &ServerInfo, policy: &str) -> Option<EvictionRisk> {
     let forbids_command = server
         .refused
         .iter()
-        .any(|(command, why)| LEDGER_COMMANDS.contains(command) && !stops_writes(why));
+        .any(|(command, why)| is_needed_by_ledger(command) && !stops_writes(why));
     let cache = CacheTraits {
         policy,
         shows_evictions: server.field("evicted_keys").is_some(),

@@ -3,7 +3,7 @@
 //! No finding has a command. How to save a rule depends on where the user is defined, so the steps
 //! stand once, in the manual.
 
-use redquorum::{Denial, NodeFault, ServerMessage};
+use redquorum::{Denial, NodeFault, ServerMessage, lost_features};
 
 use super::each::{each_node, each_server};
 use crate::commands::doctor::fix::{Fix, Note};
@@ -161,50 +161,9 @@ pub fn queue_command_refused(survey: &Survey) -> Vec<Finding> {
         others.retain(|(name, _)| !LOCK_COMMANDS.contains(name));
 
         let finding = describe(&survey.prefix, endpoint, &others)?;
-        let worst = others.iter().map(|(name, _)| Loss::without(name)).max()?;
-        Some(finding.because(worst.text()))
+        let names: Vec<_> = others.iter().map(|(name, _)| *name).collect();
+        Some(finding.because(format!("without that, clients lose {}", lost_features(&names))))
     })
-}
-
-/// What is lost without a command that plain locks do not need, from the least to the worst.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Loss {
-    Diagnostics,
-    Speed,
-    WakeUps,
-    Queue,
-    Fencing,
-    DataLossDetection,
-}
-
-impl Loss {
-    fn without(command: &str) -> Self {
-        match command {
-            "CLIENT SETNAME" | "PING" => Self::Diagnostics,
-            "MGET" | "GETRANGE" => Self::Speed,
-            "PUBLISH" | "SUBSCRIBE" => Self::WakeUps,
-            "ZADD" | "ZSCORE" => Self::Fencing,
-            "TIME" | "INFO" | "SCRIPT LOAD" | "HGET" | "HINCRBY" => Self::DataLossDetection,
-            _ => Self::Queue,
-        }
-    }
-
-    fn text(self) -> &'static str {
-        match self {
-            Self::Diagnostics => "locks still work, but their clients are harder to diagnose",
-            Self::Speed => "locks still work, but some requests are slower",
-            Self::WakeUps => "locks still work, but waiters poll instead of being woken",
-            Self::Queue => "locks still work, but waiters can get them late or out of order",
-            Self::Fencing => {
-                "plain locks still work, but this node grants no fenced locks, and waiters can be \
-                 served out of order"
-            }
-            Self::DataLossDetection => {
-                "clients can miss that this node has lost data, so that a lock gets two holders. \
-                 Without INFO or TIME, they may refuse the node for that reason"
-            }
-        }
-    }
 }
 
 pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
@@ -251,9 +210,8 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
         }
 
         let user = endpoint.shown_user();
-        let what = format!(
-            "lets {user} read the default user's password, with CONFIG GET requirepass"
-        );
+        let what =
+            format!("lets {user} read the default user's password, with CONFIG GET requirepass");
         let advice = "take +config|get from this user, or replace requirepass by a rule for the \
                       default user. \"The default user\" in docs/acl.md has both ways";
         Some(Finding::new(what, Fix::advise(advice)))

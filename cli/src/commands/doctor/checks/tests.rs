@@ -168,6 +168,20 @@ fn an_acl_rule_opens_only_the_keys_and_channels_under_the_prefix() {
 }
 
 #[test]
+fn a_refused_command_is_explained_by_all_that_needs_it() {
+    let fault = redquorum::NodeFault::Denied(redquorum::Denial::Command);
+    let refused = vec![("ZREM", redquorum::ServerMessage::new(fault, "NOPERM"))];
+    let server = ServerInfo { refused, ..with_info(&[]) };
+
+    let why = permissions::queue_command_refused(&survey(vec![server])).remove(0).why;
+
+    assert!(
+        why.as_ref().is_some_and(|why| why.contains("queue") && why.contains("ledger")),
+        "{why:?}"
+    );
+}
+
+#[test]
 fn io_threads_are_reported_only_for_durable_redis_8_and_valkey() {
     let found = |version: (&str, &str), fsync: &str, threads: &str| {
         let settings =
