@@ -77,7 +77,9 @@ pub async fn refusal(
     let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());
     let mut failure = acquire_failure(&error, has_readers);
     failure.what += &metadata(lock);
-    if cause.report().is_some_and(|report| report.cause_kind() == CauseKind::RestartDelay)
+    if cause
+        .report()
+        .is_some_and(|report| matches!(report.cause_kind(), CauseKind::RestartDelay { .. }))
         && let Some(advice) = redlock.test_mode_advice()
     {
         let next = format!("{}. {advice}", classify(cause).1);

@@ -1,6 +1,7 @@
 //! Helpers on top of the library that several commands share.
 
 pub mod data_ages;
+pub mod delay_wait;
 pub mod errors;
 pub mod history;
 pub mod identity;

@@ -1,8 +1,9 @@
 //! `redquorum acquire`: takes a lock and saves it in a parts file.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use crate::client::delay_wait::DelayWait;
 use crate::client::errors::refusal;
 use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::{Access, refuse_nested};
@@ -87,7 +88,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         if args.fenced { request.fenced() } else { request }
     };
     let acquired = match request().await {
-        Err(error) if args.wait.delay_wait().outlast(&error, &redlock).await => request().await,
+        Err(error) if DelayWait::new(args.wait).outlast(&error).await => request().await,
         result => result,
     };
 

@@ -197,20 +197,31 @@ fn long_ttl(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
     ))
 }
 
-fn hidden_uptime(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
+/// The nodes whose grants did not count because they may have lost data.
+fn delayed_nodes(failed: &Failed, epoch: &Epoch) -> impl Iterator<Item = NodeId> {
     let table = &epoch.node_table;
-    let young = epoch
-        .quorum
-        .all()
-        .filter(|node| !table.last_verdict(*node).counts_grant(failed.round.started()));
+    epoch.quorum.all().filter(|node| {
+        !table.last_verdict(*node).counts_grant(failed.round.started())
+            && table.server_info(*node).delayed_by.is_some()
+    })
+}
 
-    young.map(|node| table.server_info(node)).find_map(|server_info| {
-        (server_info.delayed_by.is_some() && server_info.uptime.is_none()).then(|| {
-            Explanation::clauses(
-                "the nodes report no uptime, so every new connection waits out the delay",
-                "allow INFO (ACL +info), or, if the service has no uptime to report, keep one \
-                 client connected or wait longer than the delay",
-            )
-        })
+fn hides_uptime(node: NodeId, epoch: &Epoch) -> bool {
+    epoch.node_table.server_info(node).uptime.is_none()
+}
+
+/// Whether a delayed node hides its uptime, or its time, by which a client dates its marker.
+pub(super) fn is_age_hidden(failed: &Failed, epoch: &Epoch) -> bool {
+    let hides_time = |node| epoch.node_table.time(node, failed.at).is_none();
+    delayed_nodes(failed, epoch).any(|node| hides_uptime(node, epoch) || hides_time(node))
+}
+
+fn hidden_uptime(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
+    delayed_nodes(failed, epoch).any(|node| hides_uptime(node, epoch)).then(|| {
+        Explanation::clauses(
+            "the nodes report no uptime, so every new connection waits out the delay",
+            "allow INFO (ACL +info), or, if the service has no uptime to report, keep one client \
+             connected or wait longer than the delay",
+        )
     })
 }

@@ -323,7 +323,7 @@ impl fmt::Display for Report {
         if let Some(cure) = self.explanation().and_then(Explanation::cure) {
             write!(f, ". Advice: {cure}")?;
         }
-        if self.cause_kind() == CauseKind::RestartDelay {
+        if matches!(self.cause_kind(), CauseKind::RestartDelay { .. }) {
             if self.hint().is_none() {
                 f.write_str(
                     ". Wait; the delay is the longest TTL, so prefer a short TTL, \

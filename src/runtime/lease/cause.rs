@@ -39,7 +39,10 @@ pub enum CauseKind {
     /// The client has refused so many nodes as unsafe that no quorum remains.
     RefusedNodes,
     /// The restart delay, unless an eviction has begun it.
-    RestartDelay,
+    RestartDelay {
+        /// Whether a node hides its uptime or its time, so that each new client waits again.
+        is_age_hidden: bool,
+    },
     /// An eviction has begun a restart delay, or has probably taken the holder's key.
     Eviction,
     /// A new primary lacks the holder's key.

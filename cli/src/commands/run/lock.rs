@@ -10,9 +10,10 @@ use redquorum::{
 
 use super::args::Args;
 use super::job::Job;
+use crate::client::delay_wait::DelayWait;
 use crate::client::errors::{WAIT_LONGER, refusal};
 use crate::client::nodes::warn_about_rejected_connections;
-use crate::config::duration::{DelayWait, Wait};
+use crate::config::duration::Wait;
 use crate::exit::Failure;
 use crate::output::json::Event;
 
@@ -35,7 +36,7 @@ impl Lock {
         began: Instant,
     ) -> Result<Option<Self>, Failure> {
         warn_about_rejected_connections(redlock);
-        let delay_wait = job.args.wait.delay_wait();
+        let delay_wait = DelayWait::new(job.args.wait);
         if job.args.hold_at_least.is_none() || job.period.is_some() || wait == Wait::No {
             return Self::request(redlock, job, wait, began, delay_wait).await;
         }
@@ -82,7 +83,7 @@ impl Lock {
 
         match (acquired, args.permits) {
             (Ok(lock), _) => Ok(Some(lock)),
-            (Err(error), _) if delay_wait.outlast(&error, redlock).await => {
+            (Err(error), _) if delay_wait.outlast(&error).await => {
                 Box::pin(Self::request(redlock, job, wait, began, delay_wait)).await
             }
             (Err(error), Some(permits)) if error.is_contention() => {

@@ -91,7 +91,11 @@ impl AcquireError {
             Failure::Contended => report,
             Failure::TooYoung { .. } => match hint::evictions(failed, epoch) {
                 Some(why) => report.because(CauseKind::Eviction, Some(why)),
-                None => report.because(CauseKind::RestartDelay, hint::restart_delay(failed, epoch)),
+                None => {
+                    let is_age_hidden = hint::is_age_hidden(failed, epoch);
+                    let kind = CauseKind::RestartDelay { is_age_hidden };
+                    report.because(kind, hint::restart_delay(failed, epoch))
+                }
             },
             Failure::Unavailable => {
                 report.because(or_overload(CauseKind::Other), hint::outage(failed, params, epoch))
