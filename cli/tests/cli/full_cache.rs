@@ -37,6 +37,18 @@ fn a_cron_job_with_nonblock_runs_after_each_eviction() {
     }
 }
 
+/// A renewal misses the key before a probe has seen the eviction.
+#[test]
+fn a_loss_at_the_first_eviction_is_not_blamed_on_a_deletion() {
+    let cluster = ServerSet::start_with(1, |_| cache());
+    let holder = holding(&cluster, "--ttl 3s job");
+
+    evict(&cluster[0]);
+
+    let text = err(&holder.end());
+    assert!(text.contains("first eviction") && !text.contains("deleted the key"), "{text}");
+}
+
 #[test]
 fn an_evicted_lock_is_held_for_each_command() {
     let cluster = evicted_cache();

@@ -41,7 +41,9 @@ impl Driver {
         // A later probe may still find the reason, such as a server's first eviction.
         let is_open = cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Other)
             && self.obstacle.is_some_and(|obstacle| is_unexplained(obstacle, &self.epoch));
-        if !is_open {
+        if is_open {
+            self.epoch.node_table.request_probes();
+        } else {
             self.loss_cause = cause.clone().map(Box::new);
         }
         Some(Loss { why, cause })

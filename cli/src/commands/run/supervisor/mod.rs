@@ -45,6 +45,9 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 /// command.
 const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Duration::from_secs(2));
 
+/// How long the client takes to look for the cause of a missing key, such as a first eviction.
+const TIME_FOR_A_PROBE: Duration = Duration::from_millis(250);
+
 /// Advice for a lock that could not be extended.
 fn outage_advice(is_flush: bool) -> String {
     if is_flush {
@@ -93,6 +96,8 @@ pub struct Supervisor<'a> {
     /// Whether the command got a signal that cannot mean a reload. With `--wait-for-all` a daemon
     /// may be the job itself, and only such a signal stops it.
     is_exit_demanded: bool,
+    /// Whether the command has ended after the nodes had lost the key.
+    is_forgotten: bool,
 }
 
 /// The state after the stop signal.
@@ -106,8 +111,11 @@ struct Stopping {
 enum StopReason {
     /// `--max-hold` was reached. The lock is still held.
     MaxHold,
-    /// The lock is lost or about to expire.
-    Lock { reason: String, next: String, is_already_lost: bool },
+    /// The lock is about to expire. The next renewal would replace the cause, so this has its text.
+    Expiring { reason: String, next: String },
+    /// The lock is lost. Its cause is read anew for each message, since only the next probe shows
+    /// an eviction or a failover.
+    Lost(Lost),
     /// The command waits for a terminal that it can never get. The lock is still held.
     NoTerminal,
     /// This process was paused past the watchdog's deadline.
@@ -125,8 +133,8 @@ impl StopReason {
         match self {
             Self::MaxHold => Some("stopped by --max-hold"),
             Self::NoTerminal => Some("stopped at a prompt"),
-            Self::Lock { is_already_lost: true, .. } => Some("lost its lock"),
-            Self::Lock { .. } | Self::Paused => None,
+            Self::Lost(_) => Some("lost its lock"),
+            Self::Expiring { .. } | Self::Paused => None,
         }
     }
 
@@ -134,7 +142,7 @@ impl StopReason {
     fn name(&self) -> &'static str {
         match self {
             Self::MaxHold => "max_hold",
-            Self::Lock { .. } => "lost",
+            Self::Expiring { .. } | Self::Lost(_) => "lost",
             Self::NoTerminal => "no_terminal",
             Self::Paused => "stood_still",
         }
@@ -170,6 +178,7 @@ impl<'a> Supervisor<'a> {
             killing: None,
             leftovers: Leftovers::default(),
             is_exit_demanded: false,
+            is_forgotten: false,
         };
         supervisor.refresh_validity();
         supervisor
@@ -177,6 +186,18 @@ impl<'a> Supervisor<'a> {
 
     /// Starts the command and supervises it to the end.
     pub async fn run(mut self, launch: &Launch, signals: &mut Signals) -> End {
+        let mut end = self.supervise(launch, signals).await;
+        if let End::Stopped { failure, .. } = &mut end
+            && self.is_forgotten
+            && self.lock.has_cause(CauseKind::Other)
+        {
+            tokio::time::sleep(TIME_FOR_A_PROBE).await;
+            *failure = self.failure_after(Lost::Forgotten);
+        }
+        end
+    }
+
+    async fn supervise(&mut self, launch: &Launch, signals: &mut Signals) -> End {
         // Do not start the command if its stop signal is already due. This process may have been
         // paused since it acquired the lock.
         if self.job.deadlines.stop_at(self.valid_until) <= now() {
@@ -289,7 +310,7 @@ impl<'a> Supervisor<'a> {
         if self.job.deadlines.stop_at(self.valid_until) <= now {
             let reason = self.lock.with_cause("it cannot be extended");
             let next = outage_advice(self.lock.has_cause(CauseKind::Flush));
-            self.request_stop(StopReason::Lock { reason, next, is_already_lost: false });
+            self.request_stop(StopReason::Expiring { reason, next });
         } else if self.max_hold_at <= now && !self.has_exited() {
             self.note_cut_jobs();
             self.request_stop(StopReason::MaxHold);
@@ -334,25 +355,29 @@ impl<'a> Supervisor<'a> {
             }
             _ => {
                 if self.stopping.as_ref().is_none_or(|stopping| stopping.cause.keeps_lock()) {
-                    let cause = self.lock.with_cause(&reason.to_string());
-                    let next = match reason {
-                        _ if self.lock.has_cause(CauseKind::Failover) => FAILOVER_ADVICE.to_owned(),
-                        _ if self.lock.has_cause(CauseKind::Eviction) => EVICTION_ADVICE.to_owned(),
-                        Lost::TakenOver => TAKEOVER_ADVICE.to_owned(),
-                        Lost::Forgotten => KEY_MISSING_ADVICE.to_owned(),
-                        _ => outage_advice(self.lock.has_cause(CauseKind::Flush)),
-                    };
-
                     let is_urgent =
                         reason == Lost::Forgotten && self.job.deadlines.is_default_grace;
-                    let why = StopReason::Lock { reason: cause, next, is_already_lost: true };
                     self.request_stop_within(
-                        why,
+                        StopReason::Lost(reason),
                         if is_urgent { GRACE_AFTER_DATA_LOSS } else { Duration::MAX },
                     );
                 }
                 None
             }
+        }
+    }
+
+    fn explain(&self, loss: Lost) -> String {
+        self.lock.with_cause(&loss.to_string())
+    }
+
+    fn advise(&self, loss: Lost) -> String {
+        match loss {
+            _ if self.lock.has_cause(CauseKind::Failover) => FAILOVER_ADVICE.to_owned(),
+            _ if self.lock.has_cause(CauseKind::Eviction) => EVICTION_ADVICE.to_owned(),
+            Lost::TakenOver => TAKEOVER_ADVICE.to_owned(),
+            Lost::Forgotten => KEY_MISSING_ADVICE.to_owned(),
+            _ => outage_advice(self.lock.has_cause(CauseKind::Flush)),
         }
     }
 
@@ -377,7 +402,8 @@ impl<'a> Supervisor<'a> {
             self.stopping.as_ref().map_or(kill_at, |stopping| stopping.kill_at.min(kill_at));
 
         let reason = match &cause {
-            StopReason::Lock { reason, .. } => format!("the lock is being lost: {reason}"),
+            StopReason::Expiring { reason, .. } => format!("the lock is being lost: {reason}"),
+            StopReason::Lost(loss) => format!("the lock is being lost: {}", self.explain(*loss)),
             StopReason::NoTerminal => NO_TERMINAL.to_owned(),
             _ => format!(
                 "the command has run for {}, the most that --max-hold allows",

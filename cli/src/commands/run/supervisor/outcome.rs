@@ -1,6 +1,7 @@
 //! How supervision has ended, as an exit code, a message and an entry in a job's history.
 
 use nix::sys::signal::Signal;
+use redquorum::Lost;
 
 use super::leftovers::USE_SETSID;
 use super::{NO_TERMINAL, StopReason, Stopping, Supervisor};
@@ -52,8 +53,11 @@ impl<'a> Supervisor<'a> {
                 (exit::TIMED_OUT, format!("the command has run for {}", self.max_hold_text()))
             }
             StopReason::NoTerminal => (exit::SYSTEM, NO_TERMINAL.to_owned()),
-            StopReason::Lock { reason, .. } => {
+            StopReason::Expiring { reason, .. } => {
                 (exit::LOST, format!("lock \"{key}\" was lost: {reason}"))
+            }
+            StopReason::Lost(loss) => {
+                (exit::LOST, format!("lock \"{key}\" was lost: {}", self.explain(loss)))
             }
             StopReason::Paused => {
                 (exit::LOST, format!("lock \"{key}\" was lost: this process was paused"))
@@ -90,6 +94,22 @@ impl<'a> Supervisor<'a> {
         );
         Failure::new(Kind::MaxHold, what)
             .next(format!("if that was work, check how far it got{USE_SETSID}"))
+    }
+
+    fn loss_failure(&self, reason: &str, fate: &str) -> Failure {
+        let subject = if self.awaits_jobs() {
+            "The command had exited with 0. What it left in its session"
+        } else {
+            "The command"
+        };
+        let what = format!("lock \"{}\" was lost: {reason}. {subject} {fate}", self.lost_key());
+        Failure::new(Kind::Lost, what)
+    }
+
+    pub(super) fn failure_after(&self, loss: Lost) -> Failure {
+        // The time that was left is no margin if the nodes no longer had the key.
+        let fate = "ran on until the loss was noticed, and was then stopped";
+        self.loss_failure(&self.explain(loss), fate).next(self.advise(loss))
     }
 
     pub(super) fn end(&mut self) -> End {
@@ -132,20 +152,12 @@ impl<'a> Supervisor<'a> {
                     "the command was stopped, since it would have waited for the terminal for ever";
                 Failure::new(Kind::NoTerminal, what).next(NO_TERMINAL_ADVICE)
             }
-            StopReason::Lock { reason, next, is_already_lost } => {
-                // The time that was left is no margin if the nodes no longer had the key.
-                let fate = if is_already_lost {
-                    "ran on until the loss was noticed, and was then stopped".to_owned()
-                } else {
-                    format!("was stopped {when}")
-                };
-                let subject = if self.awaits_jobs() {
-                    "The command had exited with 0. What it left in its session"
-                } else {
-                    "The command"
-                };
-                let what = format!("lock \"{key}\" was lost: {reason}. {subject} {fate}");
-                Failure::new(Kind::Lost, what).next(next)
+            StopReason::Expiring { reason, next } => {
+                self.loss_failure(&reason, &format!("was stopped {when}")).next(next)
+            }
+            StopReason::Lost(loss) => {
+                self.is_forgotten = loss == Lost::Forgotten;
+                self.failure_after(loss)
             }
             StopReason::Paused => {
                 let who = match killed {
