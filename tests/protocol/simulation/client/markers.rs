@@ -197,7 +197,7 @@ fn first_violation(bug: Option<Bug>) -> Option<u64> {
 }
 
 #[test]
-fn no_node_votes_within_a_ttl_of_data_loss() {
+fn no_node_votes_within_a_ttl_of_data_loss_under_every_seed() {
     assert_eq!(first_violation(None), None);
 }
 
