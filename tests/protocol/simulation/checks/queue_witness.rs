@@ -15,7 +15,7 @@ use crate::simulation::client::host::Queued;
 use crate::simulation::engine::clock::{MICRO, TrueTime};
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
-use crate::simulation::nodes::server::Mood;
+use crate::simulation::nodes::server::Health;
 use crate::simulation::workload::primitives::Primitive;
 
 /// The queue for one key at one node.
@@ -608,7 +608,7 @@ impl World {
                 .unwrap_or_default();
             let since = since.max(self.clients[client].ranked).max(tried);
             let refuses_for_long = self.plan.only_a_minority_fails
-                && self.servers[self.links[link].server].mood == Mood::Refusing;
+                && self.servers[self.links[link].server].health == Health::Refusing;
             if self.is_usable(client, better.index()) && !refuses_for_long {
                 let finding =
                     queue_invariants::queues_at_the_best_node(waiter, now.since(since), better);

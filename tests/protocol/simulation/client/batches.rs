@@ -14,7 +14,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::network::{Call, Purpose};
-use crate::simulation::nodes::server::Mood;
+use crate::simulation::nodes::server::Health;
 
 /// The calls that share one command, and its outcome once the node has read it.
 #[derive(Debug)]
@@ -73,15 +73,15 @@ impl World {
     /// A node executes a batch, and replies.
     pub fn perform_batch(&mut self, server: usize, batch: usize) {
         let sets = self.batches[batch].sets.clone();
-        let outcome = match self.servers[server].mood {
-            Mood::Well => self.set_all_or_none(server, &sets),
-            Mood::Refusing => Outcome::Refused,
-            Mood::Failing => {
+        let outcome = match self.servers[server].health {
+            Health::Normal => self.set_all_or_none(server, &sets),
+            Health::Refusing => Outcome::Refused,
+            Health::Failing => {
                 if self.draw.chance(500) {
                     self.set_all_or_none(server, &sets);
                     sets.iter().for_each(|set| self.calls[*set].truly_granted = false);
                 }
-                Outcome::Unknown(Unknown::Error(self.words.failed.clone()))
+                Outcome::Unknown(Unknown::Error(self.messages.failed.clone()))
             }
         };
         note!(self, "s{server} executes a batch of {} sets: {outcome:?}", sets.len());

@@ -15,7 +15,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::network::{Call, Connection};
-use crate::simulation::nodes::server::Mood;
+use crate::simulation::nodes::server::Health;
 use crate::simulation::workload::task::Task;
 
 /// How often a client looks at its schedule. On any clock, a confirmation is due by then.
@@ -145,8 +145,8 @@ impl World {
         }
         let (request, sent) =
             (self.confirmations(connection).monitor.request(), self.confirmations(connection).sent);
-        let is_well = self.servers[server].mood == Mood::Well;
-        let reading = is_well.then(|| self.read_term(server, request, sent)).flatten();
+        let is_healthy = self.servers[server].health == Health::Normal;
+        let reading = is_healthy.then(|| self.read_term(server, request, sent)).flatten();
         // `WAIT` blocks the connection if too few replicas acknowledge. A real client does not
         // count that as silence, so here it ends before the node would be suspect.
         let blocks = reading.as_ref().is_some_and(|reading| reading.acks < request.acks);

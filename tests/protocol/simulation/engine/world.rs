@@ -57,7 +57,7 @@ pub enum Event {
     Thaw(usize),
     Restart(usize),
     /// A node handles commands normally again.
-    Well(usize),
+    Recover(usize),
     /// A node notices that no client listens on a connection.
     Deafen(usize),
     Fault,
@@ -173,7 +173,7 @@ const QUEUE_ALLOWANCE: TrueTime = 6_000 * MILLI;
 
 /// The error messages for replies, allocated once.
 #[derive(Debug)]
-pub struct Words {
+pub struct Messages {
     pub lost: ServerMessage,
     pub refused: ServerMessage,
     pub failed: ServerMessage,
@@ -228,7 +228,7 @@ pub struct World {
     pub faults: u64,
     pub counters: Counters,
     pub trace: Trace,
-    pub words: Words,
+    pub messages: Messages,
     pub injected_bug: Option<Bug>,
     violation: Option<Violation>,
     /// The first shortfall. It does not end the history, so that it cannot hide a broken promise.
@@ -324,7 +324,7 @@ impl World {
             faults: 0,
             counters: Counters::default(),
             trace,
-            words: Words {
+            messages: Messages {
                 lost: "reset".into(),
                 refused: "READONLY".into(),
                 failed: "ERR in script".into(),
@@ -456,7 +456,7 @@ impl World {
             Event::Break(connection) => self.break_connection(connection, true),
             Event::Thaw(server) => self.thaw(server),
             Event::Restart(server) => self.restart(server),
-            Event::Well(server) => self.recover(server),
+            Event::Recover(server) => self.recover(server),
             Event::Deafen(connection) => self.unsubscribe(connection),
             Event::Fault => self.strike(),
             Event::Deadline => {

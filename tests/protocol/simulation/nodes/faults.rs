@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lock::in_doubt::CleanupQueue;
 
-use super::server::{Mood, Presence};
+use super::server::{Health, Presence};
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::engine::clock::MILLI;
@@ -95,7 +95,7 @@ impl World {
     /// A server handles commands normally again. After the long refusals of a failing minority,
     /// waiters need time to return.
     pub fn recover(&mut self, server: usize) {
-        self.servers[server].mood = Mood::Well;
+        self.servers[server].health = Health::Normal;
         for link in 0..self.links.len() {
             if self.plan.only_a_minority_fails && self.links[link].server == server {
                 self.links[link].usable_since = self.client_now(link / self.plan.nodes);
@@ -159,9 +159,9 @@ impl World {
             Fault::Freeze => self.freeze(server, duration),
             Fault::Crash | Fault::Amnesia => self.crash(server, duration, fault == Fault::Amnesia),
             Fault::Refuse | Fault::Fail => {
-                self.servers[server].mood =
-                    if fault == Fault::Fail { Mood::Failing } else { Mood::Refusing };
-                self.schedule(self.now + duration.min(100 * MILLI), Event::Well(server));
+                self.servers[server].health =
+                    if fault == Fault::Fail { Health::Failing } else { Health::Refusing };
+                self.schedule(self.now + duration.min(100 * MILLI), Event::Recover(server));
             }
             Fault::Pause => self.pause(client, duration),
             Fault::Kill => self.kill(client),
@@ -260,7 +260,7 @@ impl World {
         place.presence = Presence::Down;
         place.down_until = self.now + down;
         place.unread.clear();
-        place.mood = Mood::Well;
+        place.health = Health::Normal;
         self.schedule(self.now + down, Event::Restart(server));
         self.drop_replicas(server);
         self.drop_clients(server);
@@ -379,7 +379,7 @@ impl World {
             self.stop_polling();
         }
         for server in 0..self.servers.len() {
-            if self.servers[server].mood != Mood::Well {
+            if self.servers[server].health != Health::Normal {
                 self.recover(server);
             }
             self.thaw(server);

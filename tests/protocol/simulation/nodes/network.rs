@@ -258,7 +258,7 @@ impl World {
         let most = if narrow { self.plan.backlog } else { 2 * self.plan.backlog };
         let link = &self.links[self.link_of(client, node)];
         let refusal = match link.connection {
-            None => (Seen::RefusedAsDown, NotSent::Down(self.words.lost.clone())),
+            None => (Seen::RefusedAsDown, NotSent::Down(self.messages.lost.clone())),
             Some(_) if creates && self.is_refused(client, node) => {
                 (Seen::RefusedAsUnsafe, NotSent::Unsafe)
             }
@@ -428,7 +428,7 @@ impl World {
             if self.batch_of(call).is_some() {
                 self.counters.add(Seen::BatchReplyLost);
             }
-            let lost = Reply::Unknown(Unknown::ConnectionLost(self.words.lost.clone()));
+            let lost = Reply::Unknown(Unknown::ConnectionLost(self.messages.lost.clone()));
             self.deliver(client, node, call, lost);
         }
     }

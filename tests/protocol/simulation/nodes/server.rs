@@ -5,28 +5,15 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::Instant;
-use redquorum::protocol::lock::fencing::{Fence, FencingToken};
-use redquorum::protocol::lock::message::{
-    Holder, HolderValue, Key, Operation, Owner, Reply, Unknown,
-};
+use redquorum::protocol::lock::message::{HolderValue, Key, Owner};
 use redquorum::protocol::nodes::judge::{Action, Forbidden, Observation};
 use redquorum::protocol::nodes::rank::NodeName;
 use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Run, marker_date};
 
 use super::groups::Membership;
-use super::network::{Connection, NO_OWNER, Purpose};
-use crate::simulation::checks::counters::Seen;
-use crate::simulation::checks::invariants::{self, Invariant};
-use crate::simulation::checks::queue_witness::Change;
-use crate::simulation::checks::request_invariants::gate_refuses_readers;
-use crate::simulation::checks::witness::FIRST_CALL;
 use crate::simulation::engine::clock::{Clock, MILLI, TrueTime};
-use crate::simulation::engine::trace::note;
-use crate::simulation::engine::world::{Event, World};
-use crate::simulation::injection::bugs::Bug;
-use crate::simulation::injection::inject;
 use crate::simulation::node_client::{LedgerTest, Response, eviction_settings, persistence};
-use crate::simulation::workload::primitives::{carries, exclusive_form, holder_for, meets_writer};
+use crate::simulation::workload::primitives::{carries, holder_for};
 
 /// The state of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,8 +26,8 @@ pub enum Presence {
 
 /// How a running server handles commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mood {
-    Well,
+pub enum Health {
+    Normal,
     /// Refuses to write, before executing anything.
     Refusing,
     /// Fails in the middle: an error that leaves open whether the command was executed.
@@ -64,7 +51,7 @@ pub struct Server {
     pub store: Store,
     pub clock: Clock,
     pub presence: Presence,
-    pub mood: Mood,
+    pub health: Health,
     /// Requests that reached a frozen node.
     pub unread: Vec<usize>,
     /// How often its marker was recreated, and the marker's date on the node's clock. The date is
@@ -124,7 +111,7 @@ impl Server {
             forbids_wake_ups,
             clock,
             presence: Presence::Up,
-            mood: Mood::Well,
+            health: Health::Normal,
             unread: Vec::new(),
             evicted_keys: 0,
             lost_memory: None,
@@ -314,249 +301,5 @@ impl Server {
 
     pub fn carries(&mut self, key: &Key, owner: Owner, now: TrueTime) -> bool {
         carries(&mut self.store, key, owner, self.clock.at(now))
-    }
-}
-
-impl World {
-    /// A request has reached the node.
-    pub fn read_request(&mut self, call: usize) {
-        let connection = &mut self.connections[self.calls[call].connection];
-        if connection.divided {
-            return connection.behind.push(call);
-        }
-        let server = connection.server;
-        match self.servers[server].presence {
-            Presence::Up => self.perform(server, call),
-            Presence::Frozen => self.servers[server].unread.push(call),
-            Presence::Down => {}
-        }
-    }
-
-    fn perform(&mut self, server: usize, call: usize) {
-        if let Some(batch) = self.batch_of(call) {
-            return self.perform_batch(server, batch);
-        }
-        let reply = match self.servers[server].mood {
-            Mood::Well if self.is_divided(server, call) => return self.first_command(server, call),
-            Mood::Well => self.execute(server, call),
-            Mood::Refusing => {
-                self.counters.add(Seen::ServerRefused);
-                Reply::Refused(self.words.refused.clone())
-            }
-            Mood::Failing => {
-                self.counters.add(Seen::ServerInDoubt);
-                if self.draw.chance(500) {
-                    self.execute(server, call);
-                    self.calls[call].truly_granted = false;
-                }
-                Reply::Unknown(Unknown::Error(self.words.failed.clone()))
-            }
-        };
-        self.answer_with(server, call, reply);
-    }
-
-    fn answer_with(&mut self, server: usize, call: usize, reply: Reply) {
-        let done = &self.calls[call];
-        note!(self, "s{server} executes {} o{}: {reply:?}", done.operation.name(), done.owner);
-        self.calls[call].reply = Some(reply);
-        self.respond(call);
-    }
-
-    /// Whether a request is two commands, between which other clients' commands may run.
-    fn is_divided(&self, server: usize, call: usize) -> bool {
-        match self.calls[call].operation {
-            Operation::SetFenced { .. } => self.injected_bug != Some(Bug::TokenOfAllNodes),
-            Operation::Release { asks: true, .. } => self.servers[server].deletes_natively,
-            _ => false,
-        }
-    }
-
-    /// Executes the first of a request's two commands, and schedules the second. A release deletes
-    /// the key and then checks for waiters; an injected bug reverses that. A fenced set sets the
-    /// key and then raises its counter.
-    fn first_command(&mut self, server: usize, call: usize) {
-        // The removal of its entry precedes a release.
-        if self.calls[call].operation.releases() {
-            self.read_back(call);
-        }
-        let reply = match self.calls[call].operation.clone() {
-            Operation::SetFenced { key, owner, ttl, .. } => {
-                self.execute_instead(server, call, Operation::Set { key, owner, ttl })
-            }
-            _ if self.injected_bug == Some(Bug::AsksBeforeDeleting) => self.ask(server, call),
-            _ => self.execute(server, call),
-        };
-        self.calls[call].reply = Some(reply);
-        self.connections[self.calls[call].connection].divided = true;
-        let pause = self.draw.below(self.plan.latency);
-        self.schedule(self.now + pause, Event::SecondCommand(call));
-    }
-
-    /// Executes the second of a request's two commands, and then the requests that arrived
-    /// meanwhile on the same connection.
-    pub fn second_command(&mut self, call: usize) {
-        let connection = self.calls[call].connection;
-        let Connection { node, server, .. } = self.connections[connection];
-        let first = self.calls[call].reply.take().unwrap_or(Reply::Absent);
-        let reply = if let Operation::SetFenced { .. } = self.calls[call].operation {
-            self.count(server, call, first)
-        } else {
-            let (deleted, asked) = match first {
-                asked if self.injected_bug == Some(Bug::AsksBeforeDeleting) => {
-                    (self.execute(server, call), asked)
-                }
-                deleted => (deleted, self.ask(server, call)),
-            };
-            let was_ours = matches!(deleted, Reply::Granted | Reply::Awaited);
-            let reply = if was_ours { asked } else { deleted };
-            if was_ours {
-                self.witness_release_that_asked(node, self.calls[call].owner, &reply);
-            }
-            reply
-        };
-        self.answer_with(server, call, reply);
-        self.connections[connection].divided = false;
-        for next in std::mem::take(&mut self.connections[connection].behind) {
-            self.read_request(next);
-        }
-    }
-
-    /// The second part of a fenced set: raises the counter. If the key was set, and the counter is
-    /// as high as the candidate already, the claim that follows is made at once.
-    fn count(&mut self, server: usize, call: usize, set: Reply) -> Reply {
-        let Operation::SetFenced { key, owner, ttl, candidate, retention } =
-            self.calls[call].operation.clone()
-        else {
-            return set;
-        };
-        let place = &mut self.servers[server];
-        let taken =
-            place.store.offer_candidate(&key, candidate, retention, place.clock.at(self.now));
-        let taken = match self.injected_bug {
-            Some(Bug::CandidateAlwaysTaken) => Some(Reply::Fenced(FencingToken::new(candidate))),
-            _ => taken,
-        };
-        match taken {
-            _ if set != Reply::Granted => {
-                self.counters.add(Seen::RaisedByRefused);
-                set
-            }
-            Some(fenced) => {
-                self.counters.add(Seen::CandidateTaken);
-                self.witness_counter(server, call, &fenced);
-                fenced
-            }
-            // It was released in between, on a later connection. Then the client sends no claim.
-            None if !self.servers[server].carries(&key, owner, self.now) => {
-                Reply::Unknown(Unknown::Error(self.words.failed.clone()))
-            }
-            None => {
-                self.counters.add(Seen::CandidateTooLow);
-                let fence = Some(Fence::Advance { candidate, retention });
-                self.execute_instead(server, call, Operation::Claim { key, owner, ttl, fence })
-            }
-        }
-    }
-
-    /// Executes `part` as one of the commands of a call.
-    fn execute_instead(&mut self, server: usize, call: usize, part: Operation) -> Reply {
-        let whole = std::mem::replace(&mut self.calls[call].operation, part);
-        let reply = self.execute(server, call);
-        self.calls[call].operation = whole;
-        reply
-    }
-
-    /// Checks for waiters. Returns the reply of a release that has deleted the key.
-    fn ask(&mut self, server: usize, call: usize) -> Reply {
-        let place = &mut self.servers[server];
-        let local = place.clock.at(self.now);
-        let awaited = place.store.is_awaited(self.calls[call].operation.key(), local);
-        if awaited { Reply::Awaited } else { Reply::Granted }
-    }
-
-    /// Executes one operation on the store, watching what it does to the key.
-    pub fn execute(&mut self, server: usize, call: usize) -> Reply {
-        let (node, owner) = (self.servers[server].node, self.calls[call].owner);
-        if owner == NO_OWNER {
-            return self.execute_auxiliary(server, call);
-        }
-        self.owners[owner].nodes[node].executed_release |= self.calls[call].operation.releases();
-        let (subject, is_reader) = (self.owners[owner].owner, self.owners[owner].is_reader);
-        let protected = if is_reader { self.protected_by(server, Some(owner)) } else { Vec::new() };
-        // The other readers of a key are no obstacle to a reader. `protected` checks that they keep
-        // it.
-        let seen = |holder: Option<Holder>| {
-            holder
-                .filter(|holder| !(is_reader && holder.value.is_shared()))
-                .map(|holder| (holder.value, holder.remaining))
-                .unzip()
-        };
-        let place = &mut self.servers[server];
-        let local = place.clock.at(self.now);
-        let key = self.calls[call].operation.key();
-        let (before, life) = seen(holder_for(&mut place.store, key, subject, local));
-        let operation = &self.calls[call].operation;
-        // A reader that comes from the gate's queue, or heals its key, may pass the gate.
-        let is_attempt = matches!(self.calls[call].purpose, Purpose::Lease { driver, call: FIRST_CALL } if self.drivers[driver].bypasses.is_some());
-        let is_gated =
-            is_attempt && meets_writer(&mut place.store, operation, &self.keys[0], local);
-        let released = match self.injected_bug {
-            Some(Bug::HandsOverToReleased) => self.retired_before(owner),
-            _ => None,
-        };
-        let place = &mut self.servers[server];
-        let reply = inject::execute(
-            self.injected_bug,
-            &mut place.store,
-            operation,
-            &self.plan.ttls,
-            released,
-            local,
-        );
-        let (after, left) = seen(holder_for(&mut place.store, key, subject, local));
-        let wake_ups = place.store.take_wake_ups();
-
-        let carried = before == Some(HolderValue::Owner(subject));
-        let carries = after == Some(HolderValue::Owner(subject));
-        let operation = exclusive_form(operation).into_owned();
-        let creates = operation.creates();
-        let change = Change { before, after };
-        self.calls[call].truly_granted = reply.is_granted() && (creates || carried);
-        if self.plan.without_scripts && reply.is_granted() {
-            self.overwrite_ttl(server, call);
-        }
-        self.demand(
-            Invariant::OthersAreUntouched,
-            invariants::others_are_untouched(subject, &operation, &change),
-        );
-        self.demand(Invariant::GateRefusesReaders, gate_refuses_readers(is_gated, &reply));
-        // A release can hand the key to an entry of its own owner that it cannot remove: that of
-        // the giver of a transfer.
-        let is_kept = carries && carried;
-        if is_kept && self.owners[owner].is_transferred && reply == Reply::HandedOver {
-            note!(self, "s{server} hands a transferred lock's key to its own owner");
-        } else if is_kept {
-            self.demand(
-                Invariant::LivesOnlyGrow,
-                invariants::lives_only_grow(&operation, life.flatten(), left.flatten()),
-            );
-        }
-        if matches!(&operation, Operation::Extend { ttl, .. } if !self.plan.ttls.contains(ttl)) {
-            self.counters.add(Seen::AskedForWhatIsLeft);
-        }
-        if carries {
-            self.demand(
-                Invariant::SettledStaysClear,
-                invariants::settled_stays_clear(&self.owners[owner], node),
-            );
-        }
-        self.witness_execution(node, call, creates && carries && !carried, carries && carried);
-        if is_reader {
-            self.see_still_protected(server, Some(owner), &protected);
-        }
-        self.witness_queue(node, owner, &operation, &reply, &change, &wake_ups);
-        self.witness_counter(server, call, &reply);
-        self.publish(server, wake_ups);
-        reply
     }
 }

@@ -17,7 +17,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::faults::Fault;
-use crate::simulation::nodes::server::Mood;
+use crate::simulation::nodes::server::Health;
 
 /// The time in which clients reconnect to a node that is back.
 const RECONNECTION: u64 = 200 * MILLI;
@@ -51,8 +51,8 @@ impl World {
                     votes += ttl;
                 }
                 Fault::Refuse => {
-                    self.servers[server].mood = Mood::Refusing;
-                    self.schedule(self.now + duration, Event::Well(server));
+                    self.servers[server].health = Health::Refusing;
+                    self.schedule(self.now + duration, Event::Recover(server));
                 }
                 _ => {
                     self.crash(server, duration, fault == Fault::Amnesia);
