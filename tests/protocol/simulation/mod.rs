@@ -56,6 +56,7 @@ pub mod injection;
 mod node_client;
 mod nodes;
 mod rare_histories;
+mod server_side;
 mod setups;
 pub mod workload;
 

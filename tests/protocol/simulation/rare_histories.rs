@@ -33,6 +33,12 @@ fn without_standing_aside(mut world: World) -> World {
     world
 }
 
+/// For a history that is known only with holders that never check their locks.
+fn without_checks(mut world: World) -> World {
+    world.plan.checks_locks = false;
+    world
+}
+
 fn assert_passes(seed: u64, steps: &[&str]) {
     assert_world_passes(world(seed), steps);
 }
@@ -89,7 +95,7 @@ fn a_resume_that_is_read_after_its_expiry_was_still_continuous() {
 
 #[test]
 fn a_lock_that_was_granted_during_an_unnoticed_clock_pause_can_be_resumed() {
-    let mut world = redrawn(world(356_452_466_549_972), 163);
+    let mut world = without_checks(redrawn(world(356_452_466_549_972), 163));
     world.probes.draw = Draw::new(163);
     assert_world_passes(
         world,
@@ -104,15 +110,18 @@ fn a_late_probe_reply_hides_no_rollback() {
         [(30, "Restore, c2, n3", "c1: n3"), (1_857, "Restore, c0, n1", "c1: n1")]
     {
         let late = format!("{prober} has counted a probe in its last run");
-        assert_passes(seed, &[fault, &late, &format!("{prober} is too young: it went back")]);
+        let noticed = format!("{prober} is too young: it went back");
+        assert_world_passes(without_checks(world(seed)), &[fault, &late, &noticed]);
     }
 }
 
 /// The nodes' young ledgers have recorded the extension before its key is evicted.
 #[test]
 fn an_eviction_during_an_extension_leaves_its_votes_valid() {
+    let mut world = without_checks(redrawn(world(39_504_272_733_936), 55));
+    (world.plan.free_sets, world.plan.missing_scripts) = (None, PerMille(0));
     assert_world_passes(
-        redrawn(world(39_504_272_733_936), 55),
+        world,
         &["s1 executes extend o6: Granted", "495.256259 ms  fault: Evict", "c4 o6: Extended"],
     );
 }
@@ -144,7 +153,7 @@ fn a_request_that_is_admitted_after_its_wait_yields_like_a_try() {
 #[test]
 fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
     assert_world_passes(
-        redrawn(world(82_796_937_310_663), 1_734),
+        without_checks(redrawn(world(82_796_937_310_663), 1_734)),
         &["n2: Promote", "c0: connected to n2 (s8)", "is o34 at n1", "w2 (task 0) is o58 at n2"],
     );
 }
@@ -155,7 +164,7 @@ fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
 fn waiters_that_keep_waking_each_other_still_get_the_lock() {
     let untraced = |seed| World::new(seed, None, Trace::default());
     let two_nodes = redrawn(untraced(118_844_791_315_972), 239);
-    let two_queues = redrawn(untraced(21_646_575_146_193), 457);
+    let two_queues = without_checks(redrawn(untraced(21_646_575_146_193), 457));
     for (name, mut world) in [("two nodes", two_nodes), ("two queues", two_queues)] {
         let violation = world.run();
 

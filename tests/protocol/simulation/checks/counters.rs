@@ -48,6 +48,10 @@ counters! {
     BatchRefusedAfterRelease,
     /// A server's error left open whether it had executed a batched set.
     BatchInDoubt,
+    /// The ledger's script followed a batch.
+    BatchRecorded,
+    /// A release was sent again, after its entry had been removed.
+    ReleaseResent,
     /// A connection ended before the reply to a batched set.
     BatchReplyLost,
     /// An acquire was abandoned before its verdict.
@@ -335,6 +339,20 @@ counters! {
     OverwrittenAfterTransfer,
     /// A holder removed its queue entry before a transfer.
     LeftQueueForTransfer,
+    /// A lock ended at its `max_hold`.
+    MaxHoldReached,
+    /// A lock was checked, or its tombstones were written, after a node may have lost it.
+    CheckedAfterLoss,
+    /// A lost lock left a tombstone.
+    TombstoneWritten,
+    /// A lost read lock joined the readers again.
+    ReaderRejoined,
+    /// The write of a lost lock found its key taken.
+    TombstoneMetKey,
+    /// The deletion of a tombstone had to be repeated.
+    ClearingRetried,
+    /// An operator deleted the keys.
+    Deleted,
     /// A portable lock was resumed.
     Resumed,
     /// A lock was resumed while a write or a queue entry of its giver was outstanding.

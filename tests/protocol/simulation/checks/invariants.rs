@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lock::in_doubt::{Cleanup, TRANSIT_MARGIN};
 use redquorum::protocol::lock::lease::QUEUE_TTL;
-use redquorum::protocol::lock::message::{HolderValue, Operation, Owner};
+use redquorum::protocol::lock::message::{Auxiliary, HolderValue, Operation, Owner};
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use redquorum::protocol::request::MAX_SPLIT_RETRIES;
 
@@ -25,11 +25,16 @@ pub type Finding = Result<(), String>;
 pub enum Invariant {
     MutualExclusion,
     ShownDeadlineHolds,
+    LostLockStaysLost,
+    TombstoneIsNoLongLock,
+    TombstoneIsCleared,
+    DeletionIsFinal,
     RenewedLockSurvives,
     EvictionCostsNoLock,
     AttemptsAreBounded,
     PassesAreUsed,
     ValidityIsCovered,
+    HoldIsLimited,
     MinimumValidity,
     OnlyGrantsCount,
     OwnerIsRetired,
@@ -187,6 +192,11 @@ pub fn validity_is_covered(world: &mut World, driver: usize, until: Instant) -> 
     })
 }
 
+/// No extension passes the end of `max_hold`.
+pub fn hold_is_limited(limit: Option<Instant>, until: Instant) -> Finding {
+    require(limit.is_none_or(|limit| until <= limit), || format!("valid beyond {limit:?}"))
+}
+
 /// Rule 1: with less than the minimum validity there is no lock, counted when the last needed reply
 /// was read.
 pub fn minimum_validity(now: Instant, until: Instant, ttl_millis: u64) -> Finding {
@@ -228,7 +238,7 @@ pub fn release_reaches_every_write(record: &OwnerWitness) -> Finding {
 /// Rule 3: an owner never changes another owner's key. A command changes nothing, sets its owner on
 /// a free key, or deletes a key that had its owner. A hand-over gives the owner's key, or a free
 /// one, to another owner. A poll reserves only a free key. A rename takes over the key of the
-/// earlier owner.
+/// earlier owner. A tombstone takes only a free key.
 pub fn others_are_untouched(subject: Owner, operation: &Operation, change: &Change) -> Finding {
     let Change { before, after } = change;
     let own = |value: &Option<HolderValue>| *value == Some(HolderValue::Owner(subject));
@@ -239,6 +249,9 @@ pub fn others_are_untouched(subject: Owner, operation: &Operation, change: &Chan
         Operation::Queue { .. } if before.is_none() => matches!(after, Some(HolderValue::Owner(_))),
         Operation::Queue { rename_from: Some(earlier), yields, .. } => {
             (*yields || own(after)) && *before == Some(HolderValue::Owner(*earlier))
+        }
+        Operation::Auxiliary { request: Auxiliary::SetTombstone { .. }, .. } => {
+            before.is_none() && *after == Some(HolderValue::tombstone_of(subject))
         }
         _ => false,
     };
@@ -363,9 +376,9 @@ pub fn forgotten_votes_end(
     round: &RoundWitness,
     quorum: Quorum,
 ) -> Finding {
-    let OwnerWitness { key, owner, .. } = *holder;
+    let OwnerWitness { key, owner, client, .. } = *holder;
     // Clocks may be wrong by a hundredth of that.
-    let forgotten = world.plan.longest_ttl().duration().as_nanos() as u64 * 98 / 100;
+    let forgotten = world.plan.ttls_of(client)[2].duration().as_nanos() as u64 * 98 / 100;
     let counts = |server: &&Server| {
         // An eviction is dated back to the ledger's birth, even if it follows the round's start.
         let lost = server.forgot(key, owner).filter(|_| server.lost(key) < Some(round.started));

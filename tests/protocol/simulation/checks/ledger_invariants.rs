@@ -1,7 +1,7 @@
 //! What the ledger's script may and must do to an evicted lock's key.
 
 use redquorum::node::store::Entries;
-use redquorum::protocol::lock::message::{HolderValue, Operation};
+use redquorum::protocol::lock::message::{HolderValue, Operation, Reply};
 use redquorum::protocol::nodes::ledger::EvictionCheck;
 
 use super::counters::Seen;
@@ -41,7 +41,9 @@ impl World {
         let own = Some(HolderValue::Owner(subject));
         let is_free = before.value.as_ref().is_none_or(|value| is_reader && value.is_shared());
         let has_entry = before.entries.readers.contains(&subject) || before.entries.holder == own;
-        let finding = require(is_free || before.value == own || after == before.value, || {
+        let written = operation.tombstone_owner().map(HolderValue::tombstone_of).or(own.clone());
+        let is_own = before.value == written;
+        let finding = require(is_free || is_own || after == before.value, || {
             format!("the script for o{owner} made {after:?} of {:?}", before.value)
         });
         self.demand(Invariant::OthersAreUntouched, finding);
@@ -62,7 +64,12 @@ impl World {
                     require(is_back, || format!("o{owner} was refused, and left {after:?}"));
                 self.demand(Invariant::EvictionCostsNoLock, finding);
             }
-            _ if operation.releases() => self.calls[call].ends_evicted_lock |= is_free && has_entry,
+            _ if operation.releases() => {
+                // Before a release is sent again, another library may take the key.
+                let is_foreign = matches!(before.value, Some(HolderValue::Foreign(_))) && !is_free;
+                let Call { ends_evicted_lock, .. } = &mut self.calls[call];
+                *ends_evicted_lock = (*ends_evicted_lock && !is_foreign) || (is_free && has_entry);
+            }
             _ => {}
         }
     }
@@ -89,12 +96,12 @@ impl World {
     }
 
     /// Checks the reply to the release of a valid lock, once the client has weighed it.
-    pub fn see_evicted_release(&mut self, call: usize) {
-        let Call { owner, ends_evicted_lock, ref cleanup, ref reply, .. } = self.calls[call];
+    pub fn see_evicted_release(&mut self, call: usize, reply: &Reply) {
+        let Call { owner, ends_evicted_lock, ref cleanup, .. } = self.calls[call];
         if ends_evicted_lock && cleanup.as_ref().is_some_and(|it| it.ends_valid_lock()) {
-            let is_denied = reply.as_ref().is_some_and(|reply| reply.denies_ownership());
             self.counters.add(Seen::EvictedLockReleased);
-            let finding = require(!is_denied, || format!("the release of o{owner} is denied"));
+            let finding =
+                require(!reply.denies_ownership(), || format!("the release of o{owner} is denied"));
             self.demand(Invariant::EvictionCostsNoLock, finding);
         }
     }

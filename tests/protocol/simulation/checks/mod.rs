@@ -19,4 +19,5 @@ mod ledger_invariants;
 pub mod queue_invariants;
 pub mod queue_witness;
 pub mod request_invariants;
+mod tombstone_invariants;
 pub mod witness;

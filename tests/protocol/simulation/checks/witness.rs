@@ -3,8 +3,10 @@
 //! The simulated world writes it when commands pass. The protocol neither writes nor reads it.
 
 use redquorum::protocol::lock::in_doubt::{Cleanup, TRANSIT_MARGIN};
-use redquorum::protocol::lock::lease::End;
-use redquorum::protocol::lock::message::{CallId, ConnectionId, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::lock::lease::{End, TOMBSTONE_CALL};
+use redquorum::protocol::lock::message::{
+    Auxiliary, CallId, ConnectionId, Operation, Owner, Reply, Unknown,
+};
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 use super::counters::Seen;
@@ -41,6 +43,8 @@ pub struct OwnerWitness {
     pub holder_at_grant: Option<usize>,
     /// When its revocation was confirmed.
     pub revoked: Option<TrueTime>,
+    /// Whether it has sent tombstones, or joined the readers again.
+    pub has_tombstones: bool,
     /// Its lease was never held.
     pub undone: bool,
     /// An undo or release of it was sent somewhere, or tried.
@@ -152,8 +156,8 @@ pub struct CleanupWitness {
     pub unanswered: bool,
     /// Whether the node has replied to one of its releases.
     pub heard: bool,
-    /// Whether it comes from a wake-up, in which case it says nothing about earlier requests.
-    pub named: bool,
+    /// Whether it is for a wake-up or a tombstone, and so says nothing about other requests.
+    pub is_extra: bool,
 }
 
 impl OwnerWitness {
@@ -170,6 +174,7 @@ impl OwnerWitness {
             is_transferred: false,
             holder_at_grant: None,
             revoked: None,
+            has_tombstones: false,
             undone: false,
             retired: false,
             told: NodeSet::EMPTY,
@@ -244,6 +249,7 @@ impl World {
         let on_node = &mut record.nodes[node];
         let operation = &*exclusive_form(operation);
         match operation {
+            Operation::Auxiliary { request: Auxiliary::SetTombstone { .. }, .. } => {}
             Operation::Release { .. }
             | Operation::HandOver { .. }
             | Operation::Inspect { .. }
@@ -339,7 +345,8 @@ impl World {
     pub fn witness_healing(&mut self, purpose: Purpose, operation: &Operation) {
         let Purpose::Lease { driver, call } = purpose else { return };
         let holder = &self.drivers[driver];
-        if operation.creates() && call != FIRST_CALL && !holder.resuming {
+        if operation.creates() && ![FIRST_CALL, TOMBSTONE_CALL].contains(&call) && !holder.resuming
+        {
             let now = self.client_now(holder.client);
             let finding = invariants::heals_only_while_valid(now, holder.valid_until);
             self.demand(Invariant::HealsOnlyWhileValid, finding);

@@ -138,7 +138,7 @@ impl World {
             let queues = self.clients[self.tasks[task].client].in_queue;
             let waits = self.healed
                 || self.draw.happens(if queues { self.plan.waits } else { PerMille(700) });
-            let target = self.draw_target();
+            let target = self.draw_target(self.tasks[task].client);
             self.request(task, target, waits);
         }
     }
@@ -155,7 +155,7 @@ impl World {
             (true, true) => (Wait::AtMost(limit), now.after(limit)),
             (true, false) => (Wait::Unlimited, Instant::FAR_FUTURE),
         };
-        let ttl = self.draw_lock_ttl();
+        let ttl = self.draw_lock_ttl(client);
         let reads = matches!(target, Target::Read { .. });
         let least = Duration::from_nanos(4 * self.plan.latency.max(MILLI));
         let spec = Spec {
@@ -169,7 +169,7 @@ impl World {
             queues,
             backoff: Backoff::new(least, self.plan.backoff),
             fenced: !reads,
-            max_hold: None,
+            max_hold: self.plan.max_hold.filter(|_| self.injected_bug != Some(Bug::MaxHoldIgnored)),
             contended: false,
             is_job: false,
         };

@@ -4,11 +4,10 @@
 //! Each set remains a call of its own, but only the first travels, and stands for all. Two sets are
 //! enough for a batch.
 
-use redquorum::protocol::lock::message::Unknown;
+use redquorum::protocol::lock::message::{Reply, Unknown};
 use redquorum::protocol::nodes::set_batching::Outcome;
 
 use crate::simulation::checks::counters::Seen;
-use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::engine::draw::Draw;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
@@ -65,6 +64,11 @@ impl World {
         self.calls[call].batch.filter(|batch| self.batches[*batch].sets.len() > 1)
     }
 
+    /// The calls that are written together with this one, which is the first.
+    pub fn calls_of_write(&self, call: usize) -> Vec<usize> {
+        self.batch_of(call).map_or(vec![call], |batch| self.batches[batch].sets.clone())
+    }
+
     /// The call that travels for this one.
     pub fn carrier(&self, call: usize) -> usize {
         self.batch_of(call).map_or(call, |batch| self.batches[batch].sets[0])
@@ -101,44 +105,32 @@ impl World {
         Outcome::AllSet
     }
 
-    /// The reply to a batch reaches its client, which completes or repeats each set.
-    pub fn answer_batch(&mut self, connection: usize, batch: usize) {
+    /// What the reply to a batch means for each set: `None` if it must be repeated.
+    pub fn replies_of_batch(
+        &mut self,
+        connection: usize,
+        batch: usize,
+    ) -> Vec<(usize, Option<Reply>)> {
         let Batch { sets, outcome } = &self.batches[batch];
-        let (sets, outcome) = (sets.clone(), outcome.clone().expect("the node has replied"));
-        let line = &mut self.connections[connection];
-        let (client, node) = (line.client, line.node);
-        line.outstanding.retain(|call| !sets.contains(call));
-        line.set_batching.handle_batch(&outcome);
-        self.becomes_usable(client, node);
-        for set in sets {
-            let Some(reply) = outcome.reply_to_set(self.may_repeat(set)) else {
-                self.repeat_alone(set);
-                continue;
-            };
+        let outcome = outcome.as_ref().expect("the node has replied");
+        self.connections[connection].set_batching.handle_batch(outcome);
+
+        let replies: Vec<_> =
+            sets.iter().map(|set| (*set, outcome.reply_to_set(self.may_repeat(*set)))).collect();
+        for (set, reply) in replies.iter().filter(|(_, reply)| reply.is_some()) {
+            self.calls[*set].reply.clone_from(reply);
             self.counters.add(match outcome {
                 Outcome::AllSet => Seen::BatchGranted,
                 Outcome::Unknown(_) => Seen::BatchInDoubt,
                 _ => Seen::BatchRefusedAfterRelease,
             });
-            self.deliver(client, node, set, reply);
         }
+        replies
     }
 
     pub fn may_repeat(&self, set: usize) -> bool {
         let Purpose::Lease { driver, .. } = self.calls[set].purpose else { return false };
         self.drivers[driver].lease.may_resend_writes()
             || self.injected_bug == Some(Bug::SetRepeatedAfterRelease)
-    }
-
-    /// Writes a set again, behind all that its connection has sent since. Its lease does not learn
-    /// of that.
-    fn repeat_alone(&mut self, set: usize) {
-        let Call { connection, owner, ref operation, .. } = self.calls[set];
-        let finding = invariants::owner_is_retired(&self.owners[owner], operation);
-        note!(self, "#{connection} repeats the set of o{owner}");
-        self.demand(Invariant::OwnerIsRetired, finding);
-        self.counters.add(Seen::BatchRefusedAndRepeated);
-        (self.calls[set].sent, self.calls[set].batch) = (self.now, None);
-        self.write(set);
     }
 }

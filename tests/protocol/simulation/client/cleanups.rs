@@ -1,7 +1,7 @@
 //! A client's cleanups: drives the real `CleanupQueue` as its contract says, and checks that each
 //! cleanup ends at the right time.
 
-use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
+use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId, Leftover};
 use redquorum::protocol::lock::message::{ConnectionId, Reply};
 use redquorum::protocol::lock::{Instant, NodeId};
 
@@ -29,8 +29,12 @@ impl World {
     ) {
         let (owner, connection) =
             (self.calls[call].owner, connection_id(self.calls[call].connection));
-        let (node, left) =
-            (cleanup.node.index(), cleanup.after(connection, reply, self.cleanup_now(client)));
+        let (node, leftover) = (cleanup.node.index(), cleanup.leftover());
+        let left = cleanup.after(connection, reply, self.cleanup_now(client));
+        if leftover == Leftover::Tombstone {
+            return left.into_iter().for_each(|left| self.retry_clearing(client, owner, left));
+        }
+
         let Some(cleanup) = left.filter(|_| !self.settles_falsely(reply)) else {
             self.counters.add(Seen::CleanupSettledByRelease);
             return self.settled_by_answer(owner, node, connection);
@@ -62,7 +66,7 @@ impl World {
         reply: Reply,
     ) {
         let number = cleanup.0 as usize;
-        let CleanupWitness { owner, node, named, .. } = self.clients[client].cleanups[number];
+        let CleanupWitness { owner, node, is_extra, .. } = self.clients[client].cleanups[number];
         let reply = if self.settles_falsely(&reply) { Reply::Granted } else { reply };
         let now = self.cleanup_now(client);
         let actor = &mut self.clients[client];
@@ -80,8 +84,8 @@ impl World {
         if actor.cleanup_queue.balance().settled.answered > before {
             actor.pending_cleanups.retain(|other| *other != number);
             self.counters.add(Seen::CleanupSettledByRepetition);
-            // A cleanup from a wake-up says nothing about other open requests.
-            if !named {
+            // An extra cleanup says nothing about other open requests.
+            if !is_extra {
                 self.settled_by_answer(owner, node, connection);
             }
         } else if open && reply.denies_ownership() {
@@ -114,8 +118,9 @@ impl World {
         self.take_on(client, owner, cleanup, false);
     }
 
-    /// Like `push`. `named` means that the cleanup comes from a wake-up for an owner that has left.
-    pub fn take_on(&mut self, client: usize, owner: usize, cleanup: Cleanup, named: bool) {
+    /// Like `push`. A cleanup `is_extra` if it does not stand for the owner's release: it deletes a
+    /// tombstone, or comes from a wake-up for an owner that has left.
+    pub fn take_on(&mut self, client: usize, owner: usize, cleanup: Cleanup, is_extra: bool) {
         let node = cleanup.node.index();
         let (record, now) = (&self.owners[owner], self.cleanup_now(client));
         let finding = if cleanup.has_replied() {
@@ -124,7 +129,7 @@ impl World {
             invariants::cleanup_is_bounded(record, &cleanup)
         };
         self.demand(Invariant::CleanupsAreBounded, finding);
-        self.owners[owner].nodes[node].released = true;
+        self.owners[owner].nodes[node].released |= cleanup.leftover() != Leftover::Tombstone;
         let (unanswered, heard) = (!cleanup.is_answered(), cleanup.has_replied());
         let cleanup = self.falsify_cleanup(cleanup, now);
         let actor = &mut self.clients[client];
@@ -132,7 +137,7 @@ impl World {
         actor.cleanup_queue.push(cleanup, now);
         let ends = actor.cleanup_queue.ends(id(number)).unwrap_or(now);
         actor.pending_cleanups.push(number);
-        actor.cleanups.push(CleanupWitness { owner, node, ends, unanswered, heard, named });
+        actor.cleanups.push(CleanupWitness { owner, node, ends, unanswered, heard, is_extra });
         note!(self, "c{client} must clean up o{owner} on {to} until {ends:?}");
         self.drive_cleanup_queue(client);
     }
@@ -144,6 +149,7 @@ impl World {
         let link = self.link_of(client, node);
         self.links[link].usable_since = self.client_now(client);
         self.tell_usable(client, node);
+        self.watch_for_loss(client, node);
         self.drive_cleanup_queue(client);
     }
 

@@ -1,6 +1,8 @@
 //! A client's connection to a replicated group: drives the shipped `Schedule`, `Confirmer` and
 //! `Followers`.
 
+use std::time::Duration;
+
 use redquorum::protocol::lock::message::{Data, Reply, Uncounted};
 use redquorum::protocol::lock::{Drift, Instant, NodeId};
 use redquorum::protocol::nodes::group::{
@@ -56,14 +58,16 @@ impl World {
     pub fn begin_confirmations(&mut self, connection: usize) {
         let Connection { client, node, server, .. } = self.connections[connection];
         let Some(setup) = self.groups.setup(node) else { return };
-        let (now, delay) =
-            (self.client_now(client), RestartDelay::new(self.plan.longest_ttl(), Drift::default()));
+        let (now, delay) = (
+            self.client_now(client),
+            RestartDelay::new(self.plan.ttls_of(client)[2], Drift::default()),
+        );
         let bug = self.injected_bug.and_then(Bug::in_confirmation);
         self.connections[connection].confirmations = Some(Box::new(Confirmations {
             monitor: Monitor::new(setup, self.plan.quorums[client], delay, bug),
             schedule: Schedule::new(PROBE_INTERVAL, now),
             followers: Followers::new(setup.confirm),
-            asks_seeds: self.groups.draw.chance(500),
+            asks_seeds: self.groups.draw.chance(500) || self.plan.has_short_delays,
             serial: 0,
             sent: now,
             reading: None,
@@ -167,6 +171,20 @@ impl World {
         let reading = self.confirmations(connection).reading.take();
         if !self.handle_reading(connection, reading) {
             self.send_confirmation(connection);
+        }
+        let Connection { client, node, .. } = self.connections[connection];
+        self.watch_for_loss(client, node);
+    }
+
+    /// A client has put its clock forward, to make up for a pause.
+    pub fn correct_confirmations(&mut self, client: usize, by: Duration) {
+        for node in self.plan.groups {
+            if let Some(connection) = self.links[self.link_of(client, node.index())].connection
+                && let Some(confirmations) = &mut self.connections[connection].confirmations
+            {
+                let confirmation = &mut confirmations.monitor.confirmation;
+                *confirmation = confirmation.after_clock_correction(by);
+            }
         }
     }
 

@@ -72,7 +72,12 @@ pub struct Fencing {
 impl Fencing {
     pub fn draw(seed: u64, plan: &Plan, injected_bug: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed ^ 0x6665_6e63_696e_6721);
-        let share = if plan.without_scripts { 0 } else { draw.pick(&[0, 0, 0, 500, 1_000]) };
+        // A restart delay that is too short lets a token fall.
+        let share = if plan.without_scripts || plan.has_short_delays {
+            0
+        } else {
+            draw.pick(&[0, 0, 0, 500, 1_000])
+        };
         let always = injected_bug.is_some_and(|bug| bug.is_about_tokens());
         let (delay, is_synchronised) = (plan.restart_delay() / 1_000, draw.chance(500));
         let is_synchronised = match injected_bug {

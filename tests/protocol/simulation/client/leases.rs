@@ -7,7 +7,7 @@ use redquorum::protocol::load::admission::Admission;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::holder_view::HolderView;
 use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupQueue};
-use redquorum::protocol::lock::lease::{End, Event as LeaseEvent, Lease, ToSend};
+use redquorum::protocol::lock::lease::{End, Event as LeaseEvent, Lease, TOMBSTONE_CALL, ToSend};
 use redquorum::protocol::lock::message::{ClientId, Key, NotSent, Operation, Reply};
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use redquorum::protocol::nodes::restart::ClientClock;
@@ -15,6 +15,7 @@ use redquorum::protocol::waiting::cohort::Cohorts;
 use redquorum::protocol::waiting::contended_keys::ContendedKeys;
 use redquorum::protocol::waiting::possible_waiters::PossibleWaiters;
 
+use super::loss_checks::Checks;
 use super::wakeups::client_id;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
@@ -121,6 +122,10 @@ pub struct Driver {
     /// What its holder has been told, and whether that includes a loss.
     pub view: HolderView,
     pub loss_reported: bool,
+    /// `None` until its client has seen a loss of data.
+    pub checks: Option<Checks>,
+    /// The end of its `max_hold`, counted from the success of its request.
+    pub max_hold: Option<Instant>,
     /// The end of its minimum hold, during which it excludes others even if it is abandoned.
     pub min_hold: Option<Instant>,
     /// The client's waiters have been told of its release.
@@ -170,6 +175,8 @@ impl Driver {
             parts: None,
             view: HolderView::default(),
             loss_reported: false,
+            checks: None,
+            max_hold: None,
             min_hold: None,
             announced: false,
             patient: false,
@@ -197,6 +204,10 @@ impl World {
         loop {
             self.see_validity(driver);
             while let Some(mut send) = self.drivers[driver].lease.poll_send() {
+                if send.call == TOMBSTONE_CALL {
+                    self.send_tombstone(driver, send);
+                    continue;
+                }
                 self.use_overwrite_ttl(driver, &mut send.operation);
                 if self.injected_bug == Some(Bug::AsksTwice) {
                     self.hand_over(driver, send.clone());
@@ -217,6 +228,7 @@ impl World {
         self.check_drained(driver);
         self.stop_listening(driver);
         self.set_lease_timer(driver);
+        self.set_check_timer(driver);
     }
 
     /// Injects a fault between two sends, at random. Returns whether the client is now paused.
@@ -227,6 +239,7 @@ impl World {
             || self.healed
             || self.plan.calm
             || self.plan.only_a_minority_fails
+            || self.plan.has_short_delays
         {
             return false;
         }
@@ -251,6 +264,7 @@ impl World {
         self.note_queues(driver);
         let now = self.lease_now(driver);
         self.drivers[driver].shown_until = None;
+        self.await_clearing(driver);
         self.drivers[driver].lease.abandon(now);
         self.see_validity(driver);
         match self.drivers[driver].task.take() {
@@ -528,6 +542,10 @@ impl World {
             eligibility: self.verdict(client, node).for_reply_to(&self.calls[call].operation),
             read: self.client_now(client),
         };
+        if number == TOMBSTONE_CALL {
+            return self.tombstone_answered(driver, answer);
+        }
+
         let weighed = self.drivers[driver].lease.weighed(&answer);
         self.see_group_reply(driver, call, &weighed);
         let told = if let Reply::Fenced(number) = answer.reply { number.as_u64() } else { 0 };
@@ -608,10 +626,27 @@ impl World {
                 );
             }
         }
+        let finding = invariants::hold_is_limited(self.drivers[driver].max_hold, until);
+        self.demand(Invariant::HoldIsLimited, finding);
         let finding = invariants::validity_is_covered(self, driver, until);
         self.demand(Invariant::ValidityIsCovered, finding);
         self.demand(Invariant::MutualExclusion, invariants::mutual_exclusion(self, driver));
         self.demand(Invariant::ShownDeadlineHolds, invariants::shown_deadline_holds(self, driver));
+    }
+
+    /// A guard reports no extension, and no valid lock, after a loss or its deadline.
+    fn see_result_for_holder(&mut self, driver: usize, event: LeaseEvent) {
+        let Driver { client, view, loss_reported, valid_until, .. } = self.drivers[driver];
+        let now = self.client_now(client);
+        let is_extended = view.extension_result(Some(event), now).is_ok();
+        self.demand(
+            Invariant::LossIsFinal,
+            request_invariants::loss_is_final(loss_reported, is_extended),
+        );
+
+        let has_ended = valid_until.is_none_or(|until| until <= now);
+        let is_valid = view.lost_by(now).is_none();
+        self.demand(Invariant::LossIsFinal, request_invariants::loss_is_final(has_ended, is_valid));
     }
 
     /// Compares the verdict of a round with the nodes' real replies.
@@ -620,6 +655,9 @@ impl World {
         let holder = &self.drivers[driver];
         let (round, quorum) = (holder.round, self.plan.quorums[holder.client]);
         note!(self, "c{} o{}: {event:?}", holder.client, holder.owner);
+        self.see_result_for_holder(driver, event);
+
+        let holder = &self.drivers[driver];
         let is_resumed = matches!(event, LeaseEvent::Held(_)) && holder.parts.is_some();
         match event {
             LeaseEvent::Held(validity) if !is_resumed => {
@@ -654,6 +692,7 @@ impl World {
             }
             _ => {}
         }
+        self.tell_checks(driver, event);
         self.tell_task(driver, event);
     }
 }

@@ -12,7 +12,7 @@ use redquorum::protocol::nodes::restart::{
 };
 
 use crate::simulation::engine::draw::Draw;
-use crate::simulation::node_client::{NodeClient, Response};
+use crate::simulation::node_client::{Increment, NodeClient, Response};
 
 const NODES: usize = 3;
 const TTL: Duration = Duration::from_secs(10);
@@ -98,7 +98,7 @@ impl World {
         match action {
             Action::FollowUp(follow_up) => {
                 node.has_canary |= follow_up.leaves_canary;
-                return Response::FollowedUp { count: None, ledger: None };
+                return Response::FollowedUp { count: Increment::NotSent, ledger: None };
             }
             Action::WriteMarker { age }
                 if node.marker.is_none() || self.bug != Some(Bug::KeepsOutdatedMarker) =>

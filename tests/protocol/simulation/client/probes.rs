@@ -17,9 +17,10 @@ use crate::simulation::engine::plan::Plan;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
-use crate::simulation::node_client::{NodeClient, Response, UsedBefore};
+use crate::simulation::node_client::{Increment, NodeClient, Response, UsedBefore};
 use crate::simulation::nodes::network::{Connection, Link};
-use crate::simulation::nodes::server::{Presence, ProbeCount};
+use crate::simulation::nodes::server::Presence;
+use crate::simulation::server_side::ProbeCount;
 use crate::simulation::workload::task::Task;
 
 /// How clients watch their nodes in one history.
@@ -72,16 +73,22 @@ impl Probes {
             ) => false,
             _ => draw.chance(700),
         };
-        let share = if plan.calm || injected_bug.is_some_and(Bug::is_about_groups) {
-            0
-        } else {
-            draw.pick(&[0, 50, 200])
-        };
+        let share =
+            if plan.calm || plan.has_short_delays || injected_bug.is_some_and(Bug::is_about_groups)
+            {
+                0
+            } else {
+                draw.pick(&[0, 50, 200])
+            };
         let share = if injected_bug.is_some_and(Bug::is_about_probes) { 500 } else { share };
         Self {
             draw,
             told,
-            every: plan.restart_delay() / 16,
+            every: if plan.has_short_delays {
+                plan.ttls[0].duration().as_nanos() as u64 / 3
+            } else {
+                plan.restart_delay() / 16
+            },
             share,
             refused_node: draw_refused_node(seed, plan, injected_bug),
             jobs: Vec::new(),
@@ -95,11 +102,17 @@ impl Probes {
     }
 
     /// The task of a client that has not probed a node yet.
-    pub fn new_task(&self, plan: &Plan, node: usize, injected_bug: Option<Bug>) -> NodeClient {
+    pub fn new_task(
+        &self,
+        plan: &Plan,
+        client: usize,
+        node: usize,
+        injected_bug: Option<Bug>,
+    ) -> NodeClient {
         let is_too_short = injected_bug == Some(Bug::RestartDelayTooShort);
-        let longest = if is_too_short { plan.ttls[0] } else { plan.longest_ttl() };
+        let longest = plan.ttls_of(client)[if is_too_short { 0 } else { 2 }];
         // Regular probes would only slow down the histories in which they can find nothing.
-        let are_regular = !self.told && self.share > 0;
+        let are_regular = (!self.told && self.share > 0) || plan.has_short_delays;
         let expires = are_regular && injected_bug != Some(Bug::EligibilityNeverExpires);
         let repeats = are_regular || self.refused_node == Some(node);
         NodeClient::new(Rules {
@@ -119,7 +132,10 @@ impl Probes {
 fn draw_refused_node(seed: u64, plan: &Plan, injected_bug: Option<Bug>) -> Option<usize> {
     let mut draw = Draw::new(seed ^ 0x7265_6675_7365);
     let is_drawn = injected_bug.map_or(draw.chance(100), |bug| bug == Bug::CountsOnRefusedNode);
-    let is_special = plan.calm || plan.only_a_minority_fails || plan.attempt_limit.is_some();
+    let is_special = plan.calm
+        || plan.only_a_minority_fails
+        || plan.has_short_delays
+        || plan.attempt_limit.is_some();
     (is_drawn && !is_special && plan.nodes >= 3 && plan.groups.is_empty() && !plan.changes_nodes())
         .then(|| draw.below(plan.nodes as u64) as usize)
 }
@@ -129,8 +145,10 @@ impl World {
     /// first forgets its earlier evidence, like a client that was just started.
     pub fn shake_hands(&mut self, link: usize, connection: usize) {
         let Connection { client, node, .. } = self.connections[connection];
-        if self.draw.chance(100) {
-            self.links[link].task = self.probes.new_task(&self.plan, node, self.injected_bug);
+        // A new process holds no lock, which matters only where rivals rely on its tombstones.
+        if self.draw.chance(100) && !self.plan.has_short_delays {
+            self.links[link].task =
+                self.probes.new_task(&self.plan, client, node, self.injected_bug);
             // As in the real client, an earlier pause is applied before any reading of the
             // corrected clock.
             if let Some(pause) = self.clients[client].client_clock.paused() {
@@ -255,6 +273,7 @@ impl World {
         if !closed && self.links[link].task.awaits(number) {
             self.apply(job);
             self.drive_judge(link);
+            self.watch_for_loss(client, node);
         }
     }
 
@@ -274,7 +293,7 @@ impl World {
                 self.name_node(link, client);
                 self.see_clock(client, node, sent);
             }
-            Response::FollowedUp { count: Some(count), .. } => {
+            Response::FollowedUp { count: Increment::Done(count), .. } => {
                 probed.probe_counter = Some(ProbeCount { run, count });
                 if self.servers[server].presence == Presence::Down
                     || self.servers[server].run != run
@@ -338,6 +357,7 @@ impl World {
             self.counters.add(Seen::ClockPaused);
             self.clients[client].clock.step(pause.by().as_nanos() as i64);
             self.clients[client].clock_advanced = self.client_now(client);
+            self.correct_confirmations(client, pause.by());
             self.wake_all(client);
         }
         if let (Some(pause), true) = (self.clients[client].client_clock.paused(), goes_on) {
@@ -380,6 +400,7 @@ impl World {
         for driver in 0..self.drivers.len() {
             if self.drivers[driver].client == client && !self.drivers[driver].dropped {
                 self.schedule(self.now, Event::LeaseTimer(driver));
+                self.set_check_timer(driver);
             }
         }
         for task in 0..self.tasks.len() {

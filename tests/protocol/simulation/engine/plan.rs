@@ -50,6 +50,8 @@ pub struct Plan {
     pub calm: bool,
     /// Whether it is a history of `workload/minority.rs`.
     pub only_a_minority_fails: bool,
+    /// Whether it is a history of `workload/short_delays.rs`.
+    pub has_short_delays: bool,
     /// Whether it is a history of `nodes/no_scripts.rs`.
     pub without_scripts: bool,
     /// Whether holders heal soon after a refusal, and before a transfer. Some rare histories
@@ -58,6 +60,9 @@ pub struct Plan {
     /// Whether a waiter notices that its client lacks a quorum before its wait is over. Some
     /// rare histories replay only without that.
     pub stands_aside: bool,
+    /// Whether holders check their locks after a loss of data. Some rare histories replay only
+    /// without that.
+    pub checks_locks: bool,
     /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
     pub attempt_limit: Option<u32>,
     /// The share of clients that use the queue, and of their acquires that wait at all.
@@ -79,6 +84,8 @@ pub struct Plan {
     pub durable: PerMille,
     /// The servers can evict the keys of locks, and are flushed while they run.
     pub evictions: bool,
+    /// The share of releases beside a ledger whose script the server lacks.
+    pub missing_scripts: PerMille,
     /// The share of sets whose connection has a fault at that moment.
     pub ambush: PerMille,
     /// Mean time between two faults.
@@ -90,13 +97,15 @@ pub struct Plan {
     /// The share of held locks that are transferred, and of requests that are for a job.
     pub transfers: PerMille,
     pub jobs: PerMille,
+    /// The longest time for which a lock is held, however often it is extended.
+    pub max_hold: Option<Duration>,
     /// The most attempts in a job's period.
     pub max_attempts: Option<u32>,
     /// How many free keys a connection needs before it batches sets. `None` if it never does.
     pub free_sets: Option<u32>,
 }
 
-fn ttl(millis: u64) -> Ttl {
+pub fn ttl(millis: u64) -> Ttl {
     let duration = Duration::from_millis(millis);
     Ttl::new(duration, Drift::default(), duration)
         .expect("the drawn TTLs exceed the drift allowance")
@@ -151,6 +160,7 @@ impl Plan {
             backoff: Duration::from_millis(draw.pick(&[60, 250, 500])),
             faults: Fault::draw_choice(draw),
             evictions: draw.chance(50),
+            missing_scripts: PerMille(100),
             durable: PerMille(draw.pick(&[0, 500, 1_000, 1_000])),
             ambush: PerMille(draw.pick(&[0, 10, 50, 200])),
             fault_pause: draw.spread(5 * MILLI, 300 * MILLI),
@@ -158,9 +168,11 @@ impl Plan {
             operations: draw.between(150, 350),
             calm: false,
             only_a_minority_fails: false,
+            has_short_delays: false,
             without_scripts: false,
             heals_early: true,
             stands_aside: true,
+            checks_locks: true,
             attempt_limit: None,
             in_queue: PerMille(draw.pick(&[0, 0, 500, 900, 1_000])),
             waits: PerMille(draw.pick(&[1_000, 900, 600])),
@@ -173,10 +185,15 @@ impl Plan {
             transfers: share(draw, injected_bug, Bug::is_about_transfers),
             jobs: share(draw, injected_bug, Bug::is_about_jobs),
             max_attempts: draw.pick(&[None, Some(1), Some(2)]),
+            max_hold: None,
             free_sets: None,
         };
         if injected_bug.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
             plan.in_queue = PerMille(1_000);
+        }
+        let is_drawn = Draw::new(draw.clone().next() ^ 0x7368_6f72_74).chance(50);
+        if injected_bug.map_or(is_drawn, Bug::is_about_tombstones) {
+            return plan.with_short_delays(draw, injected_bug);
         }
         if injected_bug.map_or(draw.chance(30), Bug::is_about_a_minority) {
             return plan.with_failing_minority(draw);
@@ -201,7 +218,15 @@ impl Plan {
             return plan.without_scripts();
         }
         let plan = Self { quorums: steps::draw(draw, nodes, plan.clients), ..plan };
-        if groups.is_empty() { plan } else { plan.slowed(draw) }
+        if groups.is_empty() { plan.with_max_hold(draw, injected_bug) } else { plan.slowed(draw) }
+    }
+
+    /// The same, but at times with a `max_hold`, which is drawn from a stream of its own.
+    fn with_max_hold(self, draw: &Draw, injected_bug: Option<Bug>) -> Self {
+        let mut draw = Draw::new(draw.clone().next() ^ 0x686f_6c64);
+        let is_limited = injected_bug.map_or(draw.chance(100), |bug| bug == Bug::MaxHoldIgnored);
+        let max_hold = self.longest_ttl().duration() * draw.pick(&[1, 2]);
+        Self { max_hold: is_limited.then_some(max_hold), ..self }
     }
 
     /// The same on the time scale of a failover, which takes seconds.
@@ -293,6 +318,12 @@ impl Plan {
         self
     }
 
+    /// Whether clients read anything behind their writes. The other histories show that probes and
+    /// invalidations suffice there.
+    pub fn has_readings(&self) -> bool {
+        self.evictions || self.has_short_delays
+    }
+
     /// Whether the nodes are being changed, so that some client has two lists, or not all nodes.
     pub fn changes_nodes(&self) -> bool {
         self.quorums.iter().any(|quorum| quorum.is_joint() || quorum.all().len() < self.nodes)
@@ -326,7 +357,16 @@ impl Plan {
         self.ttls[2]
     }
 
-    /// The restart delay: the longest TTL × (1 + drift) + 2 ms.
+    /// The TTLs that a client's tasks ask for, the longest last. Its restart delay covers those.
+    pub fn ttls_of(&self, client: usize) -> [Ttl; 3] {
+        match (self.has_short_delays, client) {
+            (false, _) => self.ttls,
+            (true, 0) => [self.longest_ttl(); 3],
+            (true, _) => [self.ttls[0]; 3],
+        }
+    }
+
+    /// The longest restart delay: the longest TTL × (1 + drift) + 2 ms.
     pub fn restart_delay(&self) -> Nanos {
         let longest = self.longest_ttl();
         (longest.duration() + Drift::default().allowance(longest)).as_nanos() as u64

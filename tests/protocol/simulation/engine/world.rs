@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use redquorum::protocol::load::admission::Ticket;
 use redquorum::protocol::lock::message::{Key, ServerMessage};
 use redquorum::protocol::lock::{Instant, NodeId};
+use redquorum::protocol::nodes::restart::LossWatch;
 
 use super::clock::{Clock, MILLI, TrueTime, draw_clock};
 use super::draw::{Draw, PerMille};
@@ -79,6 +80,8 @@ pub enum Event {
         connection: usize,
         serial: u32,
     },
+    /// The tombstones of this owner must be gone.
+    ClearingEnds(OwnerIndex),
     /// The time for progress is over.
     Deadline,
     // The following events are for a client. They are delayed while the client is paused.
@@ -103,6 +106,8 @@ pub enum Event {
         serial: u32,
     },
     LeaseTimer(usize),
+    /// A lease is due for a check, or for its tombstones.
+    CheckTimer(DriverId),
     CleanupTimer(usize),
     /// An interrupted fan-out goes on.
     Drain(usize),
@@ -177,6 +182,7 @@ pub struct Messages {
     pub lost: ServerMessage,
     pub refused: ServerMessage,
     pub failed: ServerMessage,
+    pub no_script: ServerMessage,
 }
 
 /// The whole world of a history.
@@ -226,6 +232,7 @@ pub struct World {
     pub all_in_at: TrueTime,
     pub operations: u64,
     pub faults: u64,
+    pub last_fault: TrueTime,
     pub counters: Counters,
     pub trace: Trace,
     pub messages: Messages,
@@ -240,12 +247,11 @@ impl World {
     pub fn new(seed: u64, injected_bug: Option<Bug>, trace: Trace) -> Self {
         let mut draw = Draw::new(seed);
         let mut plan = Plan::draw(&mut draw, injected_bug);
-        if let Some(bug) = injected_bug {
+        if let Some(bug) = injected_bug.filter(|_| !plan.has_short_delays) {
             plan.evictions = bug.is_about_the_ledger()
                 || matches!(bug, Bug::OnlyProbesSeeEvictions | Bug::OnlyProbesSeeFlushes);
         }
-        // The readings behind a write are modelled for single calls only.
-        plan.free_sets = batches::draw_free_sets(seed, injected_bug).filter(|_| !plan.evictions);
+        plan.free_sets = batches::draw_free_sets(seed, injected_bug);
         if injected_bug == Some(Bug::HeadsNeverGiveWay) {
             plan.other_markers = PerMille(500);
         }
@@ -275,7 +281,7 @@ impl World {
         let tasks = plan.tasks.iter().enumerate();
         let tasks =
             tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client))).collect();
-        let link = |draw: &mut Draw, node| Link {
+        let link = |draw: &mut Draw, client, node| Link {
             connection: None,
             connected_at: 0,
             server: node,
@@ -284,12 +290,14 @@ impl World {
             name: None,
             other_marker: draw.happens(plan.other_markers),
             speed: draw.between(300, 1_200),
-            task: probes.new_task(&plan, node, injected_bug),
+            task: probes.new_task(&plan, client, node, injected_bug),
             probed: Probed::default(),
             left: false,
+            loss_watch: LossWatch::default(),
+            has_missed_lock: false,
         };
         let links = (0..plan.clients * plan.nodes)
-            .map(|number| link(&mut draw, number % plan.nodes))
+            .map(|number| link(&mut draw, number / plan.nodes, number % plan.nodes))
             .collect();
         let mut world = Self {
             now: 0,
@@ -322,12 +330,14 @@ impl World {
             all_in_at: 0,
             operations: 0,
             faults: 0,
+            last_fault: 0,
             counters: Counters::default(),
             trace,
             messages: Messages {
                 lost: "reset".into(),
                 refused: "READONLY".into(),
                 failed: "ERR in script".into(),
+                no_script: "NOSCRIPT".into(),
             },
             injected_bug,
             violation: None,
@@ -469,6 +479,8 @@ impl World {
             Event::Watch(connection) => self.look_at(connection),
             Event::Connect(link) => self.connect(link),
             Event::LeaseTimer(driver) => self.lease_timer(driver),
+            Event::CheckTimer(driver) => self.check_timer(driver),
+            Event::ClearingEnds(owner) => self.see_cleared(owner),
             Event::CleanupTimer(client) => self.drive_cleanup_queue(client),
             Event::Drain(driver) => self.drain(driver),
             Event::WakeUp(publication) => self.hear(publication),
@@ -514,9 +526,10 @@ impl World {
                 Some(self.connections[self.probes.connection(probe)].client)
             }
             Event::Connect(link) | Event::Tick(link) => Some(link / self.plan.nodes),
-            Event::LeaseTimer(driver) | Event::Drain(driver) | Event::LossAlarm(driver) => {
-                Some(self.drivers[driver].client)
-            }
+            Event::LeaseTimer(driver)
+            | Event::CheckTimer(driver)
+            | Event::Drain(driver)
+            | Event::LossAlarm(driver) => Some(self.drivers[driver].client),
             Event::CleanupTimer(client)
             | Event::Cohorts(client)
             | Event::AdmissionTimer(client)

@@ -5,7 +5,6 @@
 //! and `records.rs` for jobs. `REDQUORUM_FROM` sets the first seed.
 
 mod records;
-mod tombstones;
 
 use std::fmt::Debug;
 
@@ -34,16 +33,6 @@ fn assert_all_are_caught<B: Copy + Debug, V: Copy + Debug + PartialEq>(
     };
     let missed: Vec<_> = bugs.iter().filter(is_missed).collect();
     assert!(missed.is_empty(), "{missed:?}");
-}
-
-#[test]
-fn a_lost_lock_keeps_rivals_out_until_its_end_under_every_seed() {
-    assert_every_seed_passes(tombstones::run);
-}
-
-#[test]
-fn every_injected_bug_about_tombstones_is_caught() {
-    assert_all_are_caught(tombstones::run, tombstones::BUGS);
 }
 
 #[test]

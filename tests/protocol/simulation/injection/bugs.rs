@@ -57,6 +57,8 @@ bugs! {
     RefusalRestoresNothing => EvictionCostsNoLock,
     /// The release of an evicted lock counts as a loss.
     ReleaseIgnoresEntry => EvictionCostsNoLock,
+    /// A release that is sent again forgets that it has found its entry.
+    ResendForgetsEntry => EvictionCostsNoLock,
     /// An extension restores a key that has no entry.
     RestoresWithoutEntry => StillHeldByQuorum,
     /// An extension restores its key over another value.
@@ -109,6 +111,8 @@ bugs! {
     ExpiredRevived => ExpiredIsNotExtended,
     /// A late "absent" reply is healed after the validity has ended.
     HealsExpired => HealsOnlyWhileValid,
+    /// A lock is extended beyond its `max_hold`.
+    MaxHoldIgnored => HoldIsLimited,
     /// An extension may end earlier than before.
     ExtensionShortens => ExtensionNeverShortens,
     /// Nodes set the requested TTL, even if more is left.
@@ -130,6 +134,30 @@ bugs! {
     RaceWinnerHealsLate => RenewedLockSurvives,
     /// A lock that is lost before its deadline is released at once.
     LossReleasesKeys => ShownDeadlineHolds,
+    /// A lost lock leaves no tombstone.
+    NoTombstone => ShownDeadlineHolds,
+    /// A tombstone is not written again after a waiter's key was in its way.
+    RefusalIsFinal => ShownDeadlineHolds,
+    /// A tombstone is not written again after a further loss of data.
+    FurtherLossIgnored => ShownDeadlineHolds,
+    /// A tombstone expires before the deadline that its guard has shown.
+    TombstoneEndsEarly => ShownDeadlineHolds,
+    /// A tombstone gets no entry in the ledger.
+    TombstoneHasNoEntry => ShownDeadlineHolds,
+    /// A lost lock writes its own value instead of a tombstone.
+    TombstoneIsOwnKey => LostLockStaysLost,
+    /// A tombstone replaces whatever is there.
+    TombstoneOverwrites => OthersAreUntouched,
+    /// A release leaves the tombstones.
+    TombstoneIsNotCleared => TombstoneIsCleared,
+    /// A tombstone's deletion is not repeated after a failure.
+    FailedClearingIsForgotten => TombstoneIsCleared,
+    /// A key that an operator has deleted counts as a loss of data.
+    DeletionCountsAsLoss => DeletionIsFinal,
+    /// A lost read lock joins the readers again only once.
+    RejoinIsNotRenewed => ShownDeadlineHolds,
+    /// A lost read lock joins the readers again for its whole validity.
+    RejoinIsLong => TombstoneIsNoLongLock,
     /// A released lease is extended once more.
     ExtendsAfterRelease => NothingFollowsRelease,
     /// An extension's validity counts from after its replies.
@@ -306,6 +334,7 @@ impl Bug {
             Self::NewestWaiterFirst | Self::SlotIsNotOffered | Self::FreeSlotIsGrant => {
                 Primitive::Semaphore(2)
             }
+            Self::RejoinIsNotRenewed | Self::RejoinIsLong => Primitive::ReadWrite,
             _ if self.name().starts_with("Reader") => Primitive::ReadWrite,
             _ => Primitive::Lock,
         }
@@ -336,6 +365,11 @@ impl Bug {
                 self,
                 Self::RestoresWithoutEntry | Self::RestoreOverwrites | Self::RevocationLeavesNoMark
             )
+    }
+
+    /// Whether it shows only beside rivals whose restart delay is too short.
+    pub fn is_about_tombstones(self) -> bool {
+        (Self::NoTombstone as usize..=Self::RejoinIsLong as usize).contains(&(self as usize))
     }
 
     pub fn is_about_a_minority(self) -> bool {

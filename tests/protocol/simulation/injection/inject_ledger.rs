@@ -6,7 +6,7 @@ use redquorum::protocol::lock::message::Operation;
 use redquorum::protocol::nodes::ledger::{Births, EvictionReadings, Finding, Removed};
 
 use super::bugs::Bug;
-use crate::simulation::node_client::without_conflict;
+use crate::simulation::server_side::without_conflict;
 
 pub fn falsify_ledger(
     bug: Option<Bug>,

@@ -4,3 +4,4 @@ pub mod bugs;
 pub mod inject;
 pub mod inject_ledger;
 pub mod inject_queue;
+pub mod inject_tombstones;

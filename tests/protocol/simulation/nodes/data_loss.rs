@@ -100,7 +100,7 @@ impl World {
             (0..self.clients.len()).map(|client| self.link_of(client, self.servers[server].node));
         let probed: Vec<_> =
             links.filter_map(|link| self.links[link].probed.probe_counter).collect();
-        self.servers[server].lower_probe_counters(&probed);
+        self.servers[server].probe_counters.roll_back(probed);
         self.lose_keys(server);
         let down = self.probes.draw.below(10 * MILLI);
         self.crash(server, down, false);

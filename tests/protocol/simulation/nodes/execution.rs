@@ -13,7 +13,7 @@ use crate::simulation::checks::witness::{FIRST_CALL, OwnerWitness};
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
-use crate::simulation::injection::inject;
+use crate::simulation::injection::{inject, inject_tombstones};
 use crate::simulation::workload::primitives::{exclusive_form, holder_for, meets_writer};
 
 impl World {
@@ -35,7 +35,11 @@ impl World {
         if let Some(batch) = self.batch_of(call) {
             return self.perform_batch(server, batch);
         }
-        let reply = match self.servers[server].health {
+        let health = self.servers[server].health;
+        let reply = match health {
+            Health::Normal if self.lacks_script(call) => {
+                Reply::Refused(self.messages.no_script.clone())
+            }
             Health::Normal if self.is_divided(server, call) => {
                 return self.first_command(server, call);
             }
@@ -201,7 +205,9 @@ impl World {
             self.see_still_protected(server, Some(owner), &protected);
         }
 
-        self.witness_queue(node, owner, &operation, &reply, &change, &wake_ups);
+        if operation.tombstone_owner().is_none() {
+            self.witness_queue(node, owner, &operation, &reply, &change, &wake_ups);
+        }
         self.witness_counter(server, call, &reply);
         self.publish(server, wake_ups);
         reply
@@ -215,7 +221,17 @@ impl World {
         };
         let Server { ref mut store, clock, .. } = self.servers[server];
         let (bug, local) = (self.injected_bug, clock.at(self.now));
-        inject::execute(bug, store, operation, &self.plan.ttls, released, local)
+        if !self.calls[call].is_for_tombstone() {
+            return inject::execute(bug, store, operation, &self.plan.ttls, released, local);
+        }
+
+        let before = store.holder(operation.key(), local);
+        let reply = inject_tombstones::execute(bug, store, operation, local);
+        if operation.creates() {
+            let after = store.holder(operation.key(), local);
+            self.see_tombstone_written(owner, before, after);
+        }
+        reply
     }
 
     /// Whether the call is a new reader's attempt while a writer has the gate. A reader that comes

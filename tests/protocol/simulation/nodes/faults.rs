@@ -55,6 +55,10 @@ pub enum Fault {
     Evict,
     /// A node is flushed while it runs, in the same plans.
     Flush,
+    /// All nodes are, in the plans with short delays.
+    FlushAll,
+    /// An operator deletes the keys, in the same plans.
+    Delete,
     /// A client's wall clock steps. Harmless, since the protocol never reads it.
     WallStep,
     /// A node's clock jumps ahead. The protocol does not promise to survive that, so it occurs only
@@ -112,6 +116,7 @@ impl World {
             return self.strike_minority();
         }
         let fault = match self.injected_bug {
+            _ if self.plan.has_short_delays => self.draw.pick(&self.plan.faults),
             // Data loss would excuse a second start.
             Some(bug) if bug.is_about_groups() => self.draw.pick(&[Fault::Reset, Fault::Pause]),
             Some(Bug::ServerClockSteps) if self.draw.chance(200) => Fault::ServerStep,
@@ -145,7 +150,10 @@ impl World {
         let connection = self.links[self.link_of(client, node)].connection;
         let server = self.find_primary(node);
         let duration = self.draw.spread(2 * self.plan.latency, 2 * self.plan.restart_delay());
+        let duration =
+            if self.plan.has_short_delays { duration.min(500 * MILLI) } else { duration };
         self.faults += 1;
+        self.last_fault = self.now;
         self.lose_counters(node);
         self.forge_counter();
         self.spend_counters();
@@ -172,6 +180,8 @@ impl World {
                 self.flush(server);
                 self.counters.add(Seen::Flushed);
             }
+            Fault::FlushAll => self.flush_all(),
+            Fault::Delete => self.delete_keys(),
             Fault::Foreign if self.draw.chance(500) => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
                 // A waiter has 4 s to move.

@@ -121,7 +121,7 @@ impl Groups {
         Self {
             groups,
             replicated: draw.pick(&[0, 300, 900]),
-            outdated: draw.pick(&[0, 300, 900]),
+            outdated: if plan.has_short_delays { 0 } else { draw.pick(&[0, 300, 900]) },
             fault_pause: draw.spread(2_000 * MILLI, 24_000 * MILLI)
                 / plan.groups.len().max(1) as u64,
             skew,
@@ -279,7 +279,9 @@ impl World {
         let (servers, current) = (servers.clone(), *current);
         let [member, other] = [(); 2].map(|()| draw.below(servers.len() as u64) as usize);
         match draw.below(12) {
-            _ if self.injected_bug.is_some() => self.fail_over(node, member),
+            _ if self.injected_bug.is_some() || self.plan.has_short_delays => {
+                self.fail_over(node, member)
+            }
             0..5 => self.fail_over(node, member),
             5 => self.change(node, Change::Follow(member, current)),
             6 | 7 => {

@@ -1,6 +1,7 @@
 //! The servers, the network that leads to them, and the faults of both.
 
 mod data_loss;
+mod evictions;
 mod execution;
 pub mod faults;
 pub mod groups;

@@ -10,9 +10,9 @@ use redquorum::protocol::lock::message::{
 use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::lock::{Instant, NodeId};
 use redquorum::protocol::nodes::judge::Readings;
-use redquorum::protocol::nodes::ledger::Readback;
+use redquorum::protocol::nodes::ledger::{HeldBack, Readback};
 use redquorum::protocol::nodes::rank::NodeName;
-use redquorum::protocol::nodes::restart::Eligibility;
+use redquorum::protocol::nodes::restart::{Eligibility, LossWatch};
 use redquorum::protocol::nodes::set_batching::SetBatching;
 use redquorum::protocol::primitives::once::Acks;
 
@@ -26,7 +26,7 @@ use crate::simulation::engine::draw::PerMille;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
-use crate::simulation::node_client::{NodeClient, Write};
+use crate::simulation::node_client::{NodeClient, Request};
 
 /// One client's access to one node.
 #[derive(Debug)]
@@ -50,6 +50,9 @@ pub struct Link {
     /// Whether an earlier connection ended with an unanswered call, and the node has not confirmed
     /// that it closed it.
     pub left: bool,
+    pub loss_watch: LossWatch,
+    /// Whether a request for a lock has found the node disconnected.
+    pub has_missed_lock: bool,
 }
 
 /// One connection. Requests arrive in order, and so do replies.
@@ -141,7 +144,7 @@ pub struct Call {
     pub readback: Readback,
     pub readings: Option<Readings>,
     /// Its reply, while that is held back.
-    pub cover: Option<Write>,
+    pub held_back: Option<HeldBack<Request>>,
 }
 
 impl Connection {
@@ -222,7 +225,7 @@ impl World {
             acks: None,
             readback: Readback::default(),
             readings: None,
-            cover: None,
+            held_back: None,
         });
         if !self.join_batch(call) {
             self.write(call);
@@ -270,6 +273,8 @@ impl World {
             }
             Some(connection) => return Ok(connection),
         };
+        let link = self.link_of(client, node);
+        self.links[link].has_missed_lock |= creates && matches!(refusal.1, NotSent::Down(_));
         note!(self, "c{client} ↛ {}: {}", NodeId::new(node), refusal.1);
         self.counters.add(refusal.0);
         Err(refusal.1)
@@ -346,20 +351,53 @@ impl World {
     /// A reply reaches its client.
     pub fn answer(&mut self, call: usize) {
         let connection = self.calls[call].connection;
-        if self.connections[connection].closed || self.holds_back(call) {
+        if self.connections[connection].closed {
             return;
         }
-        if let Some(batch) = self.batch_of(call) {
-            return self.answer_batch(connection, batch);
+        let replies = match self.batch_of(call) {
+            Some(batch) => self.replies_of_batch(connection, batch),
+            None => {
+                let no_script = Reply::Refused(self.messages.no_script.clone());
+                let reply = self.calls[call].reply.clone().expect("the node has replied");
+                vec![(call, (reply != no_script).then_some(reply))]
+            }
+        };
+        let is_resent = |(call, reply): &(usize, Option<Reply>)| reply.is_none().then_some(*call);
+        let resent: Vec<_> = replies.iter().filter_map(is_resent).collect();
+        let mut counted = self.cover(call, replies);
+        counted.retain(|(call, _)| !resent.contains(call));
+        if counted.is_empty() && resent.is_empty() {
+            return;
         }
+
         let line = &mut self.connections[connection];
-        if let Some(place) = line.outstanding.iter().position(|waiting| *waiting == call) {
-            line.outstanding.remove(place);
-        }
         let (client, node) = (line.client, line.node);
-        let reply = self.calls[call].reply.clone().unwrap_or(Reply::Unknown(Unknown::Closed));
+        let is_counted = |call: &usize| counted.iter().any(|(counted, _)| counted == call);
+        line.outstanding.retain(|call| !is_counted(call) && !resent.contains(call));
         self.becomes_usable(client, node);
-        self.deliver(client, node, call, reply);
+        // The sets are repeated first, since a reply can lead to the release of their owners.
+        resent.into_iter().for_each(|call| self.resend(call));
+        for (call, reply) in counted {
+            self.deliver(client, node, call, reply);
+        }
+    }
+
+    /// Writes a call again, behind all that its connection has sent since. Its sender does not
+    /// learn of that.
+    fn resend(&mut self, call: usize) {
+        let Call { connection, owner, ref operation, .. } = self.calls[call];
+        note!(self, "#{connection} repeats the {} of o{owner}", operation.name());
+        if operation.creates() {
+            let finding = invariants::owner_is_retired(&self.owners[owner], operation);
+            self.demand(Invariant::OwnerIsRetired, finding);
+            self.counters.add(Seen::BatchRefusedAndRepeated);
+            self.calls[call].sent = self.now;
+        } else {
+            self.counters.add(Seen::ReleaseResent);
+        }
+
+        (self.calls[call].batch, self.calls[call].reply) = (None, None);
+        self.write(call);
     }
 
     /// Any reply clears suspicion.
@@ -411,6 +449,7 @@ impl World {
         let link = self.link_of(client, node);
         self.links[link].connection = None;
         self.links[link].task.disconnect();
+        self.links[link].loss_watch.handle_interruption();
         note!(
             self,
             "c{client}: #{connection} to {} is gone, {} open",
@@ -566,6 +605,7 @@ impl World {
             return self.lose_connection(connection);
         } else if silent >= self.plan.suspect_after() {
             if !std::mem::replace(&mut self.links[link].suspect, true) {
+                self.links[link].loss_watch.handle_interruption();
                 note!(self, "c{client}: {} is suspect", NodeId::new(node));
             }
             oldest + self.plan.close_after()

@@ -39,11 +39,11 @@ impl Plan {
 
 impl World {
     /// The TTL of an acquire or a resume. Without scripts, the manual demands the same for both.
-    pub fn draw_lock_ttl(&mut self) -> Ttl {
+    pub fn draw_lock_ttl(&mut self, client: usize) -> Ttl {
         if self.plan.without_scripts {
             self.plan.longest_ttl()
         } else {
-            self.draw.pick(&self.plan.ttls)
+            self.draw.pick(&self.plan.ttls_of(client))
         }
     }
 

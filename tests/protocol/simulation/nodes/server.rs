@@ -12,7 +12,8 @@ use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Run, 
 
 use super::groups::Membership;
 use crate::simulation::engine::clock::{Clock, MILLI, TrueTime};
-use crate::simulation::node_client::{LedgerTest, Response, eviction_settings, persistence};
+use crate::simulation::node_client::{Increment, LedgerTest, Response};
+use crate::simulation::server_side::{ProbeCounters, eviction_settings, persistence};
 use crate::simulation::workload::primitives::{carries, holder_for};
 
 /// The state of a server.
@@ -62,8 +63,7 @@ pub struct Server {
     started: Option<Instant>,
     /// How often it was started.
     pub run: u64,
-    /// The probe counter of each run.
-    probe_counters: BTreeMap<u64, u64>,
+    pub probe_counters: ProbeCounters,
     /// Whether it fsyncs every write before replying, and reports so.
     durable: bool,
     /// Whether it has a native compare-and-delete. A release that checks for waiters is then two
@@ -74,20 +74,13 @@ pub struct Server {
     pub evicted_keys: u64,
     /// When it last lost its memory.
     pub lost_memory: Option<TrueTime>,
-    /// When it last evicted each key, by the key's index.
-    pub evicted_at: BTreeMap<usize, TrueTime>,
+    /// When it last evicted or deleted each key, by the key's index.
+    pub removed_at: BTreeMap<usize, TrueTime>,
     pub unrecorded: Vec<UnrecordedEviction>,
     /// When it comes back.
     pub down_until: TrueTime,
     /// If another server has replaced it: the time by which all keys that it may lack have expired.
     pub is_replaced_until: TrueTime,
-}
-
-/// The value of one run's probe counter. A client may read it only after the server has restarted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProbeCount {
-    pub run: u64,
-    pub count: u64,
 }
 
 impl Server {
@@ -105,7 +98,7 @@ impl Server {
             marked: Some(0),
             started: None,
             run: 0,
-            probe_counters: BTreeMap::new(),
+            probe_counters: ProbeCounters::default(),
             durable,
             deletes_natively: node.is_multiple_of(2),
             forbids_wake_ups,
@@ -115,7 +108,7 @@ impl Server {
             unread: Vec::new(),
             evicted_keys: 0,
             lost_memory: None,
-            evicted_at: BTreeMap::new(),
+            removed_at: BTreeMap::new(),
             unrecorded: Vec::new(),
             down_until: 0,
             is_replaced_until: 0,
@@ -138,7 +131,7 @@ impl Server {
         self.probe_counters.clone_from(&primary.probe_counters);
         (self.marker, self.marked, self.lost_memory) =
             (primary.marker, primary.marked, primary.lost_memory);
-        self.evicted_at.clone_from(&primary.evicted_at);
+        self.removed_at.clone_from(&primary.removed_at);
         self.unrecorded.clone_from(&primary.unrecorded);
         self.membership.missed_record = primary.membership.missed_record;
         self.membership.lags = false;
@@ -158,7 +151,7 @@ impl Server {
     /// All its data is gone, the marker too.
     pub fn forget(&mut self) {
         self.store.wipe();
-        self.probe_counters.clear();
+        self.probe_counters = ProbeCounters::default();
         self.marker += 1;
         self.marked = None;
     }
@@ -200,7 +193,11 @@ impl Server {
                 Response::Observed(Observation { forbidden, ..reading.into() })
             }
             Action::FollowUp(follow_up) => Response::FollowedUp {
-                count: follow_up.counts.then(|| self.raise_probe_counter()),
+                count: if follow_up.counts {
+                    Increment::Done(self.probe_counters.increment(self.run))
+                } else {
+                    Increment::NotSent
+                },
                 ledger: follow_up
                     .tests_ledger
                     .then(|| LedgerTest(Ok(self.store.touch_ledger(self.run, local)), None)),
@@ -222,7 +219,7 @@ impl Server {
             ..Run::default()
         };
         let marker = self.marker();
-        let kept = known.map(|run| self.probe_counters.get(&run).copied().unwrap_or_default());
+        let kept = known.map(|run| self.probe_counters.get(run));
         // Until then the server looks like a promoted replica to new clients: it has a marker, but
         // no canary script.
         let is_copy = now < self.is_replaced_until;
@@ -243,7 +240,7 @@ impl Server {
 
     /// When it last lost the key with this index, alone or with all others.
     pub fn lost(&self, key: usize) -> Option<TrueTime> {
-        self.lost_memory.max(self.evicted_at.get(&key).copied())
+        self.lost_memory.max(self.removed_at.get(&key).copied())
     }
 
     /// When it last lost the key with this index, and with it all trace of a rival of `owner`.
@@ -256,21 +253,6 @@ impl Server {
     pub fn marker(&self) -> MarkerSeen {
         let id = Id::of(&self.marker.to_le_bytes());
         self.marked.map_or(MarkerSeen::Absent, |since| MarkerSeen::Found(Marker { id, since }))
-    }
-
-    /// Increments the probe counter of the current run.
-    fn raise_probe_counter(&mut self) -> u64 {
-        let count = self.probe_counters.entry(self.run).or_default();
-        *count += 1;
-        *count
-    }
-
-    /// Rolls the probe counters back below the values that the clients remember.
-    pub fn lower_probe_counters(&mut self, probed: &[ProbeCount]) {
-        for ProbeCount { run, count: remembered } in probed {
-            let count = self.probe_counters.entry(*run).or_default();
-            *count = (*count).min(remembered - 1);
-        }
     }
 
     /// Another server, which has been running for long, takes its place.

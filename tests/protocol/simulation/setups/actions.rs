@@ -7,7 +7,7 @@ use redquorum::protocol::nodes::restart::{Marker, Role, marker_date};
 use super::bugs::Bug;
 use super::server::micros;
 use super::world::World;
-use crate::simulation::node_client::{Response, UsedBefore};
+use crate::simulation::node_client::{Increment, Response, UsedBefore};
 
 impl World {
     /// Carries out the actions that are due.
@@ -47,7 +47,11 @@ impl World {
             }
             Action::FollowUp(follow_up) => {
                 self.servers[server].has_canary |= follow_up.leaves_canary;
-                let count = follow_up.counts.then(|| self.new_number());
+                let count = if follow_up.counts {
+                    Increment::Done(self.new_number())
+                } else {
+                    Increment::NotSent
+                };
                 let ledger = follow_up.tests_ledger.then(|| self.test_ledger(server));
                 Some(Response::FollowedUp { count, ledger })
             }

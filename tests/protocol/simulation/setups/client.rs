@@ -15,7 +15,7 @@ use redquorum::protocol::primitives::once::{Storage, VolatileNodes};
 use super::bugs::Bug;
 use super::server::micros;
 use super::world::{Kind, Violation, World};
-use crate::simulation::node_client::{NodeClient, Request, Write};
+use crate::simulation::node_client::{NodeClient, Part, Request};
 
 #[derive(Debug)]
 pub struct Client {
@@ -47,7 +47,7 @@ pub struct Guard {
 
 #[derive(Debug)]
 pub struct InFlight {
-    write: Write,
+    part: Part,
     started: Instant,
     readback: Readback,
 }
@@ -160,9 +160,9 @@ impl World {
     fn send(&mut self, index: usize, server: usize, operation: Operation, readback: Readback) {
         let reply = self.servers[server].execute(&operation, self.now);
         let readback = readback.behind([&operation]);
-        let write =
-            Write::New(Request { operation, may_repeat: true, ends_valid_lock: false }, reply);
-        self.clients[index].write = Some(InFlight { write, started: self.now, readback });
+        let request = Request { id: 0, operation, may_repeat: true, ends_valid_lock: false };
+        let part = Part::Answered(request, reply);
+        self.clients[index].write = Some(InFlight { part, started: self.now, readback });
     }
 
     /// The server executes the readings behind a write, and the client reads all its replies.
@@ -172,17 +172,17 @@ impl World {
         server: usize,
         sent: InFlight,
     ) -> Result<(), Violation> {
-        let InFlight { write, started, readback } = sent;
-        let operation = write.request().operation.clone();
+        let InFlight { part, started, readback } = sent;
+        let operation = part.request().operation.clone();
         let readings = self.read_back(index, server, readback, &operation);
         let is_overlooked =
             readback.evictions == EvictionCheck::None && self.has(Bug::CountsGrantBehindProbe);
-        let overlooked = match &write {
-            Write::New(_, reply) if is_overlooked => Some(reply.clone()),
+        let overlooked = match &part {
+            Part::Answered(_, reply) if is_overlooked => Some(reply.clone()),
             _ => None,
         };
 
-        let result = self.clients[index].task.handle_write(write, &readings, self.now);
+        let mut result = self.clients[index].task.handle_write(vec![part], &readings, self.now);
         if result.cause.is_some() {
             self.note(format!("c{index} waits after {:?}", readings.evictions));
         }
@@ -193,9 +193,10 @@ impl World {
         }
 
         let client = &mut self.clients[index];
-        let Some(reply) = overlooked.or(result.reply) else {
+        let Some(reply) = overlooked.or(result.replies.pop().map(|(_, reply)| reply)) else {
             let readback = client.task.readback(&operation);
-            client.write = result.next.map(|write| InFlight { write, started, readback });
+            let part = result.held_back.pop().map(Part::HeldBack);
+            client.write = part.map(|part| InFlight { part, started, readback });
             return Ok(());
         };
         let grants = client.grants;

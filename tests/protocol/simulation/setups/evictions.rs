@@ -9,9 +9,8 @@ use redquorum::protocol::nodes::restart::{Id, Run};
 
 use super::bugs::Bug;
 use super::world::World;
-use crate::simulation::node_client::{
-    EvictingServer, LedgerTest, eviction_settings, without_conflict,
-};
+use crate::simulation::node_client::LedgerTest;
+use crate::simulation::server_side::{EvictingServer, eviction_settings, without_conflict};
 
 const CROSS_SLOT: ScriptError<'static> =
     ScriptError { code: Some("CROSSSLOT"), is_withheld: false, fault: NodeFault::Misconfigured };

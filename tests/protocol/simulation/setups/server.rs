@@ -11,7 +11,7 @@ use redquorum::protocol::nodes::ledger::EvictionSettings;
 use redquorum::protocol::nodes::replicas::Replicas;
 use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Role, Run};
 
-use crate::simulation::node_client::{eviction_settings, persistence};
+use crate::simulation::server_side::{eviction_settings, persistence};
 
 /// The settings and permissions that all servers of a history share.
 #[derive(Clone, Copy, Debug, Default)]

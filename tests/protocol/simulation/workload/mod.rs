@@ -5,6 +5,7 @@ mod minority;
 pub mod overload;
 pub mod primitives;
 pub mod revocations;
+mod short_delays;
 pub mod task;
 pub mod transfers;
 pub mod unpolled;

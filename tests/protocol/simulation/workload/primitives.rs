@@ -132,13 +132,17 @@ impl World {
 
     /// What a task requests next. Plain locks bypass a primitive's ordering, so calm histories do
     /// not mix them in.
-    pub fn draw_target(&mut self) -> Target {
+    pub fn draw_target(&mut self, client: usize) -> Target {
         let is_plain = !self.plan.calm && !self.healed && self.draw.chance(200);
         let plain = self.draw_plain_key();
         let has_next = self.plain_keys().contains(&(plain + 1));
         let key = |number: usize| self.keys[number].clone();
         match self.plan.primitive {
             Primitive::Lock => Target::Lock(key(plain)),
+            // Nothing checks a request's first keys while it waits for its last.
+            Primitive::ReadWrite if self.plan.has_short_delays && client == 0 => {
+                Target::Read { key: key(1), gate: key(0) }
+            }
             _ if is_plain && has_next && self.draw.chance(300) => {
                 Target::All([key(plain), key(plain + 1)].into())
             }

@@ -2,7 +2,7 @@
 //! fault, each must get its lock.
 
 use redquorum::protocol::lock::lease::{
-    Event as LeaseEvent, NotExtended, Released, TransferHealing,
+    End, Event as LeaseEvent, NotExtended, Released, TransferHealing,
 };
 use redquorum::protocol::lock::renewal::{Due, Renewal};
 use redquorum::protocol::request::{Retries, Target};
@@ -202,6 +202,9 @@ impl World {
             (_, LeaseEvent::NotExtended(why)) => {
                 let lost = why == NotExtended::Lost;
                 self.counters.add(if lost { Seen::ExtensionLost } else { Seen::ExtensionTooLate });
+                if self.drivers[driver].lease.end() == Some(End::MaxHoldReached) {
+                    self.counters.add(Seen::MaxHoldReached);
+                }
                 self.see_survival(driver, event);
                 if self.drivers[driver].lease.keeps_keys() {
                     self.work_after_loss(task, driver)
@@ -250,6 +253,11 @@ impl World {
     pub fn begin_to_hold(&mut self, task: TaskId, mut leases: Vec<DriverId>) {
         let driver = leases.pop().expect("a lease");
         self.counters.add(Seen::Granted);
+        let now = self.client_now(self.tasks[task].client);
+        let holder = &mut self.drivers[driver];
+        // No resume asks for one.
+        let max_hold = self.plan.max_hold.filter(|_| holder.parts.is_none());
+        holder.max_hold = max_hold.map(|max_hold| now.after(max_hold));
 
         let Driver { ref round, client, .. } = self.drivers[driver];
         let readers = self
@@ -344,8 +352,10 @@ impl World {
             return self.client_when(holder.client, due).saturating_sub(self.now).min(left);
         }
 
+        let is_long = self.plan.has_short_delays && holder.client == 0;
         match self.draw.weighted(&WORK_SHARES) {
             _ if self.healed => self.draw.below(round_trip),
+            _ if is_long => self.long_hold_time(left),
             Work::Brief => self.draw.below(2 * round_trip),
             // A holder that lets its lock expire counts as hung. So no holder does that while the
             // order is checked.
@@ -406,6 +416,7 @@ impl World {
         self.note_queues(driver);
         let now = self.lease_now(driver);
         self.drivers[driver].shown_until = None;
+        self.await_clearing(driver);
         self.drivers[driver].lease.release(now);
 
         self.grow_impatient(task, 4 * self.plan.latency);
@@ -426,7 +437,7 @@ impl World {
     }
 
     fn extend(&mut self, task: TaskId, driver: DriverId) {
-        let ttl = self.draw.pick(&self.plan.ttls);
+        let ttl = self.draw.pick(&self.plan.ttls_of(self.tasks[task].client));
         let ttl =
             self.tasks[task].renewal.map_or(ttl, |_| self.drivers[driver].lease.longest_ttl());
         note!(

@@ -179,7 +179,7 @@ impl World {
             return self.think(task);
         }
         note!(self, "c{client} task {task} resumes o{owner} before {before:?}");
-        let (key, ttl) = (self.owners[owner].key, self.draw_lock_ttl());
+        let (key, ttl) = (self.owners[owner].key, self.draw_lock_ttl(self.tasks[task].client));
         let options = Options {
             queues: self.queues(client, key),
             contended: self.clients[client].contended_keys.contains(&self.keys[key]),

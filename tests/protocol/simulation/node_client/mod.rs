@@ -5,26 +5,26 @@
 //! delay, and returns the [`Response`]. It also calls [`NodeClient::tick`], since the shipped task
 //! has no other timer for its judge. Injected bugs falsify what the world carries.
 
+mod writes;
+
 use std::time::Duration;
 
-use redquorum::node::store::{Recorded, Store};
 use redquorum::protocol::lock::Instant;
-use redquorum::protocol::lock::message::{Operation, Reply};
 use redquorum::protocol::lock::verdict::Verdict;
 use redquorum::protocol::nodes::address_check::CheckResult;
 use redquorum::protocol::nodes::judge::{
-    Action, AddressCheck, Judge, Observation, Peers, Persistence, ProbePlan, Readings, Rules,
+    Action, AddressCheck, Judge, Observation, Peers, ProbePlan, Rules,
 };
-use redquorum::protocol::nodes::ledger::{
-    self, Birth, Births, Call, Cover, DatedCount, EvictionCheck, EvictionReadings,
-    EvictionSettings, Finding, HeldBack, Readback, ScriptError, ScriptReply,
-};
+use redquorum::protocol::nodes::ledger::{Birth, Cover, DatedCount, ScriptError};
 use redquorum::protocol::nodes::restart::{Adoption, Evidence};
+
+pub use self::writes::{Part, Request};
 
 /// One client's task for one node.
 #[derive(Debug)]
 pub struct NodeClient {
     pub judge: Judge,
+    cover: Cover<Request>,
     doubts: u64,
     stage: Stage,
     running: Option<Running>,
@@ -56,11 +56,19 @@ pub enum Response {
     /// All that the server could show. The client keeps what its probe has asked for.
     Observed(Observation),
     FollowedUp {
-        count: Option<u64>,
+        count: Increment,
         ledger: Option<LedgerTest>,
     },
     AddressChecked(CheckResult),
     Failed,
+}
+
+/// What has become of the probe counter.
+#[derive(Clone, Copy, Debug)]
+pub enum Increment {
+    NotSent,
+    Refused,
+    Done(u64),
 }
 
 /// The result of the ledger's script without a lock, and the server's record of its evictions.
@@ -82,9 +90,18 @@ impl Peers for UsedBefore {
 
 impl NodeClient {
     pub fn new(rules: Rules) -> Self {
-        let judge = Judge::new(rules);
+        Self::with_judge(Judge::new(rules))
+    }
+
+    /// The task that takes over after a change of nodes, or of the password.
+    pub fn successor(&self) -> Self {
+        Self::with_judge(self.judge.with_rules(*self.judge.rules()))
+    }
+
+    fn with_judge(judge: Judge) -> Self {
         Self {
             judge,
+            cover: Cover::default(),
             doubts: 0,
             stage: Stage::Disconnected,
             running: None,
@@ -95,6 +112,7 @@ impl NodeClient {
 
     pub fn connect(&mut self, now: Instant) {
         self.judge.handle_connected(now);
+        self.cover = Cover::default();
         (self.stage, self.running) = (Stage::Greeting, None);
     }
 
@@ -187,7 +205,12 @@ impl NodeClient {
                 let evicted = ledger.and_then(|LedgerTest(result, dated)| {
                     self.judge.handle_ledger_test(result, dated, now)
                 });
-                count.and_then(|count| self.judge.handle_count(Some(count), now)).or(evicted)
+                let went_back = match count {
+                    Increment::NotSent => None,
+                    Increment::Refused => self.judge.handle_count(None, now),
+                    Increment::Done(count) => self.judge.handle_count(Some(count), now),
+                };
+                went_back.or(evicted)
             }
             Response::AddressChecked(result) => {
                 self.judge.handle_address_check(result);
@@ -195,35 +218,6 @@ impl NodeClient {
             }
             Response::Failed => None,
         }
-    }
-
-    /// What to read behind a write with this one operation.
-    pub fn readback(&self, operation: &Operation) -> Readback {
-        self.judge.readback().behind([operation])
-    }
-
-    /// Applies the readings behind a write, and then weighs its reply.
-    pub fn handle_write(&mut self, write: Write, readings: &Readings, now: Instant) -> WriteResult {
-        let demand = self.judge.handle_readings(readings, now);
-        self.doubts += u64::from(demand.doubts);
-
-        let mut cover = Cover::default();
-        let operation = std::iter::once(&write.request().operation);
-        if cover.handle_readings(&readings.evictions, operation) {
-            self.request_probe(now);
-        }
-        let needed = self.judge.readback();
-        let reply = match write {
-            Write::New(mut request, reply) => cover.handle_reply(needed, &mut request, reply),
-            Write::Cover(held) => cover.handle_held_back(needed, held).map(|(_, reply)| reply),
-        };
-        let next = cover.take_held_back().next().map(Write::Cover);
-        WriteResult { reply, next, leaves: demand.leaves, cause: demand.cause }
-    }
-
-    /// For how long the ledger keeps this client's tokens.
-    pub fn token_retention(&self) -> Duration {
-        ledger::token_retention(self.judge.rules().delay.map(|delay| delay.min_age()))
     }
 }
 
@@ -238,112 +232,5 @@ impl Running {
         reading.ledger.take_if(|_| !plan.reads_births);
         seen.pass_age.take_if(|_| !plan.reads_pass);
         Observation { is_first, doubts, ..seen }
-    }
-}
-
-/// One operation, as the client's [`Cover`] sees it.
-#[derive(Clone, Debug)]
-pub struct Request {
-    pub operation: Operation,
-    pub may_repeat: bool,
-    pub ends_valid_lock: bool,
-}
-
-impl Call for Request {
-    fn operation(&self) -> Option<&Operation> {
-        Some(&self.operation)
-    }
-
-    fn may_repeat(&self) -> bool {
-        self.may_repeat
-    }
-
-    fn ends_valid_lock(&self) -> bool {
-        self.ends_valid_lock
-    }
-
-    fn take(&mut self) -> Self {
-        self.clone()
-    }
-}
-
-/// What a write's readings have to cover.
-#[derive(Debug)]
-pub enum Write {
-    /// Its own request, with the server's reply.
-    New(Request, Reply),
-    /// A reply that was held back. The write has only the readings.
-    Cover(HeldBack<Request>),
-}
-
-impl Write {
-    pub fn request(&self) -> &Request {
-        match self {
-            Self::New(request, _) => request,
-            Self::Cover(held) => &held.call,
-        }
-    }
-}
-
-pub struct WriteResult {
-    /// The reply as it counts; `None` if it waits for `next`.
-    pub reply: Option<Reply>,
-    pub next: Option<Write>,
-    /// Whether the connection must end, so that the reply does not count.
-    pub leaves: bool,
-    pub cause: Option<Evidence>,
-}
-
-pub fn eviction_settings(can_evict: bool) -> EvictionSettings {
-    let policy = if can_evict { "volatile-lru" } else { "noeviction" };
-    EvictionSettings::new(Some(policy), Some(1 << 30))
-}
-
-/// The settings of a server that syncs every write, or of one that does so once a second.
-pub fn persistence(is_durable: bool) -> Persistence {
-    Persistence {
-        has_append_only_file: true,
-        syncs_always: is_durable,
-        syncs_in_rewrite: true,
-        replay_errors: Some(0),
-        ..Persistence::default()
-    }
-}
-
-/// The part of a server that the readings for evictions concern.
-pub struct EvictingServer<'a> {
-    pub store: &'a mut Store,
-    /// The run under which it keeps its ledger.
-    pub run: u64,
-    pub evicted_keys: u64,
-    pub now: Instant,
-}
-
-impl EvictingServer<'_> {
-    /// Executes a check behind an operation.
-    pub fn read(
-        self,
-        check: EvictionCheck,
-        operation: &Operation,
-        token_retention: Duration,
-    ) -> EvictionReadings {
-        let Self { store, run, evicted_keys, now } = self;
-        if check != EvictionCheck::Ledger {
-            let births = store.birth(run, now).map_or(Births::Absent, |_| Births::Found);
-            return EvictionReadings::Watch { check, births, evicted_keys: Some(evicted_keys) };
-        }
-
-        let Recorded { removed, birth, findings } =
-            store.record(run, operation, token_retention, now);
-        let script = birth.map(|birth| ScriptReply { birth, findings });
-        EvictionReadings::Ledger { script, removed: removed.into_iter().collect() }
-    }
-}
-
-/// For an injected bug: the finding of the same step that lets any reply count.
-pub fn without_conflict(finding: &Finding) -> Finding {
-    match finding {
-        Finding::Token { .. } => Finding::Token { before: 0, now: u64::MAX },
-        _ => Finding::NoConflict,
     }
 }
