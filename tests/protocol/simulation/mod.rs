@@ -9,9 +9,9 @@
 //! and every delay and fault. Messages are lost or delayed, processes pause or crash, nodes lose
 //! data, clocks go wrong, and callers cancel. A tenth of the histories have groups as nodes.
 //!
-//! `setups/` has a smaller world, on a scale of minutes, for the set-ups that a client refuses.
-//! Both drive the shipped judge through `node_client.rs`. `forgetting/` has two more, for what
-//! clients put back after a loss of data.
+//! There are two smaller worlds. `setups/` has one address, on a scale of minutes, for the rules by
+//! which a client judges a server, and for the records of a job. `markers.rs` has three nodes, and
+//! clients that come and go. All three drive the shipped judge through `node_client/`.
 //!
 //! A run of at least 10,000 seeds, the default, also fails if a situation never occurred, such as a
 //! split vote.
@@ -51,7 +51,6 @@
 pub mod checks;
 mod client;
 pub mod engine;
-mod forgetting;
 pub mod injection;
 mod node_client;
 mod nodes;

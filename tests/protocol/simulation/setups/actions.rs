@@ -1,13 +1,17 @@
 //! What the servers do with a judge's actions, which take no time here.
 
+use std::time::Duration;
+
 use redquorum::protocol::nodes::address_check::{CONNECTIONS, CheckResult};
-use redquorum::protocol::nodes::judge::{Action, AddressCheck, Departure};
+use redquorum::protocol::nodes::judge::{Action, AddressCheck, Departure, Observation};
 use redquorum::protocol::nodes::restart::{Marker, Role, marker_date};
 
 use super::bugs::Bug;
-use super::server::micros;
-use super::world::World;
+use super::coverage::Seen;
+use super::server::{Server, id, micros};
+use super::world::{Kind, World};
 use crate::simulation::node_client::{Increment, Response, UsedBefore};
+use crate::simulation::server_side::ProbeCount;
 
 impl World {
     /// Carries out the actions that are due.
@@ -17,9 +21,11 @@ impl World {
 
         while let Some(action) = self.clients[index].task.poll(&mut UsedBefore, self.now) {
             let Some(response) = self.serve(index, server, action) else { return };
-            if let Some(cause) = self.clients[index].task.handle_response(response, self.now) {
+            let cause = self.clients[index].task.handle_response(response, self.now);
+            if let Some(cause) = cause {
                 self.note(format!("c{index}: s{server} is too young: {cause}"));
             }
+            self.watch_records(index, cause.is_some());
             if self.is_unconfirmed(server) {
                 return self.clients[index].disconnect();
             }
@@ -34,24 +40,12 @@ impl World {
     /// `None` if the action has no response yet, or has ended the connection.
     fn serve(&mut self, index: usize, server: usize, action: Action) -> Option<Response> {
         match action {
-            Action::Probe => Some(self.observe(index, server)),
-            Action::WriteMarker { age } => {
-                let is_forbidden = self.settings.forbids_time || self.settings.forbids_marker;
-                if !is_forbidden && self.servers[server].role == Role::Primary {
-                    let replaces = self.servers[server].marker.is_some();
-                    let since = marker_date(micros(self.now), age, replaces);
-                    self.servers[server].marker = Some(Marker { id: self.new_id(), since });
-                    self.tell_of_marker(server);
-                }
-                Some(self.observe(index, server))
-            }
+            Action::Probe => Some(Response::Observed(self.observe(index, server))),
+            Action::WriteMarker { age } => Some(self.write_marker(index, server, age)),
             Action::FollowUp(follow_up) => {
                 self.servers[server].has_canary |= follow_up.leaves_canary;
-                let count = if follow_up.counts {
-                    Increment::Done(self.new_number())
-                } else {
-                    Increment::NotSent
-                };
+                let count =
+                    if follow_up.counts { self.count(index, server) } else { Increment::NotSent };
                 let ledger = follow_up.tests_ledger.then(|| self.test_ledger(server));
                 Some(Response::FollowedUp { count, ledger })
             }
@@ -60,12 +54,59 @@ impl World {
         }
     }
 
-    fn observe(&mut self, index: usize, server: usize) -> Response {
-        let mut observation = self.servers[server].observe(self.settings, self.now);
+    fn observe(&mut self, index: usize, server: usize) -> Observation {
+        let (Server { run, role, replicas, .. }, client) =
+            (&self.servers[server], &mut self.clients[index]);
+        let known = client.runs.last().copied();
+        if known != Some(*run) {
+            if client.runs.contains(run) && !self.settings.hides_run_id {
+                client.returned_at = self.now;
+            }
+            client.runs.push(*run);
+        }
+        client.probed_before = std::mem::replace(&mut client.probed, self.now);
+        (client.saw_role, client.saw_replicas) = (*role, *replicas);
+
+        let mut observation = self.servers[server].observe(self.settings, known, self.now);
         self.falsify_evictions(index, &mut observation);
-        self.clients[index].probed = self.now;
-        self.clients[index].saw_replicas = self.servers[server].replicas;
+        if self.has(Bug::TrustsIoThreads) {
+            observation.persistence.has_io_threads = false;
+        }
+        observation
+    }
+
+    fn write_marker(&mut self, index: usize, server: usize, age: Duration) -> Response {
+        let replaces = self.servers[server].marker.is_some();
+        let is_kept = replaces && self.settings.keeps_marker;
+        let is_forbidden = self.settings.forbids_time || self.settings.forbids_marker || is_kept;
+        if !is_forbidden && self.servers[server].role == Role::Primary {
+            let since = marker_date(micros(self.now), age, replaces);
+            self.servers[server].marker = Some(Marker { id: id(self.new_number()), since });
+            self.changed_at = self.now;
+            self.tell_of_marker(server);
+        }
+
+        let mut observation = self.observe(index, server);
+        observation.forbidden.marker_write = is_kept;
         Response::Observed(observation)
+    }
+
+    /// Increments the probe counter, which a server has only under its run ID.
+    fn count(&mut self, index: usize, server: usize) -> Increment {
+        if self.settings.hides_run_id || self.has(Bug::TrustsDurableCache) {
+            return Increment::NotSent;
+        }
+        if self.settings.forbids_counter {
+            self.seen.insert(Seen::CounterRefused);
+            self.clients[index].counted = None;
+            let is_ignored = self.has(Bug::IgnoresRefusedCounter);
+            return if is_ignored { Increment::NotSent } else { Increment::Refused };
+        }
+
+        let Server { run, ref mut probe_counters, .. } = self.servers[server];
+        let count = probe_counters.increment(run);
+        self.clients[index].counted = Some(ProbeCount { run, count });
+        Increment::Done(count)
     }
 
     fn leave(&mut self, index: usize, server: usize, departure: Departure) -> Option<Response> {
@@ -95,13 +136,13 @@ impl World {
     }
 
     /// A check beside the renewals takes some steps. During the faults it can take minutes, which
-    /// the real client's timeouts do not allow.
+    /// the real client's timeouts do not allow. That would hold up a job's write-back.
     fn begin_address_check(&mut self, index: usize, server: usize) -> Option<Response> {
         let checks_only_once = self.has(Bug::ChecksAddressOnlyOnce);
         let client = &mut self.clients[index];
         match client.task.judge.address_check() {
             AddressCheck::Periodic if checks_only_once => Some(Response::Failed),
-            AddressCheck::BesideRenewals => {
+            AddressCheck::BesideRenewals if self.kind != Kind::Jobs => {
                 client.address_check = Some(client.task.actions);
                 None
             }

@@ -1,70 +1,67 @@
-//! The injected bugs. Each makes a client ignore one thing that its judge has said.
+//! The injected bugs. Each makes a client ignore one thing that the protocol has said.
 
 use redquorum::protocol::lock::verdict::UnsafeSetup;
 
-use super::world::Violation::{self, EntryLeft, JobRepeated, NoRecovery, TokenFalls, TwoHolders};
+use super::world::Violation;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Bug {
-    AcceptsReplicas,
-    AcceptsLargeSentinelGroup,
-    AcceptsHiddenReplicas,
-    AcceptsLeftReplica,
-    AcceptsForbiddenMarker,
-    AcceptsForbiddenTime,
-    AcceptsSeveralServers,
-    StaysWithDesertedPrimary,
-    ReadsNoReplicasBehindWrites,
-    ForgetsLongLocks,
-    AcceptsVolatileRecords,
-    GrantsDuringAddressCheck,
-    ChecksAddressOnlyOnce,
-    NeverLeavesRefusedServer,
-    IgnoresRivalEntries,
-    IgnoresEvictedGrant,
-    IgnoresLedgersAge,
-    ReadsNoCountBehindGrants,
-    ReadsNoBirthBehindWrites,
-    EndsLedgerWithEviction,
-    CountsGrantBehindProbe,
-    TrustsDurableCache,
-    IgnoresPolicyWithoutLimit,
-    IgnoresCountWithoutScript,
-    TrustsOutdatedCount,
-    KeepsNoTokens,
-    ReleaseLeavesEntry,
+macro_rules! bugs {
+    ($($name:ident => $violation:ident,)+) => {
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Bug { $($name,)+ }
+
+        /// Each bug, and what it must lead to.
+        pub const ALL: &[(Bug, Violation)] = &[$((Bug::$name, Violation::$violation),)+];
+    };
 }
 
-/// Each bug, and what it must lead to.
-pub const ALL: &[(Bug, Violation)] = &[
-    (Bug::AcceptsReplicas, TwoHolders),
-    (Bug::AcceptsLargeSentinelGroup, TwoHolders),
-    (Bug::AcceptsHiddenReplicas, TwoHolders),
-    (Bug::AcceptsLeftReplica, TwoHolders),
-    (Bug::AcceptsForbiddenMarker, TwoHolders),
-    (Bug::AcceptsForbiddenTime, TwoHolders),
-    (Bug::AcceptsSeveralServers, TwoHolders),
-    (Bug::StaysWithDesertedPrimary, TwoHolders),
-    (Bug::ReadsNoReplicasBehindWrites, TwoHolders),
-    (Bug::ForgetsLongLocks, TwoHolders),
-    (Bug::AcceptsVolatileRecords, JobRepeated),
-    (Bug::GrantsDuringAddressCheck, TwoHolders),
-    (Bug::ChecksAddressOnlyOnce, NoRecovery),
-    (Bug::NeverLeavesRefusedServer, NoRecovery),
-    (Bug::IgnoresRivalEntries, TwoHolders),
-    (Bug::IgnoresEvictedGrant, TwoHolders),
-    (Bug::IgnoresLedgersAge, TwoHolders),
-    (Bug::ReadsNoCountBehindGrants, TwoHolders),
-    (Bug::ReadsNoBirthBehindWrites, TwoHolders),
-    (Bug::EndsLedgerWithEviction, TwoHolders),
-    (Bug::CountsGrantBehindProbe, TwoHolders),
-    (Bug::TrustsDurableCache, TwoHolders),
-    (Bug::IgnoresPolicyWithoutLimit, TwoHolders),
-    (Bug::IgnoresCountWithoutScript, TwoHolders),
-    (Bug::TrustsOutdatedCount, TwoHolders),
-    (Bug::KeepsNoTokens, TokenFalls),
-    (Bug::ReleaseLeavesEntry, EntryLeft),
-];
+bugs! {
+    AcceptsReplicas => TwoHolders,
+    AcceptsLargeSentinelGroup => TwoHolders,
+    AcceptsHiddenReplicas => TwoHolders,
+    AcceptsLeftReplica => TwoHolders,
+    AcceptsForbiddenMarker => TwoHolders,
+    AcceptsForbiddenTime => TwoHolders,
+    AcceptsSeveralServers => TwoHolders,
+    StaysWithDesertedPrimary => TwoHolders,
+    ReadsNoReplicasBehindWrites => TwoHolders,
+    ForgetsLongLocks => TwoHolders,
+    AcceptsVolatileRecords => JobRepeated,
+    GrantsDuringAddressCheck => TwoHolders,
+    ChecksAddressOnlyOnce => NoRecovery,
+    NeverLeavesRefusedServer => NoRecovery,
+    IgnoresRivalEntries => TwoHolders,
+    IgnoresEvictedGrant => TwoHolders,
+    IgnoresLedgersAge => TwoHolders,
+    ReadsNoCountBehindGrants => TwoHolders,
+    ReadsNoBirthBehindWrites => TwoHolders,
+    EndsLedgerWithEviction => TwoHolders,
+    CountsGrantBehindProbe => TwoHolders,
+    TrustsDurableCache => TwoHolders,
+    IgnoresPolicyWithoutLimit => TwoHolders,
+    IgnoresCountWithoutScript => TwoHolders,
+    TrustsOutdatedCount => TwoHolders,
+    KeepsNoTokens => TokenFalls,
+    ReleaseLeavesEntry => EntryLeft,
+    ProbeNeverExpires => UnsafeGrant,
+    ReplicaVotes => UnsafeGrant,
+    AlternatingServersVote => UnsafeGrant,
+    NewRulesForgetEvidence => TwoHolders,
+    AssumesConfirmSupport => WrongAdvice,
+    TrustsIoThreads => TwoHolders,
+    IgnoresRefusedCounter => TwoHolders,
+    TrustsHiddenPolicy => TwoHolders,
+    AwaitsForbiddenScript => NoRecovery,
+    IgnoresWaitersKey => UnsafeGrant,
+    InspectionIgnoresLedger => WrongInspection,
+    NoWriteBack => JobRepeated,
+    FailedWriteIsFinal => JobRepeated,
+    ReadsAreForgotten => JobRepeated,
+    OwnAttemptIsForgotten => JobRepeated,
+    ForgetsByReadWithoutLock => JobRepeated,
+    LostRunWritesNothing => JobRepeated,
+    WritesBackAfterAnyRestart => DeletedRecordReturned,
+    RemembersDeletedRecord => DeletedRecordReturned,
+}
 
 impl Bug {
     /// The bug that ignores this refusal. A new refusal needs one.

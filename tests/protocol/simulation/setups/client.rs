@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::fencing::{FencingToken, Retention};
-use redquorum::protocol::lock::message::{HolderValue, Operation, Owner, Reply};
+use redquorum::protocol::lock::eligibility::Eligibility;
+use redquorum::protocol::lock::fencing::Retention;
+use redquorum::protocol::lock::message::{Operation, Owner, Reply};
 use redquorum::protocol::lock::verdict::Verdict;
-use redquorum::protocol::lock::{Drift, Instant, Quorum, Ttl, Validity};
+use redquorum::protocol::lock::{Drift, Instant, Ttl, Validity};
 use redquorum::protocol::nodes::judge::{Readings, Replication, Rules};
-use redquorum::protocol::nodes::ledger::{EvictionCheck, Finding, Readback};
+use redquorum::protocol::nodes::ledger::{EvictionCheck, Readback};
 use redquorum::protocol::nodes::replicas::Confirm;
 use redquorum::protocol::nodes::restart::{LongLocks, RestartDelay, Role};
-use redquorum::protocol::primitives::once::{Storage, VolatileNodes};
 
 use super::bugs::Bug;
+use super::jobs::Host;
 use super::server::micros;
 use super::world::{Kind, Violation, World};
 use crate::simulation::node_client::{NodeClient, Part, Request};
+use crate::simulation::server_side::ProbeCount;
 
 #[derive(Debug)]
 pub struct Client {
@@ -23,7 +25,9 @@ pub struct Client {
     pub task: NodeClient,
     /// The server to which it is connected.
     pub server: Option<usize>,
+    /// The times of its last probe, and of the one before.
     pub probed: Instant,
+    pub probed_before: Instant,
     /// The number of a check of the address that is under way.
     pub address_check: Option<u64>,
     pub paused_until: Instant,
@@ -34,8 +38,17 @@ pub struct Client {
     /// When it last saw a rival's lock with two thirds of a long TTL left, unless it has had the
     /// lock since.
     pub met_long_lock: Instant,
-    /// How many replicas the server had at the last probe.
+    /// The server's replicas and role at the last probe.
     pub saw_replicas: u8,
+    pub saw_role: Role,
+    /// The server processes that it has probed, the latest last.
+    pub runs: Vec<u64>,
+    /// When it last found one again that it had left.
+    pub returned_at: Instant,
+    /// Its last increment of the probe counter, unless a later one was refused.
+    pub counted: Option<ProbeCount>,
+    pub has_new_rules: bool,
+    pub host: Host,
     pub grants: u64,
 }
 
@@ -50,11 +63,18 @@ pub struct InFlight {
     part: Part,
     started: Instant,
     readback: Readback,
+    /// For an inspection: the holder that it must not miss.
+    holder: Option<Owner>,
 }
 
 impl Client {
-    pub fn new(ttl: Ttl, is_group: bool) -> Self {
-        let confirm = if is_group { Confirm::Implied(1) } else { Confirm::Absent };
+    pub fn new(ttl: Ttl, kind: Kind) -> Self {
+        let is_group = kind == Kind::Sentinel;
+        let confirm = match kind {
+            Kind::Sentinel => Confirm::Implied(1),
+            Kind::Jobs => Confirm::Written,
+            _ => Confirm::Absent,
+        };
         let delay = RestartDelay::new(ttl, Drift::default());
         Self {
             ttl,
@@ -66,6 +86,7 @@ impl Client {
             }),
             server: None,
             probed: Instant::default(),
+            probed_before: Instant::default(),
             address_check: None,
             paused_until: Instant::default(),
             guard: None,
@@ -73,6 +94,12 @@ impl Client {
             long_locks: LongLocks::default(),
             met_long_lock: Instant::default(),
             saw_replicas: 0,
+            saw_role: Role::Primary,
+            runs: Vec::new(),
+            returned_at: Instant::default(),
+            counted: None,
+            has_new_rules: false,
+            host: Host::default(),
             grants: 0,
         }
     }
@@ -98,8 +125,11 @@ impl World {
         let Some(server) = client.server else {
             client.server = Some(self.draw.pick(&self.route));
             client.task.connect(self.now);
+            let is_overlooked = self.has(Bug::AssumesConfirmSupport);
+            let judge = &mut self.clients[index].task.judge;
+            judge.handle_confirm_support(self.settings.supports_confirm || is_overlooked);
             self.drive_judge(index);
-            return Ok(());
+            return self.check_refusal(index);
         };
         if let Some(write) = client.write.take() {
             return self.finish_write(index, server, write);
@@ -110,14 +140,19 @@ impl World {
         client.task.before_requests(self.now);
         let readback = client.task.judge.readback();
         let is_refused = self.verdict(index).refusal.is_some();
+        let holder = self.holder_to_show(index);
         self.drive_judge(index);
         if self.clients[index].server.is_none() {
             return Ok(());
         }
-        if self.draw.chance(20) {
-            return self.run_job(index, server);
+
+        if self.kind == Kind::Jobs && self.draw.chance(200) {
+            return self.step_job(index, server);
         }
-        if self.clients[index].guard.is_some() || (!is_refused && self.wants_lock(index)) {
+        if holder.is_some() && self.draw.chance(100) {
+            let inspect = Operation::Inspect { key: self.key.clone() };
+            self.send(index, server, inspect, readback).holder = holder;
+        } else if self.clients[index].guard.is_some() || (!is_refused && self.wants_lock(index)) {
             self.use_lock(index, server, readback);
         }
         Ok(())
@@ -125,9 +160,18 @@ impl World {
 
     pub fn verdict(&self, index: usize) -> Verdict {
         let client = &self.clients[index];
-        let mut verdict = client.task.verdict(self.now);
+        let now = if self.has(Bug::ProbeNeverExpires) { Instant::default() } else { self.now };
+        let mut verdict = client.task.verdict(now);
         if self.has(Bug::GrantsDuringAddressCheck) && client.address_check.is_some() {
             verdict.eligibility = client.task.judge.memory().eligibility();
+        }
+        let is_overlooked = match verdict.eligibility {
+            Eligibility::Replica => self.has(Bug::ReplicaVotes),
+            Eligibility::Several => self.has(Bug::AlternatingServersVote),
+            _ => false,
+        };
+        if is_overlooked {
+            verdict.eligibility = Eligibility::COUNTS;
         }
         verdict.refusal.take_if(|refusal| self.has(Bug::ignoring(*refusal)));
         verdict
@@ -136,7 +180,9 @@ impl World {
     /// Asks for the lock, renews it, or releases it.
     fn use_lock(&mut self, index: usize, server: usize, readback: Readback) {
         let (key, ttl) = (self.key.clone(), self.clients[index].ttl);
+        let is_working = self.clients[index].host.running.is_some();
         let operation = match self.clients[index].guard {
+            None if is_working => return,
             // A token's step would hide a fault in that of the grant.
             None if self.draw.chance(500) => Operation::Set { key, owner: self.new_owner(), ttl },
             None => {
@@ -147,7 +193,8 @@ impl World {
                 Operation::SetFenced { key, owner, ttl, candidate, retention }
             }
             Some(Guard { owner, validity })
-                if !validity.holds_at(self.now) || self.draw.chance(self.release_chance) =>
+                if !validity.holds_at(self.now)
+                    || (!is_working && self.draw.chance(self.release_chance)) =>
             {
                 self.clients[index].guard = None;
                 Operation::Release { key, owner, asks: false }
@@ -157,12 +204,23 @@ impl World {
         self.send(index, server, operation, readback);
     }
 
-    fn send(&mut self, index: usize, server: usize, operation: Operation, readback: Readback) {
-        let reply = self.servers[server].execute(&operation, self.now);
+    fn send(
+        &mut self,
+        index: usize,
+        server: usize,
+        operation: Operation,
+        readback: Readback,
+    ) -> &mut InFlight {
+        let reply = self.servers[server].execute(&operation, self.settings, self.now);
         let readback = readback.behind([&operation]);
         let request = Request { id: 0, operation, may_repeat: true, ends_valid_lock: false };
         let part = Part::Answered(request, reply);
-        self.clients[index].write = Some(InFlight { part, started: self.now, readback });
+        self.clients[index].write.insert(InFlight {
+            part,
+            started: self.now,
+            readback,
+            holder: None,
+        })
     }
 
     /// The server executes the readings behind a write, and the client reads all its replies.
@@ -172,7 +230,7 @@ impl World {
         server: usize,
         sent: InFlight,
     ) -> Result<(), Violation> {
-        let InFlight { part, started, readback } = sent;
+        let InFlight { part, started, readback, holder } = sent;
         let operation = part.request().operation.clone();
         let readings = self.read_back(index, server, readback, &operation);
         let is_overlooked =
@@ -192,19 +250,27 @@ impl World {
             return Ok(());
         }
 
-        let client = &mut self.clients[index];
         let Some(reply) = overlooked.or(result.replies.pop().map(|(_, reply)| reply)) else {
+            let client = &mut self.clients[index];
             let readback = client.task.readback(&operation);
             let part = result.held_back.pop().map(Part::HeldBack);
-            client.write = part.map(|part| InFlight { part, started, readback });
+            client.write = part.map(|part| InFlight { part, started, readback, holder });
             return Ok(());
         };
-        let grants = client.grants;
-        self.count_reply(index, server, operation, reply, started, readback)?;
-        if self.clients[index].grants > grants {
-            self.check_grant(index, &readings)?;
+        match (&operation, holder) {
+            (Operation::Inspect { .. }, Some(holder)) => {
+                self.check_inspection(index, server, holder, reply, &readings)
+            }
+            (Operation::Release { owner, .. }, _) => {
+                let is_removed =
+                    reply.answers_release() && readback.evictions == EvictionCheck::Ledger;
+                if is_removed { self.check_released(server, *owner) } else { Ok(()) }
+            }
+            _ if operation.extends() => {
+                self.count_extension(index, server, &operation, reply, started, &readings)
+            }
+            _ => self.count_grant(index, server, &operation, reply, started, &readings),
         }
-        Ok(())
     }
 
     fn read_back(
@@ -226,77 +292,65 @@ impl World {
         }
     }
 
-    /// No grant counts on a server that its client has refused, or has just seen as a replica.
-    fn check_grant(&self, index: usize, readings: &Readings) -> Result<(), Violation> {
-        let is_replica = readings.replication.is_some_and(|it| it.role == Some(Role::Replica));
-        if is_replica || self.verdict(index).refusal.is_some() {
-            return Err(Violation::UnsafeGrant);
-        }
-        Ok(())
-    }
-
-    fn count_reply(
+    fn count_grant(
         &mut self,
         index: usize,
         server: usize,
-        operation: Operation,
+        operation: &Operation,
         reply: Reply,
         started: Instant,
-        readback: Readback,
+        readings: &Readings,
     ) -> Result<(), Violation> {
-        let eligibility = self.verdict(index).for_reply_to(&operation);
+        let (key, owner) = (operation.key().clone(), operation.owner().expect("a lock's owner"));
+        let eligibility = self.verdict(index).for_reply_to(operation);
+        let eligibility = self.clients[index].long_locks.apply(&key, eligibility);
+        let is_granted = reply.is_granted();
+        let reply = eligibility.weigh(reply, started);
+        if is_granted {
+            self.check_grant(index, readings, reply.is_granted())?;
+        }
+
         let client = &mut self.clients[index];
         let validity = Validity::new(started, client.ttl, Drift::default());
-        match operation {
-            Operation::Set { key, owner, .. } | Operation::SetFenced { key, owner, .. } => {
-                match client.long_locks.apply(&key, eligibility).weigh(reply, started) {
-                    reply @ (Reply::Granted | Reply::Fenced(_)) if validity.holds_at(self.now) => {
-                        client.guard = Some(Guard { owner, validity });
-                        client.grants += 1;
-                        client.long_locks.handle_acquired(&key);
-                        client.met_long_lock = Instant::default();
-                        self.note(format!("c{index} holds the lock on s{server}"));
-                        if let Reply::Fenced(token) = reply {
-                            return self.check_token(token);
-                        }
-                    }
-                    Reply::Held(_) => self.meet_holder(index, server),
-                    _ => {
-                        let readback = client.task.judge.readback();
-                        let undo = Operation::Release { key, owner, asks: false };
-                        self.send(index, server, undo, readback);
-                    }
+        match reply {
+            Reply::Granted | Reply::Fenced(_) if validity.holds_at(self.now) => {
+                client.guard = Some(Guard { owner, validity });
+                client.grants += 1;
+                client.long_locks.handle_acquired(&key);
+                client.met_long_lock = Instant::default();
+                self.note(format!("c{index} holds the lock on s{server}"));
+                if let Reply::Fenced(token) = reply {
+                    return self.check_token(token);
                 }
             }
-            Operation::Extend { owner, .. } => {
-                let counts = eligibility.weigh_extension(reply, started).is_granted();
-                if counts && client.holds(self.now) {
-                    client.guard = Some(Guard { owner, validity });
-                }
+            Reply::Held(_) => self.meet_holder(index, server),
+            _ => {
+                let readback = client.task.judge.readback();
+                self.send(index, server, Operation::Release { key, owner, asks: false }, readback);
             }
-            Operation::Release { owner, .. }
-                if reply.answers_release() && readback.evictions == EvictionCheck::Ledger =>
-            {
-                return self.check_released(server, owner);
-            }
-            _ => {}
         }
         Ok(())
     }
 
-    fn check_token(&mut self, token: FencingToken) -> Result<(), Violation> {
-        let has_fallen = self.last_token.replace(token).is_some_and(|last| token <= last);
-        if has_fallen && self.kind == Kind::Cache { Err(Violation::TokenFalls) } else { Ok(()) }
-    }
+    fn count_extension(
+        &mut self,
+        index: usize,
+        server: usize,
+        operation: &Operation,
+        reply: Reply,
+        started: Instant,
+        readings: &Readings,
+    ) -> Result<(), Violation> {
+        let owner = operation.owner().expect("a lock's owner");
+        let eligibility = self.verdict(index).for_reply_to(operation);
+        let client = &mut self.clients[index];
+        if !eligibility.weigh_extension(reply, started).is_granted() || !client.holds(self.now) {
+            return Ok(());
+        }
 
-    /// A client that keeps the ledger leaves no entry there with a release that was answered.
-    fn check_released(&mut self, server: usize, owner: Owner) -> Result<(), Violation> {
-        let mut store = self.servers[server].store.clone();
-        let query = Operation::Inspect { key: self.key.clone() };
-        let findings = store.record(0, &query, Duration::ZERO, self.now).findings;
-        let own = HolderValue::Owner(owner);
-        let is_own = |it: &Finding| matches!(it, Finding::Rival(holder) if holder.value == own);
-        if findings.iter().any(is_own) { Err(Violation::EntryLeft) } else { Ok(()) }
+        let validity = Validity::new(started, client.ttl, Drift::default());
+        client.guard = Some(Guard { owner, validity });
+        self.check_extension(server, owner, readings)
     }
 
     /// A waiter's poll shows the holder's remaining TTL.
@@ -311,27 +365,5 @@ impl World {
         if remaining >= super::world::LONG_TTL * 2 / 3 {
             client.met_long_lock = self.now;
         }
-    }
-
-    /// Runs the history's one job, unless the server has its record or could have lost that.
-    fn run_job(&mut self, index: usize, server: usize) -> Result<(), Violation> {
-        let quorum = Quorum::of(1).expect("one node");
-        let storage = Storage {
-            can_evict: self.settings.can_evict,
-            lacks_append_only_file: !self.settings.has_append_only_file,
-            ..Storage::default()
-        };
-        let is_refused = VolatileNodes::among(quorum, |_| storage).refuse_jobs(quorum)
-            && !self.has(Bug::AcceptsVolatileRecords);
-        if !self.has_job || is_refused || self.servers[server].has_job_record {
-            return Ok(());
-        }
-
-        self.note(format!("c{index} runs the job on s{server}"));
-        self.servers[server].has_job_record = true;
-        if std::mem::replace(&mut self.has_run_job, true) {
-            return Err(Violation::JobRepeated);
-        }
-        Ok(())
     }
 }

@@ -8,12 +8,14 @@ use redquorum::protocol::nodes::ledger::{
 use redquorum::protocol::nodes::restart::{Id, Run};
 
 use super::bugs::Bug;
+use super::coverage::Seen;
 use super::world::World;
 use crate::simulation::node_client::LedgerTest;
 use crate::simulation::server_side::{EvictingServer, eviction_settings, without_conflict};
 
-const CROSS_SLOT: ScriptError<'static> =
-    ScriptError { code: Some("CROSSSLOT"), is_withheld: false, fault: NodeFault::Misconfigured };
+/// An error that passes by itself, although it comes from a command that the server withholds.
+const NO_REPLICAS: ScriptError<'static> =
+    ScriptError { code: Some("ERR"), is_withheld: true, fault: NodeFault::WritesNeedReplicas };
 
 impl World {
     fn falsify_birth(&self, birth: Birth) -> Birth {
@@ -33,12 +35,15 @@ impl World {
         if self.has(Bug::IgnoresPolicyWithoutLimit) {
             reading.eviction_settings = Some(eviction_settings(self.settings.can_evict));
         }
+        if self.has(Bug::TrustsHiddenPolicy) && self.settings.hides_policy {
+            reading.eviction_settings = Some(eviction_settings(false));
+        }
         if is_off {
             reading.evicted_keys = Some(0);
             reading.ledger = None;
         }
         if self.has(Bug::TrustsDurableCache)
-            && self.settings.is_durable
+            && self.settings.disk.is_durable()
             && !self.settings.hides_run_id
         {
             // The judge would not forget the last run's evictions, so it is shown no restart.
@@ -57,8 +62,13 @@ impl World {
 
     /// Runs the script that follows a probe.
     pub fn test_ledger(&mut self, server: usize) -> LedgerTest {
-        if self.settings.refuses_script {
-            return LedgerTest(Err(CROSS_SLOT), self.date_evictions(server));
+        if self.draw.chance(30)
+            || (self.settings.forbids_script() && self.has(Bug::AwaitsForbiddenScript))
+        {
+            return LedgerTest(Err(NO_REPLICAS), None);
+        }
+        if let Some(error) = self.settings.script_error {
+            return LedgerTest(Err(error), self.date_evictions(server));
         }
         let server = &mut self.servers[server];
         let birth = server.store.touch_ledger(server.ledger_run(self.settings), self.now);
@@ -88,7 +98,7 @@ impl World {
     ) -> EvictionReadings {
         if check == EvictionCheck::Ledger {
             // Now and then it fails, as after `SCRIPT FLUSH`.
-            let fails = self.settings.refuses_script || self.draw.chance(30);
+            let fails = self.settings.script_error.is_some() || self.draw.chance(30);
             if fails || (operation.releases() && self.has(Bug::ReleaseLeavesEntry)) {
                 let removed = vec![if fails { Removed::Unknown } else { Removed::Nothing }];
                 return EvictionReadings::Ledger { script: None, removed };
@@ -100,11 +110,32 @@ impl World {
         let (run, evicted_keys) = (server.ledger_run(self.settings), server.evicted_keys);
         let server = EvictingServer { store: &mut server.store, run, evicted_keys, now: self.now };
         let mut readings = server.read(check, operation, retention);
-        self.falsify_readings(&mut readings);
+        self.withhold_readings(&mut readings);
+        if let EvictionReadings::Ledger { script: Some(script), .. } = &readings
+            && script.findings.contains(&Finding::Displaced)
+        {
+            self.seen.insert(Seen::Displaced);
+        }
+        self.falsify_readings(&mut readings, operation);
         readings
     }
 
-    fn falsify_readings(&self, readings: &mut EvictionReadings) {
+    /// A user that may not run the script may not read the ledger either, and any reading can fail.
+    fn withhold_readings(&mut self, readings: &mut EvictionReadings) {
+        let EvictionReadings::Watch { check, births, evicted_keys } = readings else { return };
+        if let Some(error) = self.settings.script_error.filter(|error| error.is_withheld) {
+            *births = Births::of_error(error);
+        }
+        if *check != EvictionCheck::None && !self.has_healed && self.draw.chance(10) {
+            if self.draw.chance(500) {
+                *births = Births::of_error(NO_REPLICAS);
+            } else {
+                *evicted_keys = None;
+            }
+        }
+    }
+
+    fn falsify_readings(&self, readings: &mut EvictionReadings, operation: &Operation) {
         match readings {
             EvictionReadings::Watch { check, births, evicted_keys } => {
                 if self.has(Bug::ReadsNoBirthBehindWrites) {
@@ -122,12 +153,17 @@ impl World {
                 for finding in &mut script.findings {
                     let is_ignored = match finding {
                         Finding::KeyGone => self.has(Bug::IgnoresEvictedGrant),
+                        Finding::Rival(_) if operation.owner().is_none() => {
+                            self.has(Bug::InspectionIgnoresLedger)
+                        }
                         Finding::Rival(_) => self.has(Bug::IgnoresRivalEntries),
                         Finding::Token { .. } => self.has(Bug::KeepsNoTokens),
                         _ => false,
                     };
                     if is_ignored {
                         *finding = without_conflict(finding);
+                    } else if *finding == Finding::Displaced && self.has(Bug::IgnoresWaitersKey) {
+                        *finding = Finding::Restored;
                     }
                 }
             }

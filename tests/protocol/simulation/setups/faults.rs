@@ -6,9 +6,10 @@ use redquorum::protocol::lock::message::{HolderValue, Operation};
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::nodes::restart::{PROBE_VALIDITY, Role};
 
+use super::bugs::Bug;
 use super::client::Client;
-use super::server::Server;
-use super::world::{Kind, LONG_TTL, World};
+use super::server::{Disk, Server};
+use super::world::{Kind, LONG_TTL, TTL, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -22,8 +23,14 @@ pub enum Fault {
     SecondServerJoins,
     /// Two new servers take the place of the one behind the address.
     ReplacedByTwo,
+    /// The address comes to lead only to the other of two independent servers.
+    AddressFlips,
+    /// The primary stops, and a replica that lacks its latest writes takes over.
+    Failover,
     Flush,
     Restart,
+    /// It restarts from a backup, which has its marker.
+    Restore,
     /// It restarts from a snapshot with its marker. The proxy's errors make its clients probe it.
     RestartBehindProxy,
     /// The lock's key is evicted, or its fencing counter, the ledger or another key.
@@ -31,15 +38,24 @@ pub enum Fault {
     EvictCounter,
     EvictLedger,
     EvictOther,
+    /// A waiter reserves the lock's key as soon as that is evicted.
+    EvictAndReserve,
+    /// A job's records are evicted, with all other keys.
+    EvictRecords,
+    /// An operator deletes the record of a job's success.
+    DeleteRecord,
     /// The holder's entry gives way to a rival's, whose key was evicted. A holder meets that on a
     /// node where its script has failed, if the other nodes have granted.
     RivalEntry,
     /// Eviction is turned on or off. The first is done while some clients are paused.
     EvictionSetting,
     ResetStatistics,
-    /// The client's permissions for the marker, or for `TIME`, are taken away or given back.
+    /// The client's permissions for the marker, `TIME` or the probe counter are taken away or given back.
     MarkerPermission,
     TimePermission,
+    CounterPermission,
+    /// A running client changes its nodes or its password, and so its judge.
+    NewRules,
     Pause,
     Disconnect,
     NewProcess,
@@ -56,10 +72,12 @@ impl Kind {
             Self::HiddenReplicas => &[ReplicaJoins, ReplicaIsPromoted],
             Self::Sentinel => &[ReplicaIsPromoted],
             Self::Balancer => &[SecondServerJoins, ReplacedByTwo, Restart],
+            Self::Alternating => &[AddressFlips],
+            Self::Restarts => &[Restart, Restore, CounterPermission],
             Self::Proxy => &[RestartBehindProxy],
             Self::Permissions => &[MarkerPermission, TimePermission, Flush, Flush],
             Self::LongLocks => &[Flush, Restart],
-            Self::Jobs => &[Evict, Evict, Restart],
+            Self::Jobs => &[EvictRecords, Restart, Flush, Restore, Failover, DeleteRecord],
             Self::Cache => &[
                 Evict,
                 Evict,
@@ -68,6 +86,7 @@ impl Kind {
                 EvictCounter,
                 EvictLedger,
                 EvictOther,
+                EvictAndReserve,
                 RivalEntry,
                 EvictionSetting,
                 ResetStatistics,
@@ -80,7 +99,7 @@ impl Kind {
 impl World {
     pub fn strike(&mut self) {
         let fault = if self.draw.chance(400) {
-            self.draw.pick(&[Fault::Pause, Fault::Disconnect, Fault::NewProcess])
+            self.draw.pick(&[Fault::Pause, Fault::Disconnect, Fault::NewProcess, Fault::NewRules])
         } else {
             self.draw.pick(self.kind.faults())
         };
@@ -91,6 +110,9 @@ impl World {
         let index = self.draw.below(self.clients.len() as u64) as usize;
         let primary = self.route[0];
         self.note(format!("fault: {fault:?}, c{index}, s{primary}"));
+        if self.kind.faults().contains(&fault) {
+            self.changed_at = self.now;
+        }
         match fault {
             Fault::ReplicaJoins => self.servers[primary].replicas = 1,
             Fault::ReplicaLeaves => self.servers[primary].replicas = 0,
@@ -106,21 +128,41 @@ impl World {
                 self.add_server();
                 self.add_server();
             }
+            Fault::AddressFlips => self.flip_address(primary),
+            Fault::Failover => {
+                let run = self.new_number();
+                self.stop(primary);
+                self.servers[primary] = self.servers[primary].successor(run);
+                self.servers[primary].store.wipe();
+                self.lose_records();
+            }
             Fault::Flush => {
                 self.note_loss();
                 self.servers[primary].flush();
                 self.tell_of_marker(primary);
+                self.lose_records();
             }
             Fault::Restart => self.restart(primary),
+            Fault::Restore => {
+                self.restart(primary);
+                let counted = self.clients.iter().filter_map(|client| client.counted);
+                self.servers[primary].probe_counters.roll_back(counted);
+                self.servers[primary].store.wipe();
+                self.lose_records();
+            }
             Fault::RestartBehindProxy => {
-                let marker = self.servers[primary].marker;
-                self.servers[primary] = Server { marker, ..Server::new(self.new_id(), self.now) };
+                let run = self.new_number();
+                self.servers[primary] = self.servers[primary].without_keys(run, self.now);
                 self.make_clients_doubt(primary);
             }
             Fault::RivalEntry => self.enter_rival(primary),
-            Fault::Evict | Fault::EvictCounter | Fault::EvictLedger | Fault::EvictOther => {
-                self.evict(primary, fault)
-            }
+            Fault::Evict
+            | Fault::EvictCounter
+            | Fault::EvictLedger
+            | Fault::EvictOther
+            | Fault::EvictAndReserve
+            | Fault::EvictRecords => self.evict(primary, fault),
+            Fault::DeleteRecord => self.delete_record(primary),
             Fault::EvictionSetting => self.switch_eviction(),
             Fault::ResetStatistics => self.servers[primary].evicted_keys = 0,
             Fault::MarkerPermission => {
@@ -129,16 +171,34 @@ impl World {
                 self.settings.forbids_marker ^= true;
             }
             Fault::TimePermission => self.settings.forbids_time ^= true,
-            Fault::Pause => {
-                let pause = Duration::from_millis(self.draw.spread(500, 200_000));
-                let client = &mut self.clients[index];
-                client.paused_until = client.paused_until.max(self.now.after(pause));
-            }
-            Fault::Disconnect => self.clients[index].disconnect(),
-            Fault::NewProcess => {
-                self.clients[index] = Client::new(self.clients[index].ttl, self.is_group);
+            Fault::CounterPermission => self.settings.forbids_counter ^= true,
+            Fault::Pause | Fault::Disconnect | Fault::NewProcess | Fault::NewRules => {
+                self.strike_client(index, fault)
             }
         }
+    }
+
+    fn strike_client(&mut self, index: usize, fault: Fault) {
+        let forgets_evidence = self.has(Bug::NewRulesForgetEvidence);
+        let client = &mut self.clients[index];
+        match fault {
+            Fault::Pause => {
+                let pause = Duration::from_millis(self.draw.spread(500, 200_000));
+                client.paused_until = client.paused_until.max(self.now.after(pause));
+            }
+            Fault::NewProcess => *client = Client::new(client.ttl, self.kind),
+            Fault::NewRules => {
+                client.disconnect();
+                client.has_new_rules = true;
+                client.task = if forgets_evidence {
+                    Client::new(client.ttl, self.kind).task
+                } else {
+                    client.task.successor()
+                };
+            }
+            _ => client.disconnect(),
+        }
+        self.excuse_unknown_records();
     }
 
     /// Whether `docs/safety.md` promises that clients notice this fault now.
@@ -148,7 +208,7 @@ impl World {
         match fault {
             // A new replica, or a new process, cannot tell that the old primary has a successor.
             Fault::ReplicaJoins => !is_moving,
-            Fault::NewProcess => !is_moving && self.now > self.long_lock_lost_until,
+            Fault::NewProcess => !is_moving && self.now > self.hidden_loss_until,
             // Nor can a client that was paused or cut off while the replica was there.
             Fault::ReplicaIsPromoted | Fault::Switchover => {
                 let knows = |client: &Client| {
@@ -157,6 +217,18 @@ impl World {
                 !is_moving && primary.replicas > 0 && self.clients.iter().all(knows)
             }
             Fault::SecondServerJoins => self.route.len() == 1,
+            // Nor does a client notice a server that came and went while it was away.
+            Fault::AddressFlips => {
+                self.clients.iter().all(|client| client.runs.last() == Some(&primary.run))
+            }
+            // Without a run ID there is no probe counter, so a backup looks like the latest data.
+            Fault::Restore if self.kind == Kind::Jobs && self.settings.hides_run_id => false,
+            // A restart hides a failover from a client that has not seen it yet.
+            Fault::Restart if self.kind == Kind::Jobs => !self.is_writing_back(),
+            Fault::Flush | Fault::Restore | Fault::Failover if self.kind == Kind::Jobs => {
+                self.may_lose_records()
+            }
+            Fault::DeleteRecord => self.may_delete_record(),
             // A client allows for a longer lock only once it has waited for it.
             Fault::Flush | Fault::Restart if self.kind == Kind::LongLocks => {
                 let knows =
@@ -165,7 +237,12 @@ impl World {
             }
             Fault::EvictLedger if !self.settings.evicts_all_keys => false,
             // Each client must have had the chance to notice the policy.
-            Fault::Evict | Fault::EvictCounter | Fault::EvictLedger | Fault::EvictOther => {
+            Fault::Evict
+            | Fault::EvictCounter
+            | Fault::EvictLedger
+            | Fault::EvictOther
+            | Fault::EvictAndReserve
+            | Fault::EvictRecords => {
                 let knows = |client: &Client| {
                     // Renewals go on during a check of the address, and no probe precedes them.
                     let probes_first = client.write.is_none()
@@ -173,8 +250,11 @@ impl World {
                         && self.now.since(client.probed) > PROBE_VALIDITY;
                     client.probed > self.evicts_since || probes_first
                 };
-                let is_watched = self.settings.keeps_policy || self.clients.iter().all(knows);
-                self.settings.can_evict && is_watched
+                let is_watched = self.settings.keeps_policy
+                    || self.settings.hides_policy
+                    || self.clients.iter().all(knows);
+                // No client notices an eviction that its server does not count.
+                self.settings.can_evict && is_watched && !self.settings.hides_evictions
             }
             // A client misses eviction that is turned on and off between two of its probes.
             Fault::EvictionSetting if self.settings.can_evict => {
@@ -186,7 +266,7 @@ impl World {
                 primary.store.birth(run, self.now).is_some()
             }
             // Or it takes the restart of a cache for a durable one.
-            Fault::Restart if self.settings.is_durable => {
+            Fault::Restart if self.settings.disk.is_durable() => {
                 self.clients.iter().all(|client| client.probed > self.evicts_since)
             }
             _ => true,
@@ -194,8 +274,9 @@ impl World {
     }
 
     fn promote(&mut self, primary: usize) {
-        let id = self.new_id();
-        let mut successor = self.servers[primary].promote_replica(id);
+        let run = self.new_number();
+        let mut successor = self.servers[primary].successor(run);
+        self.servers[primary].replicas -= 1;
         if self.is_group {
             // A partition: a second replica follows the successor, and any others stay.
             self.servers[primary].replicas -= 1;
@@ -217,25 +298,37 @@ impl World {
     }
 
     fn add_server(&mut self) {
-        let id = self.new_id();
+        let run = self.new_number();
         self.route.push(self.servers.len());
-        self.servers.push(Server::new(id, self.now));
+        self.servers.push(Server::new(run, self.now));
+    }
+
+    fn flip_address(&mut self, from: usize) {
+        if self.servers.len() == 1 {
+            self.add_server();
+        }
+        self.stop(from);
+        self.route = vec![1 - from];
+        self.hidden_loss_until = self.now.after(TTL);
     }
 
     fn restart(&mut self, server: usize) {
         self.note_loss();
         self.stop(server);
-        let has_job_record =
-            self.servers[server].has_job_record && self.settings.has_append_only_file;
-        let next = Server::new(self.new_id(), self.now);
-        let last = std::mem::replace(&mut self.servers[server], next);
-        let next = &mut self.servers[server];
-        next.has_job_record = has_job_record;
-        next.restarts = last.restarts + 1;
-        if self.settings.is_durable {
-            next.store = last.store;
-            next.marker = last.marker;
+        let (run, last) = (self.new_number(), &self.servers[server]);
+        if self.settings.disk == Disk::NoFile {
+            self.servers[server] = Server::new(run, self.now);
+            return;
         }
+
+        let mut next = last.without_keys(run, self.now);
+        next.store = last.store.clone();
+        if !self.settings.disk.is_durable() {
+            next.store.remove(&self.key);
+            next.store.remove_counter(&self.key);
+            next.store.remove_ledger();
+        }
+        self.servers[server] = next;
     }
 
     fn enter_rival(&mut self, server: usize) {
@@ -270,7 +363,7 @@ impl World {
 
     fn note_loss(&mut self) {
         if self.kind == Kind::LongLocks {
-            self.long_lock_lost_until = self.now.after(LONG_TTL);
+            self.hidden_loss_until = self.now.after(LONG_TTL);
         }
     }
 
@@ -280,13 +373,19 @@ impl World {
     }
 
     fn evict(&mut self, server: usize, fault: Fault) {
-        let server = &mut self.servers[server];
-        server.evicted_keys += 1;
-        server.has_job_record = false;
+        let (key, waiter) = (self.key.clone(), self.new_owner());
+        let Server { store, evicted_keys, .. } = &mut self.servers[server];
+        *evicted_keys += 1;
         match fault {
-            Fault::Evict => _ = server.store.remove(&self.key),
-            Fault::EvictCounter => _ = server.store.remove_counter(&self.key),
-            Fault::EvictLedger => server.store.remove_ledger(),
+            Fault::Evict => _ = store.remove(&key),
+            Fault::EvictAndReserve => {
+                let ttl = Ttl::unchecked(Duration::from_millis(self.draw.between(500, 3_000)));
+                store.remove(&key);
+                store.execute(&Operation::Set { key, owner: waiter, ttl }, self.now);
+            }
+            Fault::EvictCounter => _ = store.remove_counter(&key),
+            Fault::EvictLedger => store.remove_ledger(),
+            Fault::EvictRecords => store.wipe(),
             _ => {}
         }
     }

@@ -11,35 +11,34 @@
 
 mod actions;
 mod bugs;
+mod checks;
 mod client;
+mod coverage;
 mod evictions;
 mod faults;
+mod jobs;
 mod server;
 mod world;
 
-use std::ops::Range;
-
 use self::bugs::Bug;
+use self::coverage::Coverage;
 use self::world::{Violation, World};
 use super::engine::runner::env_number;
 
-const SEEDS: u64 = 4_000;
-
-/// The first history that breaks an invariant, with its last steps.
-fn first_violation(seeds: Range<u64>) -> Option<String> {
-    seeds.into_iter().find_map(|seed| {
-        let mut world = World::new(seed, None);
-        let violation = world.run().err()?;
-        Some(format!("{}\nseed {seed}: {violation:?}", world.story()))
-    })
-}
+const SEEDS: u64 = 5_000;
 
 #[test]
 fn clients_are_safe_and_recover_under_every_seed() {
     let first = env_number("REDQUORUM_FROM").unwrap_or(0);
-    if let Some(story) = first_violation(first..first + SEEDS) {
-        panic!("{story}");
+    let mut seen = Coverage::default();
+    for seed in first..first + SEEDS {
+        let mut world = World::new(seed, None);
+        if let Err(violation) = world.run() {
+            panic!("{}\nseed {seed}: {violation:?}", world.story());
+        }
+        seen.merge(&world.seen);
     }
+    assert_eq!(seen.missing(), [""; 0], "never seen");
 }
 
 #[test]

@@ -5,14 +5,16 @@ use std::time::Duration;
 use redquorum::protocol::lock::fencing::FencingToken;
 use redquorum::protocol::lock::message::{Key, Owner};
 use redquorum::protocol::lock::{Instant, Ttl};
-use redquorum::protocol::nodes::restart::{Id, Role};
+use redquorum::protocol::nodes::restart::Role;
 
 use super::bugs::Bug;
 use super::client::Client;
-use super::server::{Server, Settings};
+use super::coverage::Coverage;
+use super::jobs::Period;
+use super::server::{CROSS_SLOT, Disk, NO_PERMISSION, Server, Settings};
 use crate::simulation::engine::draw::Draw;
 
-const TTL: Duration = Duration::from_secs(10);
+pub const TTL: Duration = Duration::from_secs(10);
 pub const LONG_TTL: Duration = Duration::from_secs(30);
 
 const FAULTY_TIME: Duration = Duration::from_secs(400);
@@ -32,10 +34,13 @@ const TURN: Duration = Duration::from_secs(24);
 pub enum Violation {
     TwoHolders,
     JobRepeated,
+    DeletedRecordReturned,
     NoRecovery,
     TokenFalls,
     EntryLeft,
     UnsafeGrant,
+    WrongInspection,
+    WrongAdvice,
 }
 
 /// The subject of a history.
@@ -45,11 +50,16 @@ pub enum Kind {
     HiddenReplicas,
     Sentinel,
     Balancer,
+    /// The address leads to one of two servers in turn, so that each check of it passes.
+    Alternating,
+    /// A server restarts with what its disk has kept, or with a backup.
+    Restarts,
     /// The clients' connections outlast the server's restarts.
     Proxy,
     Permissions,
     /// The first client has a longer TTL than the others' restart delay.
     LongLocks,
+    /// The address has `confirm=0`.
     Jobs,
     Cache,
 }
@@ -77,45 +87,82 @@ pub struct World {
     pub last_token: Option<FencingToken>,
     /// When eviction was last turned on.
     pub evicts_since: Instant,
-    pub has_job: bool,
-    pub has_run_job: bool,
-    pub long_lock_lost_until: Instant,
+    /// When the server last lost anything, or got a new marker.
+    pub changed_at: Instant,
+    /// Until when a lost lock may be held that a new process would know nothing of.
+    pub hidden_loss_until: Instant,
+    pub period: Period,
+    pub seen: Coverage,
     bug: Option<Bug>,
     ids: u64,
     story: Vec<String>,
+}
+
+const KINDS: [Kind; 15] = {
+    use Kind::*;
+    [
+        Replicas,
+        Replicas,
+        HiddenReplicas,
+        Sentinel,
+        Balancer,
+        Alternating,
+        Restarts,
+        Proxy,
+        Permissions,
+        LongLocks,
+        Jobs,
+        Jobs,
+        Cache,
+        Cache,
+        Cache,
+    ]
+};
+
+fn draw_settings(draw: &mut Draw, kind: Kind) -> Settings {
+    let disk = match kind {
+        Kind::Restarts => draw.pick(&Disk::ALL),
+        Kind::Jobs => draw.pick(&[
+            Disk::NoFile,
+            Disk::Durable,
+            Disk::Durable,
+            Disk::SyncsEachSecond,
+            Disk::SyncsEachSecond,
+        ]),
+        Kind::Cache => {
+            draw.pick(&[Disk::NoFile, Disk::SyncsEachSecond, Disk::Durable, Disk::Durable])
+        }
+        _ => Disk::NoFile,
+    };
+    let is_cache = kind == Kind::Cache;
+    Settings {
+        hides_replicas: kind == Kind::HiddenReplicas,
+        hides_run_id: kind != Kind::Sentinel && draw.chance(200),
+        supports_confirm: draw.chance(800),
+        has_writable_replicas: draw.chance(300),
+        tracks_marker: draw.chance(700),
+        keeps_marker: kind == Kind::Jobs && draw.chance(400),
+        can_evict: (is_cache && draw.chance(700)) || (kind == Kind::Jobs && draw.chance(150)),
+        keeps_policy: is_cache && draw.chance(400),
+        hides_policy: is_cache && draw.chance(200),
+        hides_evictions: is_cache && draw.chance(50),
+        evicts_all_keys: draw.chance(500),
+        script_error: draw.chance(200).then(|| draw.pick(&[CROSS_SLOT, NO_PERMISSION])),
+        disk,
+        ..Settings::default()
+    }
 }
 
 impl World {
     pub fn new(seed: u64, bug: Option<Bug>) -> Self {
         use Kind::*;
         let mut draw = Draw::new(seed);
-        let kind = draw.pick(&[
-            Replicas,
-            Replicas,
-            HiddenReplicas,
-            Sentinel,
-            Balancer,
-            Proxy,
-            Permissions,
-            LongLocks,
-            Jobs,
-            Cache,
-            Cache,
-        ]);
-        let settings = Settings {
-            hides_replicas: kind == HiddenReplicas,
-            hides_run_id: kind != Sentinel && draw.chance(200),
-            tracks_marker: draw.chance(700),
-            can_evict: (kind == Cache && draw.chance(700)) || (kind == Jobs && draw.chance(300)),
-            keeps_policy: kind == Cache && draw.chance(400),
-            evicts_all_keys: draw.chance(500),
-            refuses_script: draw.chance(150),
-            is_durable: kind == Cache && draw.chance(500),
-            has_append_only_file: draw.chance(700),
-            ..Settings::default()
-        };
+        let kind = draw.pick(&KINDS);
+        let settings = draw_settings(&mut draw, kind);
+        let mut period = Period::default();
+        period.max_attempts = draw.pick(&[None, Some(1)]);
 
-        let mut server = Server::new(Id::of(b"first"), Instant::default());
+        let mut server = Server::new(0, Instant::default());
         server.replicas = match kind {
             Sentinel => draw.pick(&[2, 3]),
             Replicas => draw.pick(&[0, 0, 1]),
@@ -123,7 +170,7 @@ impl World {
         };
         let client = |index| {
             let ttl = if kind == LongLocks && index == 0 { LONG_TTL } else { TTL };
-            Client::new(Ttl::unchecked(ttl), kind == Sentinel)
+            Client::new(Ttl::unchecked(ttl), kind)
         };
         Self {
             kind,
@@ -140,9 +187,10 @@ impl World {
             has_healed: false,
             last_token: None,
             evicts_since: Instant::default(),
-            has_job: kind == Jobs,
-            has_run_job: false,
-            long_lock_lost_until: Instant::default(),
+            changed_at: Instant::default(),
+            hidden_loss_until: Instant::default(),
+            period,
+            seen: Coverage::default(),
             bug,
             ids: 0,
             story: vec![format!("{kind:?}, {settings:?}")],
@@ -174,12 +222,18 @@ impl World {
                 self.strike();
             }
             // A cache stays full after everything else has healed.
-            if self.turn.is_some() && self.settings.can_evict && !self.settings.refuses_script {
+            if self.turn.is_some()
+                && self.settings.can_evict
+                && self.settings.script_error.is_none()
+            {
                 self.servers[self.route[0]].evicted_keys += 1;
             }
 
             let index = self.draw.below(self.clients.len() as u64) as usize;
             self.step(index)?;
+            if self.kind == Kind::Jobs {
+                (0..self.clients.len()).for_each(|index| self.write_back(index));
+            }
             if self.clients.iter().filter(|client| client.holds(self.now)).count() > 1 {
                 return Err(Violation::TwoHolders);
             }
@@ -204,6 +258,9 @@ impl World {
         self.settings.hides_replicas = false;
         self.settings.forbids_marker = false;
         self.settings.forbids_time = false;
+        if self.draw.chance(300) {
+            self.settings.script_error = None;
+        }
         self.clients.iter_mut().for_each(|client| client.paused_until = self.now);
     }
 
@@ -215,7 +272,7 @@ impl World {
     /// Each running client gets the lock, and so does a new one.
     fn demand_recovery(&mut self) -> Result<(), Violation> {
         self.release_chance = 1_000;
-        self.clients.push(Client::new(Ttl::unchecked(TTL), self.is_group));
+        self.clients.push(Client::new(Ttl::unchecked(TTL), self.kind));
         // Nobody has the turn, so that all locks end.
         self.turn = Some(self.clients.len());
         self.pass(LONG_TTL, 0)?;
@@ -243,10 +300,6 @@ impl World {
     pub fn new_number(&mut self) -> u64 {
         self.ids += 1;
         self.ids
-    }
-
-    pub fn new_id(&mut self) -> Id {
-        Id::of(&self.new_number().to_le_bytes())
     }
 
     pub fn new_owner(&mut self) -> Owner {
