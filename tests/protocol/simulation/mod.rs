@@ -52,6 +52,7 @@ pub mod checks;
 mod client;
 pub mod engine;
 pub mod injection;
+mod markers;
 mod node_client;
 mod nodes;
 mod rare_histories;

@@ -12,7 +12,6 @@ pub mod forgotten;
 pub mod host;
 pub mod leases;
 pub mod loss_checks;
-pub mod markers;
 pub mod probes;
 pub mod readings;
 pub mod wakeups;
