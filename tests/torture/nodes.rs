@@ -54,10 +54,10 @@ impl Nodes {
         Self::Containers(containers)
     }
 
-    /// The faults that are possible with these nodes.
-    pub fn suffers(&self, kind: Kind) -> bool {
+    /// Whether this fault is possible with these nodes.
+    pub fn supports(&self, kind: Kind) -> bool {
         match self {
-            Self::Servers(servers) => servers.suffer(kind),
+            Self::Servers(servers) => servers.supports(kind),
             Self::Containers(_) => !matches!(
                 kind,
                 Kind::Wiped

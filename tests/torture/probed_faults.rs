@@ -208,7 +208,7 @@ impl Torture {
         let from = self.time.now();
         self.clients.iter().for_each(|client| signal(&client.child, Signal::STOP));
         thread::sleep(ms(self.random.random_range(5..200)));
-        self.servers()?.go_on(by);
+        self.servers()?.advance(by);
         if wall_goes_on {
             self.wall += by.as_secs_f64();
             self.show_wall();

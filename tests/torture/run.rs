@@ -105,7 +105,7 @@ pub fn execute(
 ) -> RunRecord {
     let mut torture = Torture::new(nodes, folder, seed, changing);
     torture.wait_for_age();
-    if torture.nodes.suffers(Kind::RotatedPassword) {
+    if torture.nodes.supports(Kind::RotatedPassword) {
         passwords::hand_out_first(folder);
     }
     let changes = changing.then(|| Changes::begin(folder));
@@ -452,7 +452,7 @@ pub fn plan(nodes: &Nodes, changing: bool) -> Vec<Kind> {
         })
     };
     let is_possible = |kind: &Kind| {
-        nodes.suffers(*kind)
+        nodes.supports(*kind)
             && !(changing && Kind::NOTICED.contains(kind))
             && (*kind != Kind::SteppedClock || faketime().is_some())
     };

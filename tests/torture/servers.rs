@@ -24,8 +24,8 @@ const DUMP: &str = "blocked";
 
 /// See the module.
 pub struct Servers {
-    nodes: Vec<Place>,
-    spare: Place,
+    nodes: Vec<Slot>,
+    spare: Slot,
     /// The time that the clock of every client has missed.
     missed: Duration,
     /// A copy of each durable node's directory.
@@ -34,19 +34,19 @@ pub struct Servers {
     _folder: TempDir,
 }
 
-/// A server, the file that moves its clock, and by how many seconds its clock is wrong.
-struct Place {
+/// A server, the file that moves its clock, and that clock's offset in seconds.
+struct Slot {
     server: Server,
     clock: PathBuf,
-    wrong: f64,
+    offset: f64,
 }
 
 impl Servers {
     /// Starts all of them.
     pub fn start() -> Self {
         let folder = TempDir::with_prefix("redquorum-torture-").expect("a folder");
-        let clock = |place: usize| folder.path().join(format!("clock{place}"));
-        (0..=NODES).for_each(|place| set_clock(&clock(place), 0.0));
+        let clock = |slot: usize| folder.path().join(format!("clock{slot}"));
+        (0..=NODES).for_each(|slot| set_clock(&clock(slot), 0.0));
         let library = faketime().filter(|library| {
             let tried = Server::builder().clock_in(library, clock(0)).try_start();
             if tried.is_err() {
@@ -56,7 +56,7 @@ impl Servers {
             }
             tried.is_ok()
         });
-        let build = |place: usize| {
+        let build = |slot: usize| {
             let server =
                 Server::builder().args(["--dbfilename", DUMP]).args(passwords::server_arguments());
             let server = server.args([
@@ -66,15 +66,15 @@ impl Servers {
                 "0",
             ]);
             let server = match &library {
-                Some(library) => server.clock_in(library, clock(place)),
+                Some(library) => server.clock_in(library, clock(slot)),
                 None => server,
             };
-            if place < DURABLE || place == NODES { server.aof() } else { server }
+            if slot < DURABLE || slot == NODES { server.aof() } else { server }
         };
         let servers = ServerSet::start_with(NODES + 1, build).into_servers().into_iter();
         let mut nodes: Vec<_> = servers
             .enumerate()
-            .map(|(place, server)| Place { server, clock: clock(place), wrong: 0.0 })
+            .map(|(slot, server)| Slot { server, clock: clock(slot), offset: 0.0 })
             .collect();
         let spare = nodes.pop().expect("the spare one");
         let copies = (0..DURABLE).map(|node| folder.path().join(format!("copy{node}"))).collect();
@@ -88,8 +88,8 @@ impl Servers {
         }
     }
 
-    /// The faults that are possible with these servers.
-    pub fn suffer(&self, kind: Kind) -> bool {
+    /// Whether this fault is possible with these servers.
+    pub fn supports(&self, kind: Kind) -> bool {
         match kind {
             Kind::Disconnected => false,
             Kind::SteppedNode | Kind::StoodStill => self.clocks,
@@ -98,10 +98,10 @@ impl Servers {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Server> {
-        self.nodes.iter().map(|place| &place.server)
+        self.nodes.iter().map(|slot| &slot.server)
     }
 
-    /// The id of the run of the server in this place.
+    /// The id of the run of the server in this slot.
     pub fn run(&self, node: usize) -> String {
         self.nodes[node].server.info("server", "run_id").expect("a run")
     }
@@ -128,7 +128,7 @@ impl Servers {
     /// it has.
     pub fn replicate(&self, node: usize) -> bool {
         let (primary, replica) = (&self.nodes[node].server, &self.spare.server);
-        self.show(&self.spare, self.nodes[node].wrong);
+        self.set_offset(&self.spare, self.nodes[node].offset);
         replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
         let in_step = || {
             let is = |section, field, value: &str| {
@@ -157,11 +157,11 @@ impl Servers {
 
     /// The promoted server takes the node's place, and the old server is gone at once.
     pub fn change_places(&mut self, node: usize) -> &Server {
-        let place = &mut self.nodes[node];
-        std::mem::swap(&mut place.server, &mut self.spare.server);
-        std::mem::swap(&mut place.clock, &mut self.spare.clock);
+        let slot = &mut self.nodes[node];
+        std::mem::swap(&mut slot.server, &mut self.spare.server);
+        std::mem::swap(&mut slot.clock, &mut self.spare.clock);
         self.spare.server.kill9();
-        &place.server
+        &slot.server
     }
 
     /// The replaced server starts again as the spare one, and is empty.
@@ -169,24 +169,23 @@ impl Servers {
         self.spare.server.wipe();
     }
 
-    /// Sets a node's clock wrong by this number of seconds.
-    pub fn set_clock(&mut self, node: usize, wrong: f64) {
-        self.nodes[node].wrong = wrong;
-        let place = &self.nodes[node];
-        self.show(place, wrong);
+    /// Gives a node's clock this offset, in seconds.
+    pub fn set_clock(&mut self, node: usize, offset: f64) {
+        self.nodes[node].offset = offset;
+        self.set_offset(&self.nodes[node], offset);
         self.until_shown(node);
     }
 
     /// Moves all servers' clocks on by this time, while the clients' clocks stand still.
-    pub fn go_on(&mut self, by: Duration) {
+    pub fn advance(&mut self, by: Duration) {
         self.missed += by;
-        self.nodes.iter().chain([&self.spare]).for_each(|place| self.show(place, place.wrong));
+        self.nodes.iter().chain([&self.spare]).for_each(|slot| self.set_offset(slot, slot.offset));
         (0..NODES).for_each(|node| self.until_shown(node));
     }
 
     /// Servers may read their clock only at times.
     fn until_shown(&self, node: usize) {
-        let wanted = self.missed.as_secs_f64() + self.nodes[node].wrong;
+        let wanted = self.missed.as_secs_f64() + self.nodes[node].offset;
         assert!(
             Poller::new(ms(5_000)).block_until(|| (self.ahead(node) - wanted).abs() < 1.0),
             "the clock of a server is ahead by {} s instead of {wanted} s",
@@ -194,8 +193,8 @@ impl Servers {
         );
     }
 
-    fn show(&self, place: &Place, wrong: f64) {
-        set_clock(&place.clock, self.missed.as_secs_f64() + wrong);
+    fn set_offset(&self, slot: &Slot, offset: f64) {
+        set_clock(&slot.clock, self.missed.as_secs_f64() + offset);
     }
 
     /// How far a server's clock is ahead of this machine's, in seconds.

@@ -21,12 +21,12 @@ use redquorum::{AcquireError, Outcome, Redlock};
 const PATIENT: Duration = Duration::from_secs(5);
 
 /// One server program and its version, such as `redis-6.2`.
-struct Line {
+struct Version {
     name: String,
     program: PathBuf,
 }
 
-impl Line {
+impl Version {
     /// Whether a refused `SET` returns the holder's value.
     fn names_holders(&self) -> bool {
         !self.name.starts_with("redis-6.")
@@ -34,23 +34,24 @@ impl Line {
 }
 
 /// The installed versions. `None` if there are too few to mix.
-fn lines() -> Option<Vec<Line>> {
+fn versions() -> Option<Vec<Version>> {
     let list = harness::top().join("target/servers/matrix.txt");
     let text = std::fs::read_to_string(list).unwrap_or_default();
-    let named = text.lines().filter_map(|line| line.split_once(' '));
-    let lines: Vec<_> =
-        named.map(|(name, path)| Line { name: name.to_owned(), program: path.into() }).collect();
-    let lines: Vec<_> = lines.into_iter().filter(|line| line.program.is_file()).collect();
-    if lines.len() >= 2 {
-        return Some(lines);
+    let named = text.lines().filter_map(|row| row.split_once(' '));
+    let versions: Vec<_> =
+        named.map(|(name, path)| Version { name: name.to_owned(), program: path.into() }).collect();
+    let versions: Vec<_> =
+        versions.into_iter().filter(|version| version.program.is_file()).collect();
+    if versions.len() >= 2 {
+        return Some(versions);
     }
-    harness::skip("fewer than two server lines are here, scripts/servers.sh matrix gets them");
+    harness::skip("fewer than two server versions are here, scripts/servers.sh matrix gets them");
     None
 }
 
 /// `n` servers, of each version in turn.
-fn mixed(lines: &[Line], n: usize) -> ServerSet {
-    ServerSet::start_with(n, |i| Server::builder().binary(&lines[i % lines.len()].program))
+fn mixed(versions: &[Version], n: usize) -> ServerSet {
+    ServerSet::start_with(n, |i| Server::builder().binary(&versions[i % versions.len()].program))
 }
 
 /// Whether this value is the holder that the client shows, which is only its beginning.
@@ -65,8 +66,8 @@ fn is_shown(holder: Option<&str>, value: &Option<String>) -> bool {
 /// holder's name, extended, renewed, fenced and released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_works_across_mixed_server_versions() {
-    let Some(lines) = lines() else { return };
-    let cluster = mixed(&lines, lines.len().max(5));
+    let Some(versions) = versions() else { return };
+    let cluster = mixed(&versions, versions.len().max(5));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
     let everywhere = |key: &str| {
         let values = cluster.values(&prefixed(key));
@@ -116,13 +117,13 @@ async fn a_lock_works_across_mixed_server_versions() {
 async fn the_queue_works_on_every_server_version() {
     const WAITERS: usize = 4;
     harness::no_late_replies("hundreds of round trips in a row");
-    let Some(lines) = lines() else { return };
-    let cluster = mixed(&lines, lines.len().max(5));
+    let Some(versions) = versions() else { return };
+    let cluster = mixed(&versions, versions.len().max(5));
     // With long timeouts: a client without a reply in time would wait at another node, or in no
     // queue.
     let patient = async || connected(builder(cluster.urls()).reply_timeout(PATIENT)).await;
     let (holder, one, other) = tokio::join!(patient(), patient(), patient());
-    let mut kept = vec![0; lines.len().max(5)];
+    let mut kept = vec![0; versions.len().max(5)];
     for number in 0..200 {
         if kept.iter().all(|keys| *keys >= 2) {
             break;
@@ -139,7 +140,7 @@ async fn the_queue_works_on_every_server_version() {
             until_waiting(&holder, &key, place as u32 + 1).await;
         }
         let name = format!("locks:{{locks:{key}}}:redquorum:line");
-        let keeper = cluster.iter().position(|server| server.exists(&name)).expect("a line");
+        let keeper = cluster.iter().position(|server| server.exists(&name)).expect("a queue");
         kept[keeper] += 1;
         let wake_ups = cluster[keeper].commandstats("publish");
 
@@ -148,7 +149,7 @@ async fn the_queue_works_on_every_server_version() {
         for waiting in waits {
             let (guard, at) = waiting.await.expect("no panic");
             let guard = guard.expect("handed over");
-            assert!(at >= released, "on {}: overtaken", lines[keeper % lines.len()].name);
+            assert!(at >= released, "on {}: overtaken", versions[keeper % versions.len()].name);
             released = tokio::time::Instant::now();
             guard.release().await.expect("released");
         }
@@ -156,19 +157,20 @@ async fn the_queue_works_on_every_server_version() {
         assert!(
             cluster[keeper].commandstats("publish") > wake_ups,
             "{}",
-            lines[keeper % lines.len()].name
+            versions[keeper % versions.len()].name
         );
     }
-    assert!(kept.iter().all(|keys| *keys >= 2), "{kept:?} lines of {WAITERS}");
+    assert!(kept.iter().all(|keys| *keys >= 2), "{kept:?} queues of {WAITERS}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     harness::no_late_replies("hundreds of round trips in a row");
-    let Some(lines) = lines() else { return };
-    let (able, unable): (Vec<_>, Vec<_>) = lines.iter().partition(|line| line.names_holders());
+    let Some(versions) = versions() else { return };
+    let (able, unable): (Vec<_>, Vec<_>) =
+        versions.iter().partition(|version| version.names_holders());
     let (Some(unable), true) = (unable.first(), !able.is_empty()) else {
-        return harness::skip("no line here answers a SET without the value found");
+        return harness::skip("no version here answers a SET without the value found");
     };
     // Three refusals decide, so at least one of them is from a node that names the holder.
     let of = |i: usize| if i < 2 { unable } else { able[i % able.len()] };
@@ -210,8 +212,8 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
 async fn a_node_may_change_version_under_a_running_client() {
     harness::no_late_replies("it needs the first node's reply among those that decide a round");
     use clients::undelayed::builder;
-    let Some(lines) = lines() else { return };
-    let cluster = mixed(&lines, 3);
+    let Some(versions) = versions() else { return };
+    let cluster = mixed(&versions, 3);
     // One client releases by the servers' own command, if they have one. The other's releases hand
     // the lock over.
     let patient = || builder(cluster.urls()).reply_timeout(PATIENT);
@@ -222,7 +224,7 @@ async fn a_node_may_change_version_under_a_running_client() {
     let stop = Arc::new(AtomicBool::new(false));
     // Each client has a lock name of its own. Of two clients that contend, one may have the lock on
     // only two nodes. If one of these goes, its release is unconfirmed.
-    let busy = [("busy plainly", plain.clone()), ("busy in line", in_queue.clone())].map(
+    let busy = [("busy plainly", plain.clone()), ("busy in the queue", in_queue.clone())].map(
         |(key, redlock)| {
             let stop = stop.clone();
             tokio::spawn(async move {
@@ -238,36 +240,36 @@ async fn a_node_may_change_version_under_a_running_client() {
         },
     );
 
-    for line in lines.iter().chain(lines.iter().rev()) {
+    for version in versions.iter().chain(versions.iter().rev()) {
         let mut guards = Vec::new();
-        for (key, redlock) in [("held plainly", &plain), ("held in line", &in_queue)] {
+        for (key, redlock) in [("held plainly", &plain), ("held in the queue", &in_queue)] {
             guards.push((key, redlock.try_acquire(key).await.expect("two nodes grant")));
         }
 
-        tokio::task::block_in_place(|| cluster[0].replace(&line.program));
+        tokio::task::block_in_place(|| cluster[0].replace(&version.program));
         all_vote(&plain).await;
         all_vote(&in_queue).await;
 
-        let version = cluster[0].version();
-        let maker = if version.is_valkey { "Valkey" } else { "Redis" };
-        let known = format!("{maker} {}.{}.", version.major, version.minor);
+        let running = cluster[0].version();
+        let maker = if running.is_valkey { "Valkey" } else { "Redis" };
+        let known = format!("{maker} {}.{}.", running.major, running.minor);
         let told = plain.nodes()[0].version.clone().unwrap_or_default();
-        assert!(told.starts_with(&known), "{}: {told}", line.name);
+        assert!(told.starts_with(&known), "{}: {told}", version.name);
         // Each new connection tests once whether it may run such a command. The busy client then
         // keeps using it.
         let native = || cluster[0].commandstats("delifeq") + cluster[0].commandstats("delex");
         let before = native();
-        if version.at_least((8, 4), (9, 0)) {
+        if running.at_least((8, 4), (9, 0)) {
             let released = || native() > before + 3;
             eventually(SOON, "releases by a command of its own", released).await;
         } else {
-            assert_eq!(before, 0, "{} has no such command", line.name);
+            assert_eq!(before, 0, "{} has no such command", version.name);
         }
         assert_eq!(
             refusal_names(&plain, &in_queue, 0).await,
-            line.names_holders(),
+            version.names_holders(),
             "{}",
-            line.name
+            version.name
         );
         for (key, mut guard) in guards {
             let healed = || cluster[0].exists(&prefixed(key));
@@ -281,7 +283,7 @@ async fn a_node_may_change_version_under_a_running_client() {
             assert!(
                 healed() && guard.is_valid(),
                 "{}: {:?}",
-                line.name,
+                version.name,
                 cluster.values(&prefixed(key))
             );
             guard.release().await.expect("released");
@@ -295,7 +297,7 @@ async fn a_node_may_change_version_under_a_running_client() {
         assert!(rounds > 5, "{rounds} rounds");
     }
     cluster.no_key("locks:busy plainly", SOON).await;
-    cluster.no_key("locks:busy in line", SOON).await;
+    cluster.no_key("locks:busy in the queue", SOON).await;
 }
 
 /// Whether the node at `index` names the holder when it refuses a plain set.
@@ -324,8 +326,8 @@ async fn refusal_names(holder: &Redlock, other: &Redlock, index: usize) -> bool 
 /// version, the script is then sent again as text, and does its work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
-    let Some(lines) = lines() else { return };
-    let cluster = mixed(&lines, 5);
+    let Some(versions) = versions() else { return };
+    let cluster = mixed(&versions, 5);
     let proxies = cluster.proxies();
     let urls: Vec<_> = proxies.iter().map(|proxy| proxy.url()).collect();
     let redlock = connected(builder(urls).reply_timeout(2 * SOON)).await;
