@@ -68,8 +68,8 @@ check_scripts() {
     need mypy
     need actionlint
     shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,bench-previous,compat,compose-test,dependencies,image-test,lint,package,portable,postgres,servers,service,soak,test,test-platforms,test-release,tools}.sh
-    ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/{bench_page,mutants}.py
-    mypy --strict --cache-dir /dev/null tests/compat/api.py scripts/{bench_page,mutants}.py
+    ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/{bench_page,mutants,unreached}.py
+    mypy --strict --cache-dir /dev/null tests/compat/api.py scripts/{bench_page,mutants,unreached}.py
     actionlint
 }
 

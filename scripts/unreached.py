@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Lists the functions and lines of the protocol's safety rules that no simulated world executes on its default seeds.
 
-Injected bugs do not count, since they reach code by inputs that no server makes. Needs `rustup component add llvm-tools`.
+Injected bugs do not count, since they reach code by inputs that no server makes.
+Needs `rustup component add llvm-tools`.
 """
 
 import os

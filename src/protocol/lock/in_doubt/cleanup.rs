@@ -167,8 +167,8 @@ impl Cleanup {
         self.ends.max(self.late_until).max(self.doubt.queued_until.after(TRANSIT_MARGIN))
     }
 
-    /// Returns the reply as it counts for this cleanup. A valid lock's key, or a tombstone, may be on
-    /// its group's true primary, so the denial of an unconfirmed server settles nothing (rule G2).
+    /// Returns the reply as it counts for this cleanup. A valid lock's key, or a tombstone, may be
+    /// on its group's true primary, so an unconfirmed server's denial settles nothing (rule G2).
     pub fn weighed(&self, reply: &Reply, eligibility: Eligibility) -> Reply {
         let keeps_rivals_out = self.ends_valid_lock || self.leftover == Leftover::Tombstone;
         let refusal = eligibility.discount_denial(reply, self.owner).filter(|_| keeps_rivals_out);

@@ -50,7 +50,7 @@ pub enum Fault {
     /// Eviction is turned on or off. The first is done while some clients are paused.
     EvictionSetting,
     ResetStatistics,
-    /// The client's permissions for the marker, `TIME` or the probe counter are taken away or given back.
+    /// The permission for the marker, `TIME` or the probe counter is taken away or given back.
     MarkerPermission,
     TimePermission,
     CounterPermission,

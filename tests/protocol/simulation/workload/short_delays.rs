@@ -38,7 +38,8 @@ impl Plan {
         };
 
         let nodes = draw.pick(&[1, 1, 3, 5]);
-        // While a group's longer wait after a failover lasts, an eviction causes no further check.
+        // Evictions on a group are left out. Its longer wait after a failover hides their delay
+        // from the holder, and a successor may have the lost lock's own key without an entry.
         let is_group = nodes == 1 && !is_deleted && !evictions && draw.chance(500);
         // A deletion does give a lock two holders.
         let clients = if is_deleted { 1 } else { draw.between(2, 3) as usize };
