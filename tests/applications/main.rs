@@ -27,7 +27,7 @@ fn an_application_with_native_tls_keeps_its_connections_and_locks_over_tls() {
 
     assert!(output.status.success(), "{output:?}");
     assert_eq!(server.get("invoice").as_deref(), Some("paid"));
-    assert!(!server.exists("lock"));
+    assert!(!server.exists("locks:lock"));
 }
 
 #[test]

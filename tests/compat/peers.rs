@@ -9,7 +9,8 @@ use harness::{ServerSet, eventually};
 use crate::program;
 use crate::releases::BOTH_WAYS;
 
-pub const KEY: &str = "pool:slot:0";
+const NAME: &str = "pool:slot:0";
+pub const KEY: &str = "locks:pool:slot:0";
 const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
 
 /// A running `peer.rs`.
@@ -115,7 +116,7 @@ async fn semaphores_and_waiting_writers_are_respected_across_versions() {
 
         one.expect("try read", "held");
         other.send("wait write");
-        until_waiting(&clients::client(cluster.urls()).await, KEY, 1).await;
+        until_waiting(&clients::client(cluster.urls()).await, NAME, 1).await;
         one.expect("try read", "refused");
         one.expect("release", "released");
         assert_eq!(other.reply(), "held");

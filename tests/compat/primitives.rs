@@ -53,7 +53,7 @@ impl Rival {
         let guard = waiter.await.unwrap().unwrap();
         assert!(!self.can("acquire").await, "{guard:?}");
         guard.release().await.unwrap();
-        cluster.no_key(KEY, SOON).await;
+        cluster.no_key(&harness::prefixed(KEY), SOON).await;
     }
 
     async fn meets_every_primitive(mut self, cluster: &ServerSet) {

@@ -16,7 +16,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let redlock = redquorum::Redlock::connect(&url, "locks:").await?;
     let guard = redlock.acquire("lock").await?;
-    assert_eq!(data.get("lock").await?, guard.value());
+    assert_eq!(data.get("locks:lock").await?, guard.value());
     guard.release().await?;
 
     // The application's own client is a node too.
