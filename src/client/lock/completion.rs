@@ -80,8 +80,8 @@ impl<G: Guard> LockRequest<G> {
     /// Tasks and threads that the work has spawned go on, and so does a statement that it has
     /// sent. Use a [fencing token](Self::fenced) if such a late write would do harm.
     ///
-    /// If the work should outlast its lock, [await the request](LockGuard) in a task of your own,
-    /// and keep the guard there.
+    /// If the work should outlast its lock, [await the request](crate::LockGuard) in a task of
+    /// your own, and keep the guard there.
     ///
     /// # Inside other work
     ///
