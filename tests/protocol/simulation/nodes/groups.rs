@@ -98,6 +98,8 @@ impl Groups {
     ) -> Self {
         let mut draw = Draw::new(seed ^ 0x7265_706c_6963_6173);
         let skew = if plan.groups.is_empty() { 0 } else { draw.pick(&[0, 0, 500, 5_000]) * MILLI };
+        // A tombstone ends early on a successor whose clock is ahead.
+        let skew = if plan.has_short_delays { 0 } else { skew };
         let mut group = |node: usize| {
             let size = draw.pick(&[Setup::THREE, Setup::THREE, Setup::FIVE]);
             let setup = Setup {

@@ -399,7 +399,9 @@ impl World {
         }
 
         if self.draw.happens(DROPS_GUARD) && !self.healed {
-            if valid && !self.plan.calm && self.draw.happens(HAS_MINIMUM_HOLD) {
+            // Without its guard, a lock is not checked, and leaves no tombstone.
+            let may_hold = valid && !self.plan.calm && !self.plan.has_short_delays;
+            if may_hold && self.draw.happens(HAS_MINIMUM_HOLD) {
                 self.hold_at_least(driver);
             }
             return self.drop_guard(driver);
