@@ -151,12 +151,26 @@ pub fn script_reply(operation: &Operation, answer: redis::Value) -> Reply {
     crate::node::redis::script_reply(operation, answer)
 }
 
-/// The arguments of the commands that update the ledger before and behind one operation.
-pub fn ledger_commands(operation: &Operation, retention: Duration) -> [Option<Vec<Vec<u8>>>; 2] {
-    crate::node::redis::ledger_commands(operation, retention)
+/// The arguments of the command that removes an entry of the ledger before one operation.
+pub fn ledger_removal(operation: &Operation) -> Option<Vec<Vec<u8>>> {
+    crate::node::redis::ledger_removal(operation)
 }
 
-/// What the replies to the [`ledger_commands`] show.
-pub fn ledger_findings(replies: [Option<redis::Value>; 2]) -> crate::node::store::Recorded {
-    crate::node::redis::ledger_findings(replies)
+/// The arguments of the ledger's script behind one write. It deletes at most `prunes` expired
+/// entries, and may take its fast path unless the client `needs_age`.
+pub fn ledger_script(
+    operations: &[&Operation],
+    prunes: usize,
+    retention: Duration,
+    needs_age: bool,
+) -> Option<Vec<Vec<u8>>> {
+    crate::node::redis::ledger_script(operations, prunes, retention, needs_age)
+}
+
+/// What the replies to a [`ledger_removal`] and to a [`ledger_script`] with so many steps show.
+pub fn ledger_findings(
+    replies: [Option<redis::Value>; 2],
+    steps: usize,
+) -> crate::node::store::Recorded {
+    crate::node::redis::ledger_findings(replies, steps)
 }

@@ -11,15 +11,15 @@ use redquorum::protocol::lock::message::{
     Auxiliary, HolderValue, Key, Operation, Owner, ReaderAction, tombstone,
 };
 use redquorum::protocol::lock::{Instant, Ttl};
-use redquorum::protocol::nodes::ledger::Finding;
-use redquorum::testing::hooks::{ledger_commands, ledger_findings, script_command};
+use redquorum::protocol::nodes::ledger::{Finding, steps};
+use redquorum::testing::hooks::{ledger_findings, ledger_removal, ledger_script, script_command};
 
 /// Nothing expires during the test.
 const LONG: Duration = Duration::from_secs(3_600);
 
 const KEYS: [&str; 2] = ["a", "b"];
 
-fn draw(random: &mut StdRng, key: Key) -> Operation {
+pub fn draw(random: &mut StdRng, key: Key) -> Operation {
     let number = random.random_range(0..3);
     let (owner, reader) = (Owner::from_bytes([number; 16]), Owner::from_bytes([number + 3; 16]));
     let (ttl, retention) = (Ttl::unchecked(LONG), Retention::new(LONG));
@@ -49,7 +49,7 @@ fn draw(random: &mut StdRng, key: Key) -> Operation {
 }
 
 /// A tombstone has no script.
-fn command_of(operation: &Operation) -> Vec<Vec<u8>> {
+pub fn command_of(operation: &Operation) -> Vec<Vec<u8>> {
     let Operation::Auxiliary { key, request: Auxiliary::SetTombstone { owner, ttl } } = operation
     else {
         return script_command(std::slice::from_ref(operation));
@@ -127,10 +127,8 @@ fn difference(from: &str, to: &str) -> Option<String> {
         let operation = draw(&mut random, key);
         // This client does not keep the ledger yet.
         let keeps_ledger = !random.random_ratio(1, 10);
-        let [removal, script] =
-            if keeps_ledger { ledger_commands(&operation, LONG) } else { [None, None] };
 
-        let removed = removal.map(send);
+        let removed = ledger_removal(&operation).filter(|_| keeps_ledger).map(send);
         server.command(&command_of(&operation));
         store.execute(&operation, now);
         if !keeps_ledger {
@@ -141,7 +139,8 @@ fn difference(from: &str, to: &str) -> Option<String> {
             evict(&mut random, name, &server, &mut store);
         }
 
-        let found = without_times(ledger_findings([removed, script.map(send)]));
+        let recorded = ledger_script(&[&operation], 1, LONG, false).map(send);
+        let found = without_times(ledger_findings([removed, recorded], steps(&operation).count()));
         let expected = without_times(store.record(0, &operation, LONG, now));
         if found != expected {
             return Some(format!("step {step}: {operation:?} finds {found:?}, not {expected:?}"));

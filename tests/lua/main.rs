@@ -9,13 +9,15 @@
 //! The scripts are also replayed in Lua 5.4, which some Redis-compatible servers use. Those in
 //! `batch/` are tested only on real servers: they are neither changed nor replayed. Those in
 //! `primitives/` are compared with the store, but not changed. `ledger.rs` compares the ledger's
-//! script with the store, and changes each of its rules.
+//! script with the store, and changes each of its rules. `fresh_grants.rs` does both for that
+//! script's fast path, against the rest of the script.
 
 #![cfg(unix)]
 
 mod costs;
 mod crowd;
 mod equivalent;
+mod fresh_grants;
 mod history;
 mod ledger;
 mod lua54;

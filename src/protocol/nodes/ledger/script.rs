@@ -16,6 +16,7 @@ const MAX_PRUNED: usize = 1_000;
 pub struct Birth {
     /// The server's time, in milliseconds.
     pub at: u64,
+    /// The ledger is at least this old.
     pub age: Duration,
 }
 
