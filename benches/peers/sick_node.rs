@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use comparison::rslock::{Rslock, Tcp};
-use harness::{PREFIX, Network, Server, ServerSet};
+use harness::{Network, PREFIX, Server, ServerSet};
 use redquorum_bench::goal::Goal;
 use redquorum_bench::locker::Locker;
 use redquorum_bench::measure::runtime;
@@ -260,13 +260,16 @@ async fn call(client: impl Locker, key: String, limit: Duration) -> f64 {
 /// Keys whose queues are on each server in turn. Otherwise the servers' random markers would decide
 /// how much the fault matters.
 async fn keys_that_cover(servers: &ServerSet) -> Fallible<Vec<String>> {
-    let redlock = redquorum::Redlock::builder().nodes(servers.urls()).prefix(PREFIX).build().await?;
+    let redlock =
+        redquorum::Redlock::builder().nodes(servers.urls()).prefix(PREFIX).build().await?;
     let mut keys = Vec::new();
     for key in (0..1_000).map(|number| format!("bench:sick:{number}")) {
         let held = redlock.acquire(&key).await?;
         let waiter = tokio::spawn(redlock.lock(&key).into_future());
         while redlock.inspect(&key).await?.waiting() == 0 && !waiter.is_finished() {}
-        if servers[keys.len() % servers.len()].exists(&format!("locks:{{locks:{key}}}:redquorum:line")) {
+        if servers[keys.len() % servers.len()]
+            .exists(&format!("locks:{{locks:{key}}}:redquorum:line"))
+        {
             keys.push(key);
         }
         held.release().await?;

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use comparison::rslock::{Rslock, Tcp};
-use harness::{PREFIX};
+use harness::PREFIX;
 use redquorum::Redlock;
 use redquorum_bench::baseline::Baseline;
 use redquorum_bench::locker::Locker;

@@ -205,7 +205,8 @@ fn assert_printed_commands_reach(url: String, prefix: &str, primary: &harness::S
     let key = format!("{prefix}job");
     let call = |words: &str| {
         let words = format!("--prefix {prefix} --no-restart-delay {words}");
-        let output = run_to_end(cli_with(&[url.clone()], &words.split(' ').collect::<Vec<_>>()));
+        let output =
+            run_to_end(cli_with(std::slice::from_ref(&url), &words.split(' ').collect::<Vec<_>>()));
         assert_eq!(code(&output), 0, "{words}: {output:?}");
         out(&output)
     };
