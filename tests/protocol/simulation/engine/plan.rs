@@ -191,7 +191,7 @@ impl Plan {
         if injected_bug.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
             plan.in_queue = PerMille(1_000);
         }
-        let is_drawn = Draw::new(draw.clone().next() ^ 0x7368_6f72_74).chance(50);
+        let is_drawn = Draw::new(draw.clone().next() ^ 0x0073_686f_7274).chance(50);
         if injected_bug.map_or(is_drawn, Bug::is_about_tombstones) {
             return plan.with_short_delays(draw, injected_bug);
         }
