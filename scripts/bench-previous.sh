@@ -38,8 +38,8 @@ name = "previous"
 path = "$PWD/benches/previous/main.rs"
 
 [dependencies]
-previous = { package = "redquorum", path = "$release" }
-redquorum = { path = "$PWD" }
+previous = { package = "redquorum", path = "$release", features = ["blocking"] }
+redquorum = { path = "$PWD", features = ["blocking"] }
 redquorum-bench = { path = "$PWD/benches" }
 redquorum-bench-peers = { path = "$PWD/benches/peers", default-features = false }
 redquorum-harness = { path = "$PWD/tests/harness" }

@@ -1,97 +1,90 @@
-//! The instructions that a free lock takes on its caller's thread, as Valgrind counts them. Unlike
-//! a rate, they hardly depend on the machine or its load.
+//! The instructions that a call takes in all threads of its process, as Valgrind counts them.
+//! Unlike a rate, they hardly depend on the machine.
+//!
+//! A lock's code runs once and is then evicted, so the misses of the instruction cache count too.
 
-use std::fmt::Write;
 use std::io::ErrorKind;
 use std::process::Command;
 
-use harness::Server;
-use redquorum_bench::goal::Goal;
-use redquorum_bench::measure::runtime;
+use redquorum_bench::nodes::Nodes;
 use redquorum_bench::settings::step;
-use redquorum_bench::table::count;
-use tokio::task::JoinSet;
+use redquorum_bench::table::{Table, count};
 
 use crate::Result;
+use crate::counted::{self, WORKLOADS, Workload};
 use crate::releases::{Current, Previous, Release};
 
-/// The first argument of the process that is counted.
-pub const CHILD: &str = "--take-locks";
+/// What one call costs.
+struct Counts {
+    instructions: f64,
+    cache_misses: f64,
+}
 
-const TASKS: usize = 64;
-
-/// The locks of each task in two runs. Their difference leaves out the start and the end.
-const SHORT_RUN: usize = 5;
-const LONG_RUN: usize = 45;
-
-/// The table's row.
-pub fn compare(server: &Server) -> Result<Vec<String>> {
-    step("instructions");
-    let mut cells = vec![format!("the caller's instructions, with one node and {TASKS} tasks")];
-    match Command::new("valgrind").arg("--version").output() {
-        Err(error) if error.kind() == ErrorKind::NotFound => cells.push("needs valgrind".into()),
-        _ => {
-            let previous = for_one_lock(Previous::NAME, server)?;
-            let current = for_one_lock(Current::NAME, server)?;
-            cells.extend([count(current), Goal::AtMost(24e3).judge(&[current]), count(previous)]);
-        }
+pub fn compare(nodes: &Nodes) -> Result<Table> {
+    let mut table = Table::new([
+        "call",
+        "nodes",
+        "tasks",
+        "instructions",
+        "cache misses",
+        "goal",
+        Previous::NAME,
+        "its cache misses",
+        "instructions against it",
+    ]);
+    if let Err(error) = Command::new("valgrind").arg("--version").output()
+        && error.kind() == ErrorKind::NotFound
+    {
+        table.push(["needs valgrind".to_owned()]);
+        return Ok(table);
     }
-    Ok(cells)
+
+    for (number, workload) in WORKLOADS.iter().enumerate() {
+        step(&format!("instructions of {}", workload.name()));
+        let current = counts(Current::NAME, number, nodes)?;
+        let mut row = vec![workload.name(), workload.nodes.to_string(), workload.tasks.to_string()];
+        row.extend([rounded(current.instructions), count(current.cache_misses), String::new()]);
+        if workload.suits_previous_release() {
+            let previous = counts(Previous::NAME, number, nodes)?;
+            row.extend([rounded(previous.instructions), count(previous.cache_misses)]);
+            row.push(format!("{:.2}", current.instructions / previous.instructions));
+        }
+        table.push(row);
+    }
+    Ok(table)
 }
 
-fn for_one_lock(release: &str, server: &Server) -> Result<f64> {
-    let added = of_run(release, server, LONG_RUN)? - of_run(release, server, SHORT_RUN)?;
-    let exact = added / (TASKS * (LONG_RUN - SHORT_RUN)) as f64;
-    Ok((exact / 100.0).round() * 100.0)
+fn rounded(instructions: f64) -> String {
+    count((instructions / 100.0).round() * 100.0)
 }
 
-/// The instructions of a child's main thread.
-fn of_run(release: &str, server: &Server, locks: usize) -> Result<f64> {
+/// Runs the workload with this number under Callgrind.
+fn counts(release: &str, number: usize, nodes: &Nodes) -> Result<Counts> {
+    let workload: &Workload = &WORKLOADS[number];
     let folder = tempfile::tempdir()?;
     let status = Command::new("valgrind")
-        .args(["--quiet", "--tool=callgrind", "--separate-threads=yes"])
-        .arg("--callgrind-out-file=profile")
+        .args(["--quiet", "--tool=callgrind", "--fair-sched=yes", "--callgrind-out-file=profile"])
+        // The same caches on every machine.
+        .args(["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=8388608,16,64"])
+        .arg(format!("--dump-before={}", counted::MARK))
         .arg(std::env::current_exe()?)
-        .args([CHILD, release, &server.url(), &locks.to_string()])
+        .args([counted::CHILD, release, &number.to_string()])
+        .args(nodes.urls(workload.nodes))
         .current_dir(folder.path())
         .status()?;
     if !status.success() {
         return Err(format!("{release} under valgrind: {status}").into());
     }
-    let profile = std::fs::read_to_string(folder.path().join("profile-01"))?;
-    let total = profile.lines().find_map(|line| line.strip_prefix("totals: "));
-    Ok(total.ok_or("the profile has no total")?.parse()?)
-}
 
-pub fn child(arguments: &[String]) -> Result<()> {
-    let [release, url, locks] = arguments else { return Err("expected RELEASE URL LOCKS".into()) };
-    let tokio = runtime("current-thread");
-    if release == Previous::NAME {
-        tokio.block_on(take_locks::<Previous>(url, locks.parse()?))
-    } else {
-        tokio.block_on(take_locks::<Current>(url, locks.parse()?))
-    }
-}
-
-async fn take_locks<R: Release>(url: &str, locks: usize) -> Result<()> {
-    let client = R::connect(&[url.to_owned()]).await?;
-    let mut tasks = JoinSet::new();
-    for task in 0..TASKS {
-        let client = client.clone();
-        tasks.spawn(async move {
-            let mut key = format!("count:{task}:");
-            let stem = key.len();
-            for number in 0..locks {
-                key.truncate(stem);
-                write!(key, "{number}").ok()?;
-                client.acquire(&key).await?;
-            }
-            Some(())
-        });
-    }
-    if tasks.join_all().await.contains(&None) {
-        return Err("a free lock was refused".into());
-    }
-    client.close().await;
-    Ok(())
+    // The second part lies between the two marks.
+    let profile = std::fs::read_to_string(folder.path().join("profile.2"))?;
+    let line = |label| profile.lines().find_map(|line| line.strip_prefix(label));
+    let (Some(events), Some(totals)) = (line("events: "), line("totals: ")) else {
+        return Err("the profile has no totals".into());
+    };
+    let for_one_call = |event: &str| -> Result<f64> {
+        let total = events.split(' ').zip(totals.split(' ')).find(|(name, _)| *name == event);
+        Ok(total.ok_or("an event was not counted")?.1.parse::<f64>()? / workload.calls() as f64)
+    };
+    Ok(Counts { instructions: for_one_call("Ir")?, cache_misses: for_one_call("I1mr")? })
 }

@@ -5,15 +5,17 @@
 
 #![forbid(unsafe_code)]
 
+mod counted;
 mod instructions;
 mod permits;
 mod rates;
 mod releases;
+mod times;
 
 use std::process::ExitCode;
 
 use redquorum_bench::measure::runtime;
-use redquorum_bench::nodes::Nodes;
+use redquorum_bench::nodes::{N, Nodes};
 use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
@@ -25,7 +27,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match &arguments[..] {
-        [flag, rest @ ..] if flag == instructions::CHILD => instructions::child(rest),
+        [flag, rest @ ..] if flag == counted::CHILD => counted::child(rest),
         _ => runtime("multi-thread").block_on(compare(arguments)),
     };
     redquorum_bench::ended("previous", result.map_err(|error| error.to_string()))
@@ -35,10 +37,11 @@ async fn compare(arguments: Vec<String>) -> Result<()> {
     let settings = Settings::read(arguments.into_iter())?;
     let nodes = Nodes::start()?;
     publish("peak-rate", &rates::compare(&nodes, &settings).await?)?;
+    publish("call-times", &times::compare(&nodes.urls(N), &settings).await?)?;
+    publish("instructions", &instructions::compare(&nodes)?)?;
 
     let server = &nodes.healthy()[0];
     let mut costs = Table::new(["cost of one lock", Current::NAME, "goal", Previous::NAME]);
-    costs.push(instructions::compare(server)?);
     for row in permits::compare(server).await? {
         costs.push(row);
     }

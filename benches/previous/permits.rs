@@ -8,7 +8,7 @@ use redquorum_bench::results::median;
 use redquorum_bench::settings::step;
 
 use crate::Result;
-use crate::releases::{Current, Previous, Release};
+use crate::releases::{Call, Current, Previous, Release};
 
 const PERMITS: usize = 256;
 
@@ -39,7 +39,7 @@ pub async fn compare(server: &Server) -> Result<[Vec<String>; 2]> {
 
 async fn measure<R: Release>(server: &Server) -> Result<RoundTrips> {
     let name = format!("permits:{}", R::NAME);
-    let holder = R::connect(&[server.url()]).await?;
+    let holder = R::connect(&[server.url()], Call::Run).await?;
     let mut held = Vec::new();
     for _ in 1..PERMITS {
         held.push(holder.acquire_permit(&name, PERMITS).await?);
@@ -48,7 +48,7 @@ async fn measure<R: Release>(server: &Server) -> Result<RoundTrips> {
     let (mut first, mut next) = (Vec::new(), Vec::new());
     for _ in 0..CLIENTS {
         let proxy = Proxy::start(server);
-        let client = R::connect(&[proxy.url()]).await?;
+        let client = R::connect(&[proxy.url()], Call::Run).await?;
         // A client's first lock has more to do.
         client.acquire("warm-up").await.ok_or("a free lock was refused")?;
         // The proxy tells round trips apart by this delay.

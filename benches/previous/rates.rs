@@ -10,7 +10,7 @@ use redquorum_bench::settings::{Settings, step};
 use redquorum_bench::table::{Table, client, count};
 
 use crate::Result;
-use crate::releases::{Current, Previous, Release};
+use crate::releases::{Call, Current, Previous, Release};
 
 struct Load {
     nodes: usize,
@@ -21,9 +21,9 @@ struct Load {
 
 const LOADS: [Load; 6] = [
     Load { nodes: 1, has_fsync: false, tasks: 1, goal: Some(0.6) },
-    Load { nodes: 1, has_fsync: false, tasks: 64, goal: Some(1.0) },
-    Load { nodes: 5, has_fsync: false, tasks: 1, goal: Some(0.9) },
-    Load { nodes: 5, has_fsync: false, tasks: 64, goal: Some(2.0) },
+    Load { nodes: 1, has_fsync: false, tasks: 64, goal: Some(1.05) },
+    Load { nodes: 5, has_fsync: false, tasks: 1, goal: Some(1.05) },
+    Load { nodes: 5, has_fsync: false, tasks: 64, goal: Some(2.1) },
     Load { nodes: 5, has_fsync: true, tasks: 1, goal: None },
     Load { nodes: 5, has_fsync: true, tasks: 64, goal: None },
 ];
@@ -69,14 +69,16 @@ async fn connect(urls: &[String]) -> Result<Vec<Entrant>> {
         let rslock = WholeCall(Rslock::connect_with(urls, tcp)?);
         entrants.push(Entrant::new("rslock", HEALTHY, nodes, rslock));
     }
-    entrants.push(Entrant::new(Previous::NAME, HEALTHY, nodes, Previous::connect(urls).await?));
-    entrants.push(Entrant::new(Current::NAME, HEALTHY, nodes, Current::connect(urls).await?));
+    let previous = Previous::connect(urls, Call::Run).await?;
+    entrants.push(Entrant::new(Previous::NAME, HEALTHY, nodes, previous));
+    let current = Current::connect(urls, Call::Run).await?;
+    entrants.push(Entrant::new(Current::NAME, HEALTHY, nodes, current));
     Ok(entrants)
 }
 
 /// The call that a [`Release`] makes, with rslock.
 #[derive(Clone)]
-struct WholeCall(Rslock);
+pub struct WholeCall(pub Rslock);
 
 impl Locker for WholeCall {
     type Held = ();
