@@ -59,6 +59,9 @@ pub struct Round {
     tally: Tally,
     votes: PerNode<PackedVote>,
     others: Vec<(NodeId, Reply)>,
+    /// The nodes of these two kinds in `votes`, which every reply asks for several times.
+    granted: NodeSet,
+    pending: NodeSet,
 }
 
 impl Round {
@@ -70,6 +73,8 @@ impl Round {
             tally: Tally::Pending,
             votes: PerNode::new(quorum.node_count()),
             others: Vec::new(),
+            granted: NodeSet::EMPTY,
+            pending: NodeSet::first(quorum.node_count()),
         }
     }
 
@@ -79,6 +84,8 @@ impl Round {
         self.tally = Tally::Pending;
         self.votes.fill(PackedVote::default());
         self.others = Vec::new();
+        self.granted = NodeSet::EMPTY;
+        self.pending = NodeSet::first(self.votes.len());
     }
 
     pub fn started(&self) -> Instant {
@@ -131,8 +138,12 @@ impl Round {
             self.others.retain(|(other, _)| *other != node);
         }
         *cast = PackedVote { kind, micros, ..*cast };
-        if kind == VoteKind::Other {
-            self.others.push((node, reply));
+        self.pending.remove(node);
+        self.granted.remove(node);
+        match kind {
+            VoteKind::Granted => self.granted.insert(node),
+            VoteKind::Other => self.others.push((node, reply)),
+            _ => {}
         }
     }
 
@@ -155,10 +166,8 @@ impl Round {
     /// undecided before.
     pub fn expire(&mut self, now: Instant) -> bool {
         let elapsed = now.since(self.started);
-        for index in 0..self.votes.len() {
-            if self.votes[index].kind == VoteKind::Pending {
-                self.cast(NodeId::new(index), Reply::Unknown(Unknown::Timeout(elapsed)), elapsed);
-            }
+        for node in self.pending {
+            self.cast(node, Reply::Unknown(Unknown::Timeout(elapsed)), elapsed);
         }
         self.decide()
     }
@@ -182,10 +191,10 @@ impl Round {
         if self.tally != Tally::Pending {
             return false;
         }
-        let granted = self.nodes_with(VoteKind::Granted);
+        let granted = self.granted();
         self.tally = if self.quorum.is_reached_by(granted) {
             Tally::Reached
-        } else if !self.quorum.is_reached_by(granted | self.nodes_with(VoteKind::Pending)) {
+        } else if !self.quorum.is_reached_by(granted | self.pending()) {
             Tally::OutOfReach
         } else {
             Tally::Pending
@@ -193,44 +202,45 @@ impl Round {
         self.tally != Tally::Pending
     }
 
-    fn nodes_with(&self, kind: VoteKind) -> NodeSet {
-        let mut nodes = NodeSet::EMPTY;
-        for (index, cast) in self.votes.iter().enumerate() {
-            if cast.kind == kind {
-                nodes.insert(NodeId::new(index));
-            }
-        }
-        nodes & self.quorum.all()
+    /// The nodes whose vote is anything but a grant. A free lock has none.
+    fn dissenting(&self) -> NodeSet {
+        NodeSet::first(self.votes.len()) - self.granted - self.pending
     }
 
     fn nodes_where(&self, answered: impl Fn(&Reply) -> bool) -> NodeSet {
-        let votes = self.votes().enumerate().filter(|(_, vote)| vote.reply.is_some_and(&answered));
-        votes.map(|(index, _)| NodeId::new(index)).collect()
+        let granted = if answered(&Reply::Granted) { self.granted } else { NodeSet::EMPTY };
+        let has_answered =
+            |node: &NodeId| self.vote(*node).is_some_and(|vote| vote.reply.is_some_and(&answered));
+        granted | self.dissenting().filter(has_answered).collect()
     }
 
     pub fn granted(&self) -> NodeSet {
-        self.nodes_with(VoteKind::Granted)
+        self.granted & self.quorum.all()
     }
 
     /// The nodes that have not replied yet.
     pub fn pending(&self) -> NodeSet {
-        self.nodes_with(VoteKind::Pending)
+        self.pending & self.quorum.all()
     }
 
     /// Whether every vote so far is a grant.
     pub fn is_unanimous(&self) -> bool {
-        self.votes.iter().all(|cast| matches!(cast.kind, VoteKind::Pending | VoteKind::Granted))
+        self.dissenting().is_empty()
     }
 
     /// How many more votes of any kind can arrive before the round may be decided. Returns `None`
     /// once a node has replied with anything but a grant.
     pub fn deferrable_votes(&self) -> Option<u8> {
-        let granted = self.granted();
-        let spare = |list: NodeSet| {
-            let to_succeed = majority(list).saturating_sub((list & granted).len());
-            to_succeed.saturating_sub(1).min(list.len() - majority(list))
-        };
-        self.quorum.lists().map(spare).min().filter(|_| self.is_unanimous())?.try_into().ok()
+        if !self.is_unanimous() {
+            return None;
+        }
+        let mut spare = u8::MAX;
+        for list in self.quorum.lists() {
+            let to_succeed = majority(list).saturating_sub((list & self.granted).len());
+            let to_fail = list.len() - majority(list) + 1;
+            spare = spare.min(to_succeed.min(to_fail).saturating_sub(1) as u8);
+        }
+        Some(spare)
     }
 
     /// If a quorum has replied but not all of those replies are grants: the time from the round's
