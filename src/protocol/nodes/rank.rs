@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use crate::protocol::lock::lease::QueueNodes;
 use crate::protocol::lock::message::ClientId;
+use crate::protocol::lock::per_node::PerNode;
 use crate::protocol::lock::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
 
 /// A hash of a node's marker. It identifies the node to all clients, however they spell its
@@ -53,24 +54,33 @@ fn mix(mut hash: u64) -> u64 {
 /// that clients with only that list use the same queue. The other list's top nodes follow, because
 /// a release must hand over there too.
 pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
-    let key = fnv(key);
     let mut ranks = Ranks::default();
+    if let [Some(_)] = names {
+        ranks.best.insert(NodeId::new(0));
+        return ranks.and(NodeId::new(0));
+    }
+
+    let key = fnv(key);
     let mut unknown = NodeSet::EMPTY;
-    let name = |node: NodeId| names.get(node.index()).copied().flatten();
-    let weight = |node: &NodeId| name(*node).map(|name| mix(key ^ name.0));
     for list in quorum.lists() {
-        let mut unranked: NodeSet = list.filter(|node| name(*node).is_some()).collect();
-        unknown = unknown | (list - unranked);
-        for place in 0..=list.len() - majority(list) {
-            // Of equal nodes this is the first in the configured order, which clients most likely
-            // share.
-            let Some(node) = unranked.min_by_key(|node| Reverse(weight(node))) else { break };
-            unranked.remove(node);
-            ranks.push(node);
-            if place == 0 {
-                ranks.best.insert(node);
+        // Of equal nodes, the first in the configured order wins, which clients most likely share.
+        let mut weights = PerNode::<(Reverse<u64>, usize)>::new(list.len());
+        let mut known = 0;
+        for node in list {
+            if let Some(Some(name)) = names.get(node.index()) {
+                weights[known] = (Reverse(mix(key ^ name.0)), node.index());
+                known += 1;
+            } else {
+                unknown.insert(node);
             }
         }
+        weights[..known].sort_unstable();
+
+        let top = &weights[..known.min(list.len() - majority(list) + 1)];
+        if let Some((_, best)) = top.first() {
+            ranks.best.insert(NodeId::new(*best));
+        }
+        top.iter().for_each(|(_, index)| ranks.push(NodeId::new(*index)));
     }
 
     unknown.for_each(|node| ranks.push(node));
@@ -82,25 +92,33 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
 pub struct Ranks {
     nodes: [NodeId; MAX_NODES],
     count: u8,
+    /// The same nodes, without their order.
+    set: NodeSet,
     /// The top-ranked node of each node list.
     best: NodeSet,
 }
 
 impl Default for Ranks {
     fn default() -> Self {
-        Self { nodes: [NodeId::new(0); MAX_NODES], count: 0, best: NodeSet::EMPTY }
+        Self {
+            nodes: [NodeId::new(0); MAX_NODES],
+            count: 0,
+            set: NodeSet::EMPTY,
+            best: NodeSet::EMPTY,
+        }
     }
 }
 
 impl Ranks {
     /// Appends a node, unless it is already ranked.
     fn push(&mut self, node: NodeId) {
-        if self.as_slice().contains(&node) {
+        if self.set.contains(node) {
             return;
         }
         if let Some(place) = self.nodes.get_mut(usize::from(self.count)) {
             *place = node;
             self.count += 1;
+            self.set.insert(node);
         }
     }
 
@@ -131,8 +149,9 @@ impl Ranks {
         let mut first = NodeSet::EMPTY;
         first.insert(best);
         for node in self.as_slice().iter().copied().chain(quorum.all()) {
-            if !quorum.is_reached_by(first) {
-                first.insert(node);
+            first.insert(node);
+            if quorum.is_reached_by(first) {
+                break;
             }
         }
         let mut early = first;
@@ -143,7 +162,7 @@ impl Ranks {
     }
 
     pub fn set(&self) -> NodeSet {
-        self.as_slice().iter().copied().collect()
+        self.set
     }
 }
 

@@ -4,7 +4,6 @@ use smallvec::SmallVec;
 
 use super::Epoch;
 use super::verdicts::Verdicts;
-use crate::node::Node;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::NodeId;
 use crate::protocol::lock::lease::QueueNodes;
@@ -17,7 +16,8 @@ impl Epoch {
     /// The nodes that may keep the queue of a key, if the client uses queues.
     pub(crate) fn ranks(&self, key: &Key) -> Option<Ranks> {
         self.config.in_queue.then(|| {
-            let names: SmallVec<_, 8> = self.nodes.iter().map(Node::name).collect();
+            let mut names = SmallVec::<_, 8>::new();
+            self.nodes.iter().for_each(|node| names.push(node.name()));
             let ranks = rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues());
             match self.waiter_hints.avoidance() {
                 Some(mut avoided_nodes) => {

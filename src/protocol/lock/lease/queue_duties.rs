@@ -224,8 +224,8 @@ impl QueueNodes {
     /// rest. If `best` came last, the waiter would be woken later than necessary. If it came first,
     /// the woken waiter's claims could overtake the releases to the other nodes.
     pub(crate) fn next(&self, unsent: NodeSet) -> Option<NodeId> {
-        let early = unsent.filter(|node| self.early.contains(*node)).min();
-        early
+        (unsent & self.early)
+            .pop()
             .or_else(|| unsent.contains(self.best).then_some(self.best))
             .or_else(|| { unsent }.pop())
     }
