@@ -47,7 +47,7 @@ fn release(mailbox: &Arc<Mailbox>) -> Outgoing {
     Outgoing {
         operation: Operation::Release { key, owner, asks: false },
         overwrite_ttl: None,
-        cleanup: Some(Box::new(cleanup)),
+        cleanup: Some(cleanup),
         mailbox: mailbox.clone(),
         call: CallId(0),
     }

@@ -18,10 +18,8 @@ pub(crate) struct Outgoing {
     /// For a lease's call: its
     /// [TTL on a node without scripts](crate::protocol::lock::lease::Lease::overwrite_ttl).
     pub(crate) overwrite_ttl: Option<Ttl>,
-    /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted. It
-    /// is boxed because it would double the size of every call, and a call is moved about ten
-    /// times.
-    pub(crate) cleanup: Option<Box<Cleanup>>,
+    /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted.
+    pub(crate) cleanup: Option<Cleanup>,
     /// Where the reply goes.
     pub(crate) mailbox: Arc<Mailbox>,
     /// The caller's ID for the call, which the reply carries back.
@@ -31,7 +29,8 @@ pub(crate) struct Outgoing {
 /// An accepted call, which gets exactly one reply. Dropping it replies [`Reply::Unknown`].
 #[derive(Debug)]
 pub(crate) struct Call {
-    pub(super) request: Option<Outgoing>,
+    /// Boxed, because a call is moved about ten times.
+    pub(super) request: Option<Box<Outgoing>>,
     /// The connection to which it was accepted. It must not be sent on any other.
     pub(crate) connection: ConnectionId,
     pub(super) shared: Arc<NodeState>,
@@ -59,7 +58,7 @@ impl ledger::Call for Call {
 impl Call {
     /// The request; `None` once it has been answered.
     pub(crate) fn request(&self) -> Option<&Outgoing> {
-        self.request.as_ref()
+        self.request.as_deref()
     }
 
     pub(crate) fn operation(&self) -> Option<&Operation> {
@@ -83,14 +82,17 @@ impl Call {
 
     /// Prepares the operation for a command that overwrites the key's TTL.
     pub(crate) fn use_overwrite_ttl(&mut self) {
-        if let Some(Outgoing { operation, overwrite_ttl: Some(ttl), .. }) = &mut self.request {
+        if let Some(Outgoing { operation, overwrite_ttl: Some(ttl), .. }) =
+            self.request.as_deref_mut()
+        {
             operation.raise_ttl(*ttl);
         }
     }
 
     /// Turns a release that checks for waiters into its hand-over. Leaves any other call as it is.
     pub(crate) fn hand_over_at_once(&mut self) {
-        if let Some(Outgoing { operation, cleanup: Some(cleanup), .. }) = &mut self.request
+        if let Some(Outgoing { operation, cleanup: Some(cleanup), .. }) =
+            self.request.as_deref_mut()
             && let Some(hand_over) = cleanup.hand_over_for(operation)
         {
             *operation = hand_over;
@@ -104,13 +106,13 @@ impl Call {
         let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;
         let cleanup = cleanup.after(self.connection, reply, at)?;
         self.shared.load.begin_call();
-        let request = Some(Outgoing {
+        let request = Some(Box::new(Outgoing {
             operation: cleanup.operation(),
             overwrite_ttl: None,
-            cleanup: Some(Box::new(cleanup)),
+            cleanup: Some(cleanup),
             mailbox: Mailbox::new(),
             call: CallId::default(),
-        });
+        }));
         Some(Call { request, connection: self.connection, shared: self.shared.clone() })
     }
 
@@ -136,14 +138,14 @@ impl Call {
 
     /// Like [`Call::finish`], but by reference. Afterwards [`Call::request`] is `None`.
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
-        let Some(request) = self.request.take() else { return };
+        let Some(mut request) = self.request.take() else { return };
         self.shared.load.end_poll(&request.operation);
         let node = self.shared.id;
         let eligibility = self.shared.node_table.eligibility_for(node, &request.operation, at);
-        self.shared.add_cleanup(request.cleanup.and_then(|cleanup| {
+        if let Some(cleanup) = request.cleanup.take() {
             let weighed = cleanup.weighed(&reply, eligibility);
-            cleanup.after(self.connection, &weighed, at)
-        }));
+            self.shared.add_cleanup(cleanup.after(self.connection, &weighed, at));
+        }
         self.shared.waiter_hints.handle_reply(node, request.call, &request.operation, &reply, at);
         metrics::answered(&self.shared.address, request.operation.name(), &reply);
         request.mailbox.deliver(Answer {

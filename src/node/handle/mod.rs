@@ -106,7 +106,8 @@ impl Node {
     ///
     /// If the node cannot take it, nothing is written, and its cleanup goes to the janitor. Never
     /// blocks, and works from any thread.
-    pub(crate) fn send(&self, request: Outgoing) -> Result<ConnectionId, NotSent> {
+    pub(crate) fn send(&self, request: impl Into<Box<Outgoing>>) -> Result<ConnectionId, NotSent> {
+        let request = request.into();
         if request.operation.releases() {
             // Rule 2: from here on, no earlier write of this owner may be resent in a fallback
             // form.
@@ -119,7 +120,7 @@ impl Node {
             Ok(connection) => connection,
             Err(reason) => {
                 self.shared.missed_lock.fetch_or(request.operation.creates(), Ordering::Relaxed);
-                self.shared.add_cleanup(request.cleanup.map(|cleanup| *cleanup));
+                self.shared.add_cleanup(request.cleanup);
                 return Err(reason);
             }
         };
@@ -129,7 +130,7 @@ impl Node {
             // The task has ended. The call must not report to its mailbox, because the caller is
             // told here.
             let request = refused.0.request.take();
-            self.shared.add_cleanup(request.and_then(|request| Some(*request.cleanup?)));
+            self.shared.add_cleanup(request.and_then(|request| request.cleanup));
             self.shared.load.end_call();
             NotSent::Closed
         })

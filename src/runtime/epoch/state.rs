@@ -122,7 +122,7 @@ impl Epoch {
         &self,
         node: NodeId,
         traffic: Traffic,
-        call: Outgoing,
+        call: Box<Outgoing>,
     ) -> Result<ConnectionId, NotSent> {
         let node = self.nodes.get(node.index()).ok_or(NotSent::Closed)?;
         match node.shed(traffic, || self.quorum_delay()) {

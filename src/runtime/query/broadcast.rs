@@ -128,12 +128,12 @@ impl<'a> Broadcast<'a> {
     }
 }
 
-fn call(operation: &Operation, mailbox: &Arc<Mailbox>) -> Outgoing {
-    Outgoing {
+fn call(operation: &Operation, mailbox: &Arc<Mailbox>) -> Box<Outgoing> {
+    Box::new(Outgoing {
         operation: operation.clone(),
         overwrite_ttl: None,
         cleanup: None,
         mailbox: mailbox.clone(),
         call: CallId::default(),
-    }
+    })
 }

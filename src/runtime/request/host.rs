@@ -434,11 +434,10 @@ impl Host for RequestHost {
         ToSend { node, call, operation, cleanup, .. }: ToSend,
     ) -> Result<ConnectionId, NotSent> {
         let mailbox = self.waiting.as_ref().ok_or(NotSent::Closed)?.mailbox.clone();
-        let cleanup = cleanup.map(Box::new);
         self.epoch.send(
             node,
             Traffic::of(&operation),
-            Outgoing { operation, overwrite_ttl: None, cleanup, mailbox, call },
+            Box::new(Outgoing { operation, overwrite_ttl: None, cleanup, mailbox, call }),
         )
     }
 

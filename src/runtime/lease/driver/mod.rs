@@ -415,14 +415,11 @@ impl Driver {
                 self.listening.get_or_insert_with(listen);
             }
 
-            let cleanup = send.cleanup.map(Box::new);
             let overwrite_ttl = Some(self.lease.overwrite_ttl());
             let traffic = Traffic::of_lease(&self.lease, &operation);
-            let accepted = self.epoch.send(
-                send.node,
-                traffic,
-                Outgoing { operation, overwrite_ttl, cleanup, mailbox, call: send.call },
-            );
+            let (call, cleanup) = (send.call, send.cleanup);
+            let outgoing = Outgoing { operation, overwrite_ttl, cleanup, mailbox, call };
+            let accepted = self.epoch.send(send.node, traffic, Box::new(outgoing));
             self.open_calls += u32::from(accepted.is_ok());
             let now = *now.get_or_insert_with(|| self.epoch.clock.now());
             self.lease.handle_sent(send.node, send.call, accepted, now);

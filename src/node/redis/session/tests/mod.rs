@@ -80,14 +80,7 @@ fn send(node: &Node, mailbox: &Arc<Mailbox>, operation: Operation) {
     let cleanup = operation.owner().filter(|_| operation.releases()).map(|owner| {
         let ttl = Ttl::unchecked(Duration::from_secs(1));
         let doubt = Doubt::known(Instant::default(), ttl);
-        Box::new(Cleanup::new(
-            NodeId::new(0),
-            operation.key().clone(),
-            owner,
-            doubt,
-            ttl,
-            Default::default(),
-        ))
+        Cleanup::new(NodeId::new(0), operation.key().clone(), owner, doubt, ttl, Default::default())
     });
     node.send(Outgoing {
         operation,
