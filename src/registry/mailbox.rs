@@ -51,7 +51,7 @@ impl News {
     /// A buffer of the usual size is kept for the next round, because freeing it on another thread
     /// than the one that allocated it is slow.
     fn move_answers(&mut self, to: &mut Answers) {
-        to.extend(self.answers.drain(..));
+        self.answers.drain(..).for_each(|answer| to.push(answer));
         if self.answers.capacity() > USUAL_NODES {
             self.answers = Vec::new();
         }
@@ -61,6 +61,14 @@ impl News {
 impl Mailbox {
     pub(crate) fn new() -> Arc<Self> {
         Arc::default()
+    }
+
+    /// A mailbox with room for one round. The allocator is quickest if the thread that frees the
+    /// buffer has also allocated it.
+    pub(crate) fn for_round(nodes: usize) -> Arc<Self> {
+        let news = News { answers: Vec::with_capacity(nodes), signals: None };
+        let state = Mutex::new(State { news, waker: None, deferrable: None });
+        Arc::new(Self { state, over: AtomicBool::new(false), latest_extension: AtomicU64::new(0) })
     }
 
     /// Adds a reply, and wakes the driver unless the reply is a grant that cannot decide the

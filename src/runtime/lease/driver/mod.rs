@@ -122,7 +122,7 @@ impl Driver {
     }
 
     fn mailbox(&mut self) -> Arc<Mailbox> {
-        self.mailbox.get_or_insert_with(Mailbox::new).clone()
+        self.mailbox.get_or_insert_with(|| Mailbox::for_round(self.epoch.nodes.len())).clone()
     }
 
     /// Frees the mailbox if no call is in flight. The mailbox is what stops a write from being
