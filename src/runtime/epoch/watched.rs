@@ -4,8 +4,8 @@
 //! loss before the first byte of the release is sent (rule 8).
 
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::clock::{Clock, Process};
@@ -27,8 +27,7 @@ pub(crate) struct Watched {
     last_deadline: AtomicU64,
     /// Whether the holder's work was cut off, so that the lock must not be released.
     is_cut_off: AtomicBool,
-    /// Created for the first watcher, since many leases have none.
-    changed: OnceLock<Box<Notify>>,
+    changed: Notify,
 }
 
 impl Watched {
@@ -77,8 +76,8 @@ impl Watched {
         }
         // Notify without holding the mutex, because a woken watcher may use the guard immediately.
         drop(view);
-        if has_changed && let Some(changed) = self.changed.get() {
-            changed.notify_waiters();
+        if has_changed {
+            self.changed.notify_waiters();
         }
         result
     }
@@ -106,7 +105,7 @@ impl Watched {
     /// Resolves once the view is no longer `seen`.
     pub(crate) async fn changed_from(&self, seen: HolderView) {
         // Before reading the view, so that no change is missed.
-        let changed = self.changed.get_or_init(Box::default).notified();
+        let changed = self.changed.notified();
         if self.view() == seen {
             changed.await;
         }
@@ -122,7 +121,7 @@ impl Watched {
         async move {
             loop {
                 // Before reading the view, so that no change is missed.
-                let changed = watched.changed.get_or_init(Box::default).notified();
+                let changed = watched.changed.notified();
                 let deadline = match watched.view() {
                     HolderView::NotHeld => return Lost::Released,
                     HolderView::Over(lost) => return lost,
