@@ -32,6 +32,20 @@ pub(super) fn add_polls(cmd: &mut Cmd, key: &[u8], prefix: &[u8]) {
     add(cmd, key, prefix, POLLS_SUFFIX);
 }
 
+/// [`add_polls`] for the keys of a batch. One buffer for all is quicker than the command's writer.
+pub(super) fn add_polls_of_each<'a>(
+    cmd: &mut Cmd,
+    keys: impl Iterator<Item = &'a [u8]>,
+    prefix: &[u8],
+) {
+    let mut name = Vec::new();
+    for key in keys {
+        name.clear();
+        write_auxiliary_key(key, prefix, POLLS_SUFFIX, |part| name.extend_from_slice(part));
+        cmd.write_arg(&name);
+    }
+}
+
 /// Adds both names, as most scripts of a queue take them.
 pub(super) fn add_queue_and_polls(cmd: &mut Cmd, key: &[u8], prefix: &[u8]) {
     add_queue(cmd, key, prefix);

@@ -72,7 +72,7 @@ impl Batch {
                 .count();
             cmd.arg(operations.len() + asking);
             keys.clone().for_each(|key| _ = cmd.arg(key));
-            keys.take(asking).for_each(|key| names::add_polls(&mut cmd, key, prefix));
+            names::add_polls_of_each(&mut cmd, keys.take(asking), prefix);
         }
 
         for operation in operations {
