@@ -184,7 +184,7 @@ impl ResumeRequest {
 
     async fn resume_in(&self, running: &Arc<RunningEpoch>) -> Result<LockGuard, ResumeError> {
         let epoch = &running.epoch;
-        let (params, keeping) = self.options.params(&epoch.config, epoch.quorum)?;
+        let (params, keeping) = self.options.params(epoch)?;
         let (key, owner) = self.parts.read(&epoch.config)?;
         let token = self.parts.fencing_token();
         // A forged token would exhaust the key's counters on all nodes.

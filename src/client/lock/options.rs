@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::config::{Config, InvalidRequest, KeepAlive};
-use crate::protocol::lock::Quorum;
 use crate::protocol::lock::lease::Params;
 use crate::protocol::lock::wait::Wait;
+use crate::runtime::epoch::Epoch;
 
 /// The options of one request. `None` means the client's setting.
 #[derive(Clone, Copy, Debug)]
@@ -57,13 +57,15 @@ impl Options {
     }
 
     /// Validates the options, and returns the lease's parameters and renewal policy.
-    pub(crate) fn params(
-        &self,
-        config: &Config,
-        quorum: Quorum,
-    ) -> Result<(Params, KeepAlive), InvalidRequest> {
+    pub(crate) fn params(&self, epoch: &Epoch) -> Result<(Params, KeepAlive), InvalidRequest> {
+        let Epoch { config, quorum, default_params, .. } = epoch;
+        let ttl = self.ttl.unwrap_or(config.ttl);
         let keeping = self.keeping.in_force();
-        let params = config.params(quorum, self.ttl.unwrap_or(config.ttl), keeping)?;
-        Ok((params, keeping))
+        match default_params {
+            Some(params) if ttl == config.ttl && keeping == config.keeping.in_force() => {
+                Ok((*params, keeping))
+            }
+            _ => Ok((config.params(*quorum, ttl, keeping)?, keeping)),
+        }
     }
 }

@@ -219,7 +219,7 @@ impl Target {
         };
         let key = config.key(name)?;
 
-        let (params, keeping) = options.params(config, epoch.quorum)?;
+        let (params, keeping) = options.params(epoch)?;
         if let Some(length) =
             self.metadata.as_deref().map(str::len).filter(|length| *length > MAX_METADATA)
         {
@@ -252,7 +252,7 @@ impl Target {
         };
 
         let is_campaign = matches!(self.kind, Kind::Campaign);
-        let default_wait = if is_campaign { Wait::Unlimited } else { config.wait() };
+        let default_wait = if is_campaign { Wait::Unlimited } else { epoch.default_wait };
         let wait = options.wait.unwrap_or(default_wait);
         // A try gets its usual answer from the nodes.
         if !wait.is_one_attempt()

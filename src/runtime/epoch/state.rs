@@ -16,7 +16,9 @@ use crate::config::Config;
 use crate::node::{Address, Node, Outgoing, State};
 use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::load::delay::Delay;
+use crate::protocol::lock::lease::Params;
 use crate::protocol::lock::message::{ConnectionId, NotSent};
+use crate::protocol::lock::wait::Wait;
 use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::protocol::primitives::once::KnownRecords;
@@ -32,6 +34,9 @@ pub(crate) struct Epoch {
     pub(crate) addresses: Box<[Address]>,
     pub(crate) quorum: Quorum,
     pub(crate) config: Config,
+    /// What `config` gives a request without options. To derive it takes 2 % of a free lock's time.
+    pub(crate) default_params: Option<Params>,
+    pub(crate) default_wait: Wait,
     pub(crate) delay: Option<RestartDelay>,
     pub(crate) hazards: Hazards,
     pub(crate) logged: Logged,

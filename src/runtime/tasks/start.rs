@@ -244,6 +244,8 @@ pub(crate) fn start(
         nodes,
         addresses,
         quorum,
+        default_params: config.params(quorum, config.ttl, config.keeping.in_force()).ok(),
+        default_wait: config.wait(),
         config,
         delay,
         hazards: Hazards::new(),

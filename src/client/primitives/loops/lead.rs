@@ -136,7 +136,7 @@ impl LockRequest<Leadership> {
         let epoch = self.redlock.epoch();
         let mut options = self.target.options;
         options.keep_alive();
-        let (params, keeping) = options.params(&epoch.config, epoch.quorum)?;
+        let (params, keeping) = options.params(&epoch)?;
         if keeping.max_hold.is_some() {
             return Err(InvalidRequest::MaxHoldOfLeader);
         }
