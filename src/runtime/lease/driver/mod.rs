@@ -76,29 +76,34 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
+    #[inline]
     fn new(lease: Lease, hold: metrics::Hold, epoch: Arc<Epoch>) -> Box<Self> {
-        Box::new(Self {
-            granted_at: lease.round().started(),
-            lease,
-            mailbox: None,
-            open_calls: 0,
-            watched: Arc::default(),
-            hold,
-            listening: None,
-            extras: None,
-            is_renewed: None,
-            releases_in_background: false,
-            omits_holder_name: false,
-            is_renewal_late: false,
-            has_tried_in_time: false,
-            counted: None,
-            is_registered: false,
-            is_loss_logged: false,
-            loss_cause: None,
-            obstacle: None,
-            displaced_on: None,
-            epoch,
-        })
+        // Allocating first lets the compiler build the value in place.
+        Box::write(
+            Box::new_uninit(),
+            Self {
+                granted_at: lease.round().started(),
+                lease,
+                mailbox: None,
+                open_calls: 0,
+                watched: Arc::default(),
+                hold,
+                listening: None,
+                extras: None,
+                is_renewed: None,
+                releases_in_background: false,
+                omits_holder_name: false,
+                is_renewal_late: false,
+                has_tried_in_time: false,
+                counted: None,
+                is_registered: false,
+                is_loss_logged: false,
+                loss_cause: None,
+                obstacle: None,
+                displaced_on: None,
+                epoch,
+            },
+        )
     }
 
     /// Wraps a new lease, and sends its first round.
@@ -237,17 +242,16 @@ impl Driver {
 
     /// Starts the release. [`Event::Released`] follows.
     pub(crate) fn release(&mut self) {
+        let loss = self.take_loss();
         self.end(Lease::release);
+        // Only now, so that a subscriber that panics cannot prevent the release.
+        if let Some(loss) = loss {
+            self.log_late_loss(loss);
+        }
         self.log_step("releasing");
     }
 
-    /// Releases without an event, in any state.
-    pub(crate) fn abandon(&mut self) {
-        self.end(Lease::abandon);
-    }
-
     fn end(&mut self, end: fn(&mut Lease, Instant)) {
-        let loss = self.take_loss();
         let was_held = self.lease.validity().is_some();
         if was_held && let Some(ranks) = self.epoch.ranks(self.lease.key()) {
             self.lease.note_queues(self.epoch.queues(&ranks));
@@ -262,10 +266,6 @@ impl Driver {
         if was_held && lease.makes_way_for_the_next() && waiter_hints.is_contended(lease.key()) {
             wakeups
                 .change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
-        }
-        // Only now, so that a subscriber that panics cannot prevent the release.
-        if let Some(loss) = loss {
-            self.log_late_loss(loss);
         }
     }
 
@@ -445,7 +445,7 @@ impl Drop for Driver {
 
         let loss = self.take_loss();
         let was_held = self.lease.validity().is_some();
-        self.abandon();
+        self.end(Lease::abandon);
         if self.listening.is_some() {
             let now = self.epoch.clock.now();
             self.epoch.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
