@@ -1,6 +1,6 @@
 //! The renewal task: it wakes each auto-renewed lease for its replies and its timers.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
@@ -12,9 +12,9 @@ use super::{Fresh, IN_RENEWAL_TASK, LeaseId, Order, Orders, Slot};
 use crate::clock::Clock;
 use crate::node::redis::MAX_BATCH;
 use crate::node::{Cork, Node};
-use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Event, NotExtended};
 use crate::protocol::lock::renewal::{Due, Renewal};
+use crate::protocol::lock::{Instant, QuickMap};
 use crate::runtime::epoch::watched::Lost;
 use crate::runtime::lease::driver::Driver;
 use crate::sync::Mutex;
@@ -51,10 +51,10 @@ async fn work(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: Cancel
         clock,
         replied,
         fresh,
-        leases: HashMap::new(),
+        leases: QuickMap::default(),
         due: BTreeSet::new(),
         in_flight: BTreeSet::new(),
-        result_senders: HashMap::new(),
+        result_senders: QuickMap::default(),
         closed: false,
     };
 
@@ -97,13 +97,13 @@ struct Work {
     replied: mpsc::UnboundedSender<LeaseId>,
     fresh: Arc<Mutex<Fresh>>,
     /// Boxed, because a hash table has up to twice as many places as entries.
-    leases: HashMap<LeaseId, Box<Renewing>>,
+    leases: QuickMap<LeaseId, Box<Renewing>>,
     /// Leases that wait for their next extension, or for their end.
     due: BTreeSet<(Instant, LeaseId)>,
     /// Leases that wait for the verdict on an extension, with its deadline.
     in_flight: BTreeSet<(Instant, LeaseId)>,
     /// Where the results of explicit extensions go.
-    result_senders: HashMap<LeaseId, oneshot::Sender<Event>>,
+    result_senders: QuickMap<LeaseId, oneshot::Sender<Event>>,
     closed: bool,
 }
 
