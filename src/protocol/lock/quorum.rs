@@ -63,7 +63,17 @@ impl NodeSet {
     }
 
     pub fn len(self) -> usize {
-        self.0.count_ones() as usize
+        // Without special compiler options, x86 takes fifteen instructions to count bits.
+        const COUNTS: [u8; 256] = {
+            let mut counts = [0; 256];
+            let mut bits = 0;
+            while bits < counts.len() {
+                counts[bits] = bits.count_ones() as u8;
+                bits += 1;
+            }
+            counts
+        };
+        if self.0 < 256 { COUNTS[self.0 as usize].into() } else { self.0.count_ones() as usize }
     }
 
     pub fn is_empty(self) -> bool {
