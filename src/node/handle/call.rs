@@ -101,9 +101,12 @@ impl Call {
 
     /// If a release found waiters, returns the hand-over call that must follow on the same
     /// connection. That call inherits the release's cleanup, and its reply is discarded.
+    #[inline]
     pub(crate) fn next(&mut self, reply: &Reply, at: Instant) -> Option<Call> {
-        let awaited = *reply == Reply::Awaited;
-        let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;
+        if !matches!(reply, Reply::Awaited) {
+            return None;
+        }
+        let cleanup = self.request.as_mut()?.cleanup.take()?;
         let cleanup = cleanup.after(self.connection, reply, at)?;
         self.shared.load.begin_call();
         let request = Some(Box::new(Outgoing {

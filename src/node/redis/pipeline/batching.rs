@@ -8,6 +8,9 @@
 //! gets its own result. On Redis 8.4 and Valkey 9.1, several sets can share one `MSETEX … NX`, and
 //! `protocol/nodes/set_batching.rs` decides when they do.
 
+use std::collections::HashSet;
+use std::hash::BuildHasherDefault;
+
 use redis::Value;
 use smallvec::SmallVec;
 
@@ -17,8 +20,8 @@ use crate::node::redis::address::Address;
 use crate::node::redis::command::batch::{Batch, MAX_BATCH};
 use crate::node::redis::command::{self, Form};
 use crate::node::redis::connect::bounds::TRUNCATED_LEN;
-use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::Operation;
+use crate::protocol::lock::{Instant, QuickHasher};
 
 /// The smallest batch for which one command is cheaper than separate commands.
 const MIN_BATCH: usize = 3;
@@ -29,7 +32,7 @@ pub(super) struct Batches {
     /// Indexed by [`Batch`].
     calls: [Vec<Call>; Batch::ALL.len()],
     /// The hashes of the collected calls' keys.
-    keys: Vec<u64>,
+    keys: HashSet<u64, BuildHasherDefault<QuickHasher>>,
     /// Whether each kind's script has been sent as text, so that `EVALSHA` can be used.
     is_loaded: [bool; Batch::ALL.len()],
 }
@@ -72,7 +75,9 @@ impl Pipeline<'_> {
             if self.batches.keys.len() >= MAX_BATCH || self.batches.keys.contains(&key) {
                 self.send_batches();
             }
-            self.batches.keys.extend(batch.map(|_| key));
+            if batch.is_some() {
+                self.batches.keys.insert(key);
+            }
         }
         batch
     }

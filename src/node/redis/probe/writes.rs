@@ -53,7 +53,7 @@ impl Writes {
 /// What the replies to some acquires show of the server.
 #[derive(Debug, Default)]
 pub(crate) struct LockReplies {
-    pub(super) has_grant: bool,
+    pub(crate) has_grant: bool,
     /// The latest unknown error, unless a grant has followed it.
     pub(super) error: Option<ServerMessage>,
 }
