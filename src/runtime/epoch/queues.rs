@@ -29,11 +29,11 @@ impl Epoch {
     }
 
     /// Finds the nodes that are distant or erratic, for [`Epoch::ranks`].
-    pub(crate) fn update_avoided_nodes(&self) {
+    pub(crate) fn update_avoided_nodes(&self, quorum_delay: impl Fn() -> Option<Delay>) {
         let earlier = self.waiter_hints.avoided_nodes();
         let is_distant = |node: &NodeId| {
             self.delay(*node)
-                .is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
+                .is_some_and(|it| it.is_distant(earlier.contains(*node), &quorum_delay))
         };
         let distant = self.quorum.all().filter(|node| is_distant(node) && self.is_usable(*node));
         // An erratic node is often suspect or reconnecting. It counts meanwhile, or the clients'
@@ -51,8 +51,8 @@ impl Epoch {
             return latest.quorum_delay;
         }
 
-        self.update_avoided_nodes();
         let quorum_delay = self.quorum_delay();
+        self.update_avoided_nodes(|| quorum_delay);
         *self.verdicts.lock() = Verdicts::new(quorum_delay, now);
         quorum_delay
     }

@@ -244,7 +244,7 @@ impl RequestHost {
     fn handle_position(&mut self, key: &Key, position: &Position) {
         let epoch = &self.epoch;
         let now = self.now();
-        epoch.update_avoided_nodes();
+        epoch.update_avoided_nodes(|| epoch.quorum_delay());
         if epoch.check_holder_ttl(key, position.holder.as_ref()) {
             epoch.hazards.short_restart_delay.set_present(true);
         }

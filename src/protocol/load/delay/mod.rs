@@ -66,6 +66,9 @@ pub enum Load {
 
 impl Load {
     fn of(delay: Duration, usual: Duration) -> Self {
+        if delay <= SLOW_MARGIN {
+            return Self::Normal;
+        }
         match delay.saturating_sub(tolerated(usual)) {
             excess if excess > SATURATED_MARGIN => Self::Saturated,
             excess if excess > CONGESTED_MARGIN => Self::Congested,
