@@ -8,3 +8,11 @@ use std::pin::Pin;
 
 /// A boxed future that is also `Sync`, so that the public futures which await it are too.
 pub(super) type SyncBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
+
+/// Like `Box::pin(make())`, but allocates first. The compiler can then build the future in place,
+/// instead of copying it there.
+#[inline(always)]
+pub(super) fn pin_in_place<F>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
+    let memory = Box::new_uninit();
+    Box::into_pin(Box::write(memory, make()))
+}

@@ -13,6 +13,7 @@ use super::guard_trait::Guard;
 use super::options::Options;
 use super::target::{Acquired, Kind, Target};
 use crate::client::Redlock;
+use crate::client::boxed::pin_in_place;
 use crate::client::error::AcquireError;
 use crate::protocol::lock::wait::Wait;
 
@@ -506,7 +507,7 @@ fn boxed_acquire(
     redlock: Redlock,
     target: Target,
 ) -> BoxFuture<'static, Result<Acquired, AcquireError>> {
-    Box::pin(async move { target.acquire(&redlock.epochs, |_| {}).await })
+    pin_in_place(|| async move { target.acquire(&redlock.epochs, |_| {}).await })
 }
 
 impl<G> Clone for LockRequest<G> {

@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use tracing::Instrument;
 
@@ -13,6 +12,7 @@ use super::options::Options;
 use super::request_log::RequestLog;
 use super::scope::enclosing_key;
 use super::span::if_enabled;
+use crate::client::boxed::pin_in_place;
 use crate::client::error::AcquireError;
 use crate::client::nodes::epochs::{Epochs, RunningEpoch};
 use crate::config::InvalidRequest;
@@ -32,6 +32,7 @@ use crate::runtime::lease::gate::Gate;
 use crate::runtime::lease::handle::LeaseHandle;
 use crate::runtime::request::acquire::acquire;
 use crate::runtime::request::host::{Leases, NotAcquired};
+use crate::runtime::request::running::Running;
 
 /// What a request locks, and how.
 #[derive(Clone, Debug)]
@@ -141,19 +142,20 @@ impl Target {
         let params = spec.params;
         let metadata = self.metadata.as_deref();
         let span = if_enabled(tracing::debug_span!("acquire", key = %spec.target.key(0)));
-        let acquiring = span.in_scope(|| {
-            acquire(epoch, places, admission, *spec, metadata, self.options.metrics_kind, started)
-        });
-        Box::pin(acquiring.instrument(span).map_err(move |why| {
-            if let NotAcquired::Failed(_, end) = &why {
-                on_end(end);
-            }
-            let mut error = AcquireError::of(why, &params, epoch);
-            if let Kind::Slots(_) = self.kind {
-                error.mark_as_semaphore();
-            }
-            error
-        }))
+        let kind = self.options.metrics_kind;
+        let running = span.in_scope(|| Running::start(epoch, admission, *spec, kind, started));
+        pin_in_place(|| async move {
+            acquire(running, epoch, places, metadata).instrument(span).await.map_err(|why| {
+                if let NotAcquired::Failed(_, end) = &why {
+                    on_end(end);
+                }
+                let mut error = AcquireError::of(why, &params, epoch);
+                if let Kind::Slots(_) = self.kind {
+                    error.mark_as_semaphore();
+                }
+                error
+            })
+        })
     }
 
     fn guards(

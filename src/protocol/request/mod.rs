@@ -121,6 +121,7 @@ impl Request {
     /// Starts a request whose wait began at `started`. It asks for its `admission` unless the
     /// client has done so. One in the backlog does nothing until it is admitted or its time is up,
     /// so a client may put this call off until then.
+    #[inline]
     pub fn start(
         admission: AdmissionState,
         spec: Spec,
@@ -556,9 +557,10 @@ impl Request {
     fn truncate(&mut self, index: usize, host: &mut impl Host) {
         while self.parts.len() > index {
             host.drop_lease(self.parts.len() - 1);
-            if let Some(Part::Waiting(mut head)) = self.parts.pop() {
+            if let Some(Part::Waiting(head)) = self.parts.last_mut() {
                 head.leave_queue(host);
             }
+            self.parts.truncate(self.parts.len() - 1);
         }
         self.held = self.held.min(index);
     }

@@ -8,59 +8,51 @@ use tokio::task::coop::consume_budget;
 use super::host::{Leases, NotAcquired};
 use super::places::SharedPlaces;
 use super::running::Running;
-use crate::metrics;
-use crate::protocol::lock::Instant;
-use crate::protocol::request::{AdmissionState, Outcome, Spec};
+use crate::protocol::request::Outcome;
 use crate::runtime::epoch::Epoch;
 
-/// Acquires the leases of a request whose wait began at `started`.
+/// Acquires the leases of a request.
 ///
 /// # Cancellation safety
 ///
 /// Dropping the future at any point undoes its attempts and leaves the queue.
-pub(crate) fn acquire(
+pub(crate) async fn acquire(
+    mut running: Box<Running>,
     epoch: &Arc<Epoch>,
     places: &SharedPlaces,
-    admission: AdmissionState,
-    spec: Spec,
     metadata: Option<&str>,
-    metrics_kind: metrics::Kind,
-    started: Instant,
-) -> impl Future<Output = Result<Leases, NotAcquired>> {
-    let mut running = Running::start(epoch, admission, spec, metrics_kind, started);
-    async move {
-        // Without a connected node a request fails immediately. Yield, so that a retry loop cannot
-        // starve the tasks that reconnect.
-        consume_budget().await;
+) -> Result<Leases, NotAcquired> {
+    // Without a connected node a request fails immediately. Yield, so that a retry loop cannot
+    // starve the tasks that reconnect.
+    consume_budget().await;
 
-        let mut comes_from_places = false;
-        loop {
-            running.host.check()?;
-            if must_share_place(&running, places, epoch, comes_from_places) {
-                // Boxed, so that a free lock does not pay for its size.
-                running = Box::pin(places.wait(running, epoch, metadata)).await;
-                comes_from_places = true;
-                continue;
-            }
-            comes_from_places = false;
+    let mut comes_from_places = false;
+    loop {
+        running.host.check()?;
+        if must_share_place(&running, places, epoch, comes_from_places) {
+            // Boxed, so that a free lock does not pay for its size.
+            running = Box::pin(places.wait(running, epoch, metadata)).await;
+            comes_from_places = true;
+            continue;
+        }
+        comes_from_places = false;
 
-            let Running { request, host } = &mut *running;
-            match request.poll_outcome() {
-                Some(Outcome::Acquired) => return Ok(host.take_leases()),
-                Some(Outcome::Failed { index, end }) => {
-                    return Err(Box::pin(host.error(request.spec(), index, end)).await);
-                }
-                None => {}
+        let Running { request, host } = &mut *running;
+        match request.poll_outcome() {
+            Some(Outcome::Acquired) => return Ok(host.take_leases()),
+            Some(Outcome::Failed { index, end }) => {
+                return Err(Box::pin(host.error(request.spec(), index, end)).await);
             }
+            None => {}
+        }
 
-            let timer = running.prepare_to_wait(metadata);
-            let Running { request, host } = &mut *running;
-            tokio::select! {
-                biased;
-                () = epoch.waits_must_end(), if request.is_waiting() => host.interrupt(),
-                () = poll_fn(|cx| host.poll_input(request, cx)) => {}
-                () = timer.wait(&epoch.clock) => host.handle_timeouts(request),
-            }
+        let timer = running.prepare_to_wait(metadata);
+        let Running { request, host } = &mut *running;
+        tokio::select! {
+            biased;
+            () = epoch.waits_must_end(), if request.is_waiting() => host.interrupt(),
+            () = poll_fn(|cx| host.poll_input(request, cx)) => {}
+            () = timer.wait(&epoch.clock) => host.handle_timeouts(request),
         }
     }
 }

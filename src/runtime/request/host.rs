@@ -378,6 +378,7 @@ impl Host for RequestHost {
         }
     }
 
+    #[inline]
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
         let epoch = &self.epoch;
         let owner = lease.owner();

@@ -8,4 +8,4 @@ pub(crate) mod acquire;
 mod first_holder;
 pub(crate) mod host;
 pub(crate) mod places;
-mod running;
+pub(crate) mod running;

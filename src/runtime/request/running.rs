@@ -11,13 +11,14 @@ use crate::runtime::epoch::timer::Timer;
 
 /// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can
 /// drive it.
-pub(super) struct Running {
+pub(crate) struct Running {
     pub(super) request: Request,
     pub(super) host: RequestHost,
 }
 
 impl Running {
-    pub(super) fn start(
+    /// Starts a request whose wait began at `started`.
+    pub(crate) fn start(
         epoch: &Arc<Epoch>,
         admission: AdmissionState,
         spec: Spec,
@@ -25,7 +26,10 @@ impl Running {
         started: Instant,
     ) -> Box<Self> {
         let mut host = RequestHost::new(epoch, metrics_kind);
-        Box::new(Self { request: Request::start(admission, spec, started, &mut host), host })
+        Box::write(
+            Box::new_uninit(),
+            Self { request: Request::start(admission, spec, started, &mut host), host },
+        )
     }
 
     /// Repeats the checks of a grant, for a request that may have won some time ago.

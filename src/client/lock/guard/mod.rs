@@ -15,7 +15,7 @@ use tracing::Instrument;
 
 use self::enclosing::Enclosing;
 use super::span::if_enabled;
-use crate::client::boxed::SyncBoxFuture;
+use crate::client::boxed::{SyncBoxFuture, pin_in_place};
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::nodes::epochs::RunningEpoch;
 use crate::client::report::replies::Report;
@@ -285,7 +285,7 @@ impl LockGuard {
     /// [Boxed](crate::client::boxed), to shorten the application's build.
     #[inline(never)]
     fn boxed_release(self) -> SyncBoxFuture<'static, Result<(), ReleaseError>> {
-        Box::pin(self.release_and_confirm())
+        pin_in_place(|| self.release_and_confirm())
     }
 
     async fn release_and_confirm(mut self) -> Result<(), ReleaseError> {

@@ -349,6 +349,7 @@ impl Lease {
     ///
     /// Before it sends an [`Operation::Queue`], the driver must listen for the owner's wake-ups,
     /// and set `polls` if its client gets none from that node.
+    #[inline]
     pub fn poll_send(&mut self) -> Option<ToSend> {
         // A tombstone's deletion comes first, so that the release can hand the free key over.
         if self.has_unsent_tombstone() {

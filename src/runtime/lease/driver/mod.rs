@@ -76,9 +76,8 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    #[inline]
+    #[inline(always)]
     fn new(lease: Lease, hold: metrics::Hold, epoch: Arc<Epoch>) -> Box<Self> {
-        // Allocating first lets the compiler build the value in place.
         Box::write(
             Box::new_uninit(),
             Self {
@@ -107,6 +106,7 @@ impl Driver {
     }
 
     /// Wraps a new lease, and sends its first round.
+    #[inline(always)]
     pub(crate) fn start(
         lease: Lease,
         epoch: Arc<Epoch>,
@@ -417,9 +417,13 @@ impl Driver {
 
             let overwrite_ttl = Some(self.lease.overwrite_ttl());
             let traffic = Traffic::of_lease(&self.lease, &operation);
-            let (call, cleanup) = (send.call, send.cleanup);
-            let outgoing = Outgoing { operation, overwrite_ttl, cleanup, mailbox, call };
-            let accepted = self.epoch.send(send.node, traffic, Box::new(outgoing));
+            let call = send.call;
+            let outgoing = Outgoing { operation, overwrite_ttl, cleanup: None, mailbox, call };
+            let mut outgoing = Box::write(Box::new_uninit(), outgoing);
+            if let Some(cleanup) = send.cleanup {
+                outgoing.cleanup = Some(cleanup);
+            }
+            let accepted = self.epoch.send(send.node, traffic, outgoing);
             self.open_calls += u32::from(accepted.is_ok());
             let now = *now.get_or_insert_with(|| self.epoch.clock.now());
             self.lease.handle_sent(send.node, send.call, accepted, now);
