@@ -9,9 +9,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::Store;
-use redquorum::protocol::lock::message::{
-    Auxiliary, ClientId, Key, Operation, Owner, Position, Reply,
-};
+use redquorum::protocol::lock::message::{Auxiliary, ClientId, Key, Operation, Owner, Reply};
 use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
@@ -127,13 +125,17 @@ fn probe(scene: Scene, slot: u8) -> Operation {
 /// Without the TTLs of keys. Among reservations and offers of the same length, either may be
 /// reported.
 fn comparable(mut reply: Reply, scene: Scene) -> Reply {
-    if let Reply::Held(holder) | Reply::Queued(Position { holder: Some(holder), .. }) = &mut reply {
+    let is_queued = matches!(reply, Reply::Queued(_));
+    let holder = match &mut reply {
+        Reply::Held(holder) => Some(holder),
+        Reply::Queued(position) => position.holder.as_mut(),
+        _ => None,
+    };
+    if let Some(holder) = holder {
         holder.remaining = holder.remaining.filter(|left| *left < HOUR / 2);
-    }
-    if let (Reply::Queued(Position { holder: Some(holder), .. }), Scene::MixedSemaphore) =
-        (&mut reply, scene)
-    {
-        holder.value = redquorum::protocol::lock::message::HolderValue::Unnamed;
+        if is_queued && matches!(scene, Scene::MixedSemaphore) {
+            holder.value = redquorum::protocol::lock::message::HolderValue::Unnamed;
+        }
     }
     reply
 }

@@ -119,7 +119,7 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
             Int(unfinished),
             Int(was_in_use),
             rest @ ..,
-        ] => Some(Reply::Queued(Position {
+        ] => Some(Reply::Queued(Box::new(Position {
             before: u32::try_from(*before).ok()?,
             ahead: Owner::from_hex(ahead),
             score: u64::try_from(*score).ok()?,
@@ -128,7 +128,7 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
             holder: holder(rest)?,
             unfinished: *unfinished == 1,
             was_in_use: *was_in_use == 1,
-        })),
+        }))),
         _ => None,
     }
 }

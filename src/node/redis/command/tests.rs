@@ -139,9 +139,9 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
 
     for flags in [[true, false], [false, true]] {
         match place(&flags.map(|flag| Value::Int(flag.into()))) {
-            Reply::Queued(
-                position @ Position { before: 3, score: 17, entered: true, time: 1_000, .. },
-            ) => {
+            Reply::Queued(position) => {
+                let Position { before, score, entered, time, .. } = *position;
+                assert_eq!((before, score, entered, time), (3, 17, true, 1_000));
                 assert_eq!([position.unfinished, position.was_in_use], flags)
             }
             reply => panic!("{reply:?}"),

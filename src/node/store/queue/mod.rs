@@ -331,7 +331,7 @@ impl Store {
             ..queue.position(member, entered, was_in_use, now)
         };
         self.store_queue(key, queue);
-        Reply::Queued(position)
+        Reply::Queued(Box::new(position))
     }
 
     /// Reserves the free key for the first live waiter, and wakes it. If that waiter is `asking`,
@@ -784,7 +784,7 @@ mod tests {
         assert_eq!(release(&mut store, 99, 9, at(1)), Reply::Granted);
         assert!(matches!(
             queue(&mut store, 2, 2, at(2)),
-            Reply::Queued(Position { before: 1, holder: None, .. })
+            Reply::Queued(position) if position.before == 1 && position.holder.is_none()
         ));
         assert_eq!(queue(&mut store, 1, 1, at(2)), Reply::Reserved);
     }

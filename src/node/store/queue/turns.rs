@@ -180,7 +180,7 @@ impl Store {
             position.holder =
                 holders.into_iter().min_by_key(|holder| holder.remaining.unwrap_or(Duration::MAX));
         }
-        Reply::Queued(position)
+        Reply::Queued(Box::new(position))
     }
 
     /// Looks for the waiter's own offer, and for free slots.

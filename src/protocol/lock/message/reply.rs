@@ -54,8 +54,8 @@ pub enum Reply {
     /// The semaphore's shared queue is not accepting waiters, because other clients are waiting in
     /// the queues of individual slots. The waiter must join one of those instead.
     SlotQueuesInUse,
-    /// The waiter is in the queue.
-    Queued(Position),
+    /// The waiter is in the queue. Boxed, or every reply would take twice as long to move.
+    Queued(Box<Position>),
     QueueFull,
     /// The state of the key (inspect).
     Found(Found),

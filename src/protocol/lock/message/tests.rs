@@ -125,7 +125,7 @@ fn reply_predicates_classify_each_reply() {
         (Reply::Awaited, true, true, false, false),
         (Reply::HandedOver, true, true, false, false),
         (Reply::Reserved, true, false, false, false),
-        (Reply::Queued(place), true, false, false, false),
+        (Reply::Queued(Box::new(place)), true, false, false, false),
         (Reply::QueueFull, true, false, false, false),
         (Reply::Refused("no".into()), true, false, false, false),
         (Reply::NotSent(NotSent::Closed), false, false, false, false),

@@ -90,7 +90,7 @@ impl Client {
     fn usual_reply(&self, operation: &Operation) -> Reply {
         let holder = Holder { value: HolderValue::Owner(owner(127)), remaining: Some(ms(60_000)) };
         match (operation, is_among(operation.key(), &self.taken)) {
-            (Operation::Queue { .. }, true) => Reply::Queued(Position {
+            (Operation::Queue { .. }, true) => Reply::Queued(Box::new(Position {
                 before: 0,
                 ahead: None,
                 score: SCORE,
@@ -99,7 +99,7 @@ impl Client {
                 holder: Some(holder),
                 unfinished: false,
                 was_in_use: false,
-            }),
+            })),
             (Operation::Queue { .. }, false) => Reply::Reserved,
             (_, true) => Reply::Held(holder),
             (_, false) => Reply::Granted,

@@ -50,7 +50,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
                 unfinished: false,
                 was_in_use: false,
             };
-            waiter.handle_reply(send.call, C1, Reply::Queued(position), now);
+            waiter.handle_reply(send.call, C1, Reply::Queued(Box::new(position)), now);
         }
     }
 }

@@ -56,7 +56,7 @@ impl Waiter {
                     self.score = score.or(self.score);
                 }
                 match reply {
-                    Reply::Queued(position) => self.handle_position(position, poll, now),
+                    Reply::Queued(position) => self.handle_position(*position, poll, now),
                     _ if poll != Poll::Plain => {
                         self.state = State::Reserved { until: now.after(self.retry_pause()) };
                     }

@@ -131,7 +131,7 @@ fn a_waiter_yields_to_a_holder_that_stays() {
         was_in_use: false,
     };
     waiter.node.had_entry = true;
-    waiter.handle_reply(call, C1, Reply::Queued(position.clone()), at(103));
+    waiter.handle_reply(call, C1, Reply::Queued(Box::new(position.clone())), at(103));
     assert_eq!(waiter.poll_event(), Some(Event::Queued { position, dropped: false }));
     assert_eq!(waiter.poll_timeout(), Some(at(403)));
     waiter.handle_timeout(at(403));
@@ -171,7 +171,7 @@ fn a_waiter_retries_often_while_the_holder_is_foreign() {
 
     let failure = ClaimFailure { foreign: true, ..held_by_one() };
     let (_, call) = claims_until_it_yields(&mut waiter, failure).expect("it yields");
-    waiter.handle_reply(call, C1, Reply::Queued(position(0, None)), at(300));
+    waiter.handle_reply(call, C1, Reply::Queued(Box::new(position(0, None))), at(300));
     assert_eq!(waiter.poll_timeout(), Some(at(400)));
     waiter.failed_claims.count = 20;
     assert_eq!(waiter.retry_pause(), FOREIGN_HOLDER_POLL_INTERVAL);
@@ -204,7 +204,7 @@ fn a_waiter_that_takes_over_polling_sends_a_due_poll_at_once() {
         waiter.handle_reply(
             call,
             C1,
-            Reply::Queued(Position {
+            Reply::Queued(Box::new(Position {
                 before: 3,
                 ahead: None,
                 score: 7,
@@ -213,7 +213,7 @@ fn a_waiter_that_takes_over_polling_sends_a_due_poll_at_once() {
                 holder: None,
                 unfinished: false,
                 was_in_use: false,
-            }),
+            })),
             at(1),
         );
         waiter.set_leads(false, at(1));
@@ -301,7 +301,7 @@ fn a_waiter_that_gives_up_sends_one_release() {
         unfinished: false,
         was_in_use: false,
     };
-    waiter.handle_reply(call, C1, Reply::Queued(position), at(1));
+    waiter.handle_reply(call, C1, Reply::Queued(Box::new(position)), at(1));
     waiter.give_up();
     assert_eq!(drain(&mut waiter, C1, at(2)).len(), 1);
     waiter.give_up();
@@ -371,7 +371,7 @@ fn queued_waiter(polls: bool, position: Position) -> Waiter {
     let mut waiter = asking();
     waiter.set_polls(polls);
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-    waiter.handle_reply(call, C1, Reply::Queued(position), at(1));
+    waiter.handle_reply(call, C1, Reply::Queued(Box::new(position)), at(1));
     waiter
 }
 
@@ -384,7 +384,7 @@ fn at_the_second() -> Waiter {
     waiter.supply(owner(2), false, true, at(500));
     let calls = drain(&mut waiter, C1, at(500));
     let (call, _) = calls.into_iter().find(|(_, operation)| !operation.releases()).expect("a look");
-    waiter.handle_reply(call, C1, Reply::Queued(position(0, None)), at(501));
+    waiter.handle_reply(call, C1, Reply::Queued(Box::new(position(0, None))), at(501));
     waiter.poll_event();
     waiter
 }
@@ -512,7 +512,7 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
     let poll = |waiter: &mut Waiter, position: Position, now: Instant| {
         waiter.handle_timeout(now);
         let (call, _) = drain(waiter, C1, now).remove(0);
-        waiter.handle_reply(call, C1, Reply::Queued(position), now);
+        waiter.handle_reply(call, C1, Reply::Queued(Box::new(position)), now);
     };
 
     let mut waiter = queued_waiter(false, endless(0));
@@ -526,7 +526,7 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
         assert!(waiter.wants_owner() && !waiter.needs_pacing(), "its entry goes along");
         waiter.supply(owner(round as u8 + 1), false, true, now);
         let (call, _) = drain(&mut waiter, C1, now).remove(0);
-        waiter.handle_reply(call, C1, Reply::Queued(endless(0)), now);
+        waiter.handle_reply(call, C1, Reply::Queued(Box::new(endless(0))), now);
 
         let look_at = waiter.poll_timeout().expect("a look");
         assert!(look_at <= at(1_001 * (round + 1)), "{look_at:?}");
@@ -607,7 +607,7 @@ fn a_poll_answered_between_wake_up_and_claim_counts_as_answered() {
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
         waiter.handle_signals(&Signals { woken: true, ..Signals::default() }, at(1));
         if answered {
-            waiter.handle_reply(call, C1, Reply::Queued(position(0, None)), at(2));
+            waiter.handle_reply(call, C1, Reply::Queued(Box::new(position(0, None))), at(2));
         }
         let Some(Event::Claim(vote)) = waiter.poll_event() else { panic!("no claim") };
         assert_eq!(vote.doubt.is_answered(), answered);
@@ -669,7 +669,12 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
                         };
 
                         let (call, _) = drain(&mut waiter, C1, now).remove(0);
-                        waiter.handle_reply(call, C1, Reply::Queued(position.clone()), now);
+                        waiter.handle_reply(
+                            call,
+                            C1,
+                            Reply::Queued(Box::new(position.clone())),
+                            now,
+                        );
 
                         assert!(
                             matches!(waiter.poll_event(), Some(Event::Queued { .. })),
@@ -699,7 +704,7 @@ fn a_recreated_queue_entry_is_reported_as_dropped() {
     for (entered, dropped) in [(true, false), (false, false), (true, true)] {
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
         let position = Position { entered, ..position(1, None) };
-        waiter.handle_reply(call, C1, Reply::Queued(position.clone()), at(1));
+        waiter.handle_reply(call, C1, Reply::Queued(Box::new(position.clone())), at(1));
         assert_eq!(waiter.poll_event(), Some(Event::Queued { position, dropped }));
         waiter.handle_nudge(at(2));
     }
@@ -1129,7 +1134,7 @@ fn a_waiter_donates_its_turn_only_if_a_long_queue_has_moved_too_fast() {
             unfinished: false,
             was_in_use: false,
         };
-        waiter.handle_reply(call, C1, Reply::Queued(position), at(10));
+        waiter.handle_reply(call, C1, Reply::Queued(Box::new(position)), at(10));
         waiter.set_leads(leads, at(1_000));
 
         waiter.donate_turn(at(leaves_at));
