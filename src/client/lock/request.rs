@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
+use smallvec::SmallVec;
 
 use super::guard::LockGuard;
 use super::guard_trait::Guard;
@@ -48,7 +49,7 @@ impl Redlock {
     /// - Work that hangs keeps its lock. Give it a [time limit](LockRequest#time-limits) that stops
     ///   it where it runs.
     pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
-        LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
+        LockRequest::of(self.clone(), key.as_ref(), Kind::Plain, |acquired| acquired.first)
     }
 }
 
@@ -241,11 +242,12 @@ impl<G> LockRequest<G> {
     /// A request with the client's settings.
     pub(crate) fn of(
         redlock: Redlock,
-        name: Box<[u8]>,
+        name: &[u8],
         kind: Kind,
         into_guard: fn(Acquired) -> G,
     ) -> Self {
         let options = Options::of(redlock.epochs.config());
+        let name = SmallVec::from(name);
         Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
     }
 

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use smallvec::SmallVec;
 use tracing::Instrument;
 
 use super::closing::{note_refusal, unless_turned_away};
@@ -37,7 +38,8 @@ use crate::runtime::request::running::Running;
 /// What a request locks, and how.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    pub(crate) name: Box<[u8]>,
+    /// Inline, since it is copied into the key anyway.
+    pub(crate) name: SmallVec<u8, 48>,
     pub(crate) kind: Kind,
     pub(crate) options: Options,
     pub(crate) metadata: Option<Box<str>>,
@@ -123,10 +125,10 @@ impl Target {
     /// The first key. It is not validated, since an invalid request is logged too.
     pub(crate) fn key_for_log(&self, epochs: &Epochs) -> Key {
         let name = match &self.kind {
-            Kind::All(names) => names.first().unwrap_or(&self.name),
+            Kind::All(names) => names.first().map_or(&self.name[..], |name| name),
             _ => &self.name,
         };
-        Key::new([&epochs.config().prefix, &**name].concat())
+        Key::new([&epochs.config().prefix, name].concat())
     }
 
     /// Starts the request in one epoch. The future is boxed, so that a call in the backlog needs no
@@ -206,7 +208,7 @@ impl Target {
     fn check(&self, epoch: &Epoch) -> Result<(Box<Spec>, bool), InvalidRequest> {
         let config = &epoch.config;
         let options = &self.options;
-        let name = match &self.kind {
+        let name: &[u8] = match &self.kind {
             Kind::All(names) if names.len() > MAX_KEYS => {
                 return Err(InvalidRequest::TooManyKeys { maximum: MAX_KEYS });
             }

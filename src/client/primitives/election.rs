@@ -72,7 +72,7 @@ impl Election {
     /// and replaces a leader that hangs. Any other call serves for one term.
     pub fn campaign(&self, value: impl Into<String>) -> LockRequest<Leadership> {
         let mut request =
-            LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Campaign, |acquired| {
+            LockRequest::of(self.redlock.clone(), &self.name, Kind::Campaign, |acquired| {
                 Leadership { locks: acquired.into_locks() }
             });
         request.target.options.keep_forever();

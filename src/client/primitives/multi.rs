@@ -49,7 +49,7 @@ impl Redlock {
             }
         }
         let kind = Kind::All(names.into_iter().collect());
-        LockRequest::of(self.clone(), Box::default(), kind, |acquired| MultiLockGuard {
+        LockRequest::of(self.clone(), b"", kind, |acquired| MultiLockGuard {
             locks: acquired.into_locks(),
         })
     }

@@ -51,7 +51,7 @@ impl RwLock {
     ///
     /// It needs Lua scripts that may call `TIME`, and takes neither `fenced` nor `metadata`.
     pub fn read(&self) -> LockRequest<ReadGuard> {
-        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Read, |acquired| ReadGuard {
+        LockRequest::of(self.redlock.clone(), &self.name, Kind::Read, |acquired| ReadGuard {
             locks: acquired.into_locks(),
         })
     }
@@ -59,9 +59,7 @@ impl RwLock {
     /// A request for exclusive access.
     /// See [which call to use](crate#which-call).
     pub fn write(&self) -> LockRequest {
-        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Write, |acquired| {
-            acquired.first
-        })
+        LockRequest::of(self.redlock.clone(), &self.name, Kind::Write, |acquired| acquired.first)
     }
 
     /// A [`read`](Self::read) without waiting.

@@ -49,16 +49,11 @@ pub struct Semaphore {
 impl Semaphore {
     /// A request that waits for one permit. See [which call to use](crate#which-call).
     pub fn acquire(&self) -> LockRequest<SemaphorePermit> {
-        LockRequest::of(
-            self.redlock.clone(),
-            self.name.clone(),
-            Kind::Slots(self.permits),
-            |acquired| {
-                let slot = slots::Semaphore::of_slot(acquired.first.key())
-                    .map_or(0, |(_, slot)| slot.into());
-                SemaphorePermit { slot, locks: acquired.into_locks() }
-            },
-        )
+        LockRequest::of(self.redlock.clone(), &self.name, Kind::Slots(self.permits), |acquired| {
+            let slot =
+                slots::Semaphore::of_slot(acquired.first.key()).map_or(0, |(_, slot)| slot.into());
+            SemaphorePermit { slot, locks: acquired.into_locks() }
+        })
     }
 
     /// A request for one permit [without waiting](LockRequest::without_waiting). See

@@ -306,7 +306,7 @@ impl OnceRequest {
     pub async fn begin(self) -> Result<OnceStart, AcquireError> {
         let redlock = self.lock.redlock.clone();
         let mut candidate = redlock.epochs.standbys.candidate(Duty {
-            job: self.lock.target.name.clone(),
+            job: self.lock.target.name[..].into(),
             period: self.period.clone(),
             max_attempts: self.max_attempts,
             again: self.again,
