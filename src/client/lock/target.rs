@@ -143,7 +143,7 @@ impl Target {
     ) -> BoxFuture<'a, Result<Leases, AcquireError>> {
         let params = spec.params;
         let metadata = self.metadata.as_deref();
-        let span = if_enabled(tracing::debug_span!("acquire", key = %spec.target.key(0)));
+        let span = if_enabled(|| tracing::debug_span!("acquire", key = %spec.target.key(0)));
         let kind = self.options.metrics_kind;
         let running = span.in_scope(|| Running::start(epoch, admission, *spec, kind, started));
         pin_in_place(|| async move {

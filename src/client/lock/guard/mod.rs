@@ -305,7 +305,7 @@ impl LockGuard {
 
         driver.release();
         drop(gate);
-        let span = if_enabled(tracing::debug_span!("release", %key));
+        let span = if_enabled(|| tracing::debug_span!("release", %key));
         let event = pin!(driver.event()).instrument(span).await;
         // A lease answers its release with no other event.
         let mut released =
