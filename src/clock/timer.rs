@@ -12,9 +12,11 @@ use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
 use std::{process, thread};
 
+use slab::Slab;
+
 use super::alarm::Alarm;
 use super::system_now;
-use crate::protocol::lock::{Instant, QuickMap};
+use crate::protocol::lock::Instant;
 use crate::sync::Mutex;
 
 /// The sleeping futures, by their deadlines on the machine's clock.
@@ -27,23 +29,41 @@ pub(crate) struct Timer {
 /// A sleep's deadline and ID.
 type Entry = (Instant, u64);
 
+/// Where [`Sleepers`] has a sleep: in this slot of `recent`, or else in `by_deadline`.
+#[derive(Debug)]
+struct Registration {
+    entry: Entry,
+    slot: usize,
+}
+
 #[derive(Debug, Default)]
 struct Sleepers {
     by_deadline: BTreeMap<Entry, Waker>,
     /// The sleeps that began after the last ring. Most end before the next, and are never sorted.
-    recent: QuickMap<Entry, Waker>,
+    recent: Slab<(Entry, Waker)>,
     last_id: u64,
     /// When the alarm rings. It is not reset when a sleep is dropped.
     armed: Option<Instant>,
 }
 
 impl Sleepers {
-    fn remove(&mut self, entry: Entry) -> Option<Waker> {
-        self.recent.remove(&entry).or_else(|| self.by_deadline.remove(&entry))
+    fn insert(&mut self, deadline: Instant, waker: Waker) -> Registration {
+        self.last_id += 1;
+        let entry = (deadline, self.last_id);
+        Registration { entry, slot: self.recent.insert((entry, waker)) }
+    }
+
+    fn remove(&mut self, Registration { entry, slot }: Registration) -> Option<Waker> {
+        if self.recent.get(slot).is_some_and(|(recent, _)| *recent == entry) {
+            Some(self.recent.remove(slot).1)
+        } else {
+            self.by_deadline.remove(&entry)
+        }
     }
 
     fn sorted(&mut self) -> &mut BTreeMap<Entry, Waker> {
-        self.by_deadline.extend(std::mem::take(&mut self.recent));
+        let recent = std::mem::take(&mut self.recent);
+        self.by_deadline.extend(recent.into_iter().map(|(_, sleeper)| sleeper));
         &mut self.by_deadline
     }
 }
@@ -53,7 +73,7 @@ impl Sleepers {
 pub(crate) struct Sleep<'a> {
     timer: &'a Timer,
     deadline: Instant,
-    id: Option<u64>,
+    registration: Option<Registration>,
     /// A copy of the registered waker. Work under a lock polls this future often, and should not
     /// take the mutex each time.
     waker: Option<Waker>,
@@ -100,7 +120,7 @@ impl Timer {
     }
 
     pub(crate) fn sleep_until(&self, deadline: Instant) -> Sleep<'_> {
-        Sleep { timer: self, deadline, id: None, waker: None }
+        Sleep { timer: self, deadline, registration: None, waker: None }
     }
 
     /// Blocks until the alarm rings, and wakes the futures that are due.
@@ -144,12 +164,8 @@ impl Future for Sleep<'_> {
         let waker = cx.waker().clone();
         self.waker = Some(waker.clone());
         let mut sleepers = timer.sleepers.lock();
-        let earlier = self.id.and_then(|id| sleepers.remove((deadline, id)));
-        let id = *self.id.get_or_insert_with(|| {
-            sleepers.last_id += 1;
-            sleepers.last_id
-        });
-        sleepers.recent.insert((deadline, id), waker);
+        let earlier = self.registration.take().and_then(|earlier| sleepers.remove(earlier));
+        self.registration = Some(sleepers.insert(deadline, waker));
         if sleepers.armed.is_none_or(|armed| deadline < armed) {
             sleepers.armed = Some(deadline);
             timer.alarm.set(deadline);
@@ -163,7 +179,7 @@ impl Future for Sleep<'_> {
 
 impl Drop for Sleep<'_> {
     fn drop(&mut self) {
-        let waker = self.id.map(|id| self.timer.sleepers.lock().remove((self.deadline, id)));
+        let waker = self.registration.take().map(|it| self.timer.sleepers.lock().remove(it));
         drop(waker);
     }
 }
