@@ -1,5 +1,6 @@
 //! TTLs, the drift allowance and the resulting validity: the arithmetic of rules 1 and 9.
 
+use std::num::NonZero;
 use std::time::Duration;
 
 use crate::protocol::lock::Instant;
@@ -14,7 +15,7 @@ const MILLION: u128 = 1_000_000;
 /// A validated TTL (rule 9): whole milliseconds, above the drift allowance and within the client's
 /// maximum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Ttl(u64);
+pub struct Ttl(NonZero<u64>);
 
 /// Why a duration cannot be a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,11 +52,8 @@ impl Ttl {
                 maximum: Duration::from_millis((i64::MAX / 2) as u64),
             });
         }
-        if millis == 0 {
-            return Err(TtlError::BelowMillisecond);
-        }
 
-        let checked = Self(millis);
+        let checked = Self(NonZero::new(millis).ok_or(TtlError::BelowMillisecond)?);
         let allowance = drift.allowance(checked);
         if Duration::from_millis(millis) <= allowance {
             return Err(TtlError::WithinDrift { allowance });
@@ -66,18 +64,17 @@ impl Ttl {
     /// A TTL that is not checked against the drift allowance or a maximum. The duration is only
     /// rounded down to whole milliseconds, with a minimum of 1 ms.
     pub fn unchecked(duration: Duration) -> Self {
-        Self(
-            u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, (i64::MAX / 2) as u64),
-        )
+        let millis = duration.as_millis().min((i64::MAX / 2) as u128) as u64;
+        Self(NonZero::new(millis).unwrap_or(NonZero::<u64>::MIN))
     }
 
     /// The TTL in milliseconds, as sent to servers.
     pub fn as_millis(self) -> u64 {
-        self.0
+        self.0.get()
     }
 
     pub fn duration(self) -> Duration {
-        Duration::from_millis(self.0)
+        Duration::from_millis(self.0.get())
     }
 }
 

@@ -52,9 +52,9 @@ pub struct Cleanup {
     /// Keep trying until this time, because the node may still execute an unanswered write and
     /// create the key.
     late_until: Instant,
-    /// The longest time that the key can exist after a delayed set is executed: its TTL plus the
-    /// drift allowance and [`TRANSIT_MARGIN`].
-    key_lifetime: Duration,
+    /// The TTL of the release's lease.
+    ttl: Ttl,
+    drift: Drift,
     /// Whether the node has replied to a release of this cleanup.
     has_replied: bool,
 }
@@ -66,13 +66,6 @@ impl Cleanup {
     pub fn new(node: NodeId, key: Key, owner: Owner, doubt: Doubt, ttl: Ttl, drift: Drift) -> Self {
         let allowance = drift.allowance(ttl);
         let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
-        // A waiter that leaves the queue may have an unanswered claim. That claim's TTL is longer
-        // than `ttl`, which only covers the waiter's reservation.
-        let longest_ttl = Ttl::unchecked(ttl.duration().max(doubt.longest_ttl()));
-        let key_lifetime = longest_ttl
-            .duration()
-            .saturating_add(drift.allowance(longest_ttl))
-            .saturating_add(TRANSIT_MARGIN);
         let late_until = Instant::default();
 
         Self {
@@ -85,7 +78,8 @@ impl Cleanup {
             doubt,
             ends,
             late_until,
-            key_lifetime,
+            ttl,
+            drift,
             has_replied: false,
         }
     }
@@ -125,7 +119,7 @@ impl Cleanup {
     /// release.
     pub fn taken_on(mut self, now: Instant) -> Self {
         if !self.has_replied && !self.doubt.is_answered() {
-            self.late_until = now.after(self.key_lifetime.max(LONGEST_SILENCE));
+            self.late_until = now.after(self.key_lifetime().max(LONGEST_SILENCE));
         }
         self
     }
@@ -137,19 +131,24 @@ impl Cleanup {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_connections_closed(before);
         if self.doubt.is_answered() && !was_answered {
-            self.late_until = now.after(self.key_lifetime);
+            self.late_until = now.after(self.key_lifetime());
         }
     }
 
     /// Records that the node's address refused a connection at `now`. The server process has then
     /// exited, and can no longer execute a delayed set.
     pub fn handle_gone(&mut self, now: Instant) {
-        self.late_until = self.late_until.min(now.after(self.key_lifetime));
+        self.late_until = self.late_until.min(now.after(self.key_lifetime()));
     }
 
-    /// The longest lifetime of this owner's key, including the margins.
+    /// The longest time that the key can exist after a delayed set is executed: its TTL plus the
+    /// drift allowance and [`TRANSIT_MARGIN`].
     pub fn key_lifetime(&self) -> Duration {
-        self.key_lifetime
+        // A waiter that leaves the queue may have an unanswered claim. That claim's TTL is longer
+        // than `ttl`, which only covers the waiter's reservation.
+        let longest_ttl = Ttl::unchecked(self.ttl.duration().max(self.doubt.longest_ttl()));
+        let allowance = self.drift.allowance(longest_ttl);
+        longest_ttl.duration().saturating_add(allowance).saturating_add(TRANSIT_MARGIN)
     }
 
     /// Whether every command that can create the key has had its reply.
@@ -194,12 +193,12 @@ impl Cleanup {
         if *reply == Reply::Awaited && self.doubt.is_settled_by(connection, &Reply::Granted) {
             self.doubt.handle_deleted();
             self.leftover = Leftover::HandOver;
-            self.late_until = self.late_until.min(now.after(self.key_lifetime));
+            self.late_until = self.late_until.min(now.after(self.key_lifetime()));
         }
         if reply.answers_release() {
             self.doubt.queued_until = Instant::default();
             if !std::mem::replace(&mut self.has_replied, true) && !self.doubt.is_answered() {
-                self.late_until = now.after(self.key_lifetime);
+                self.late_until = now.after(self.key_lifetime());
             }
         }
         Some(self)

@@ -363,11 +363,8 @@ impl Lease {
         if let Some(reader) = &self.reader {
             operation = self.for_reader(reader, operation);
         }
-        let (call, cleanup) = match self.request {
-            Purpose::Release => (self.call, self.cleanup(node)),
-            Purpose::Undo => (UNDO, self.cleanup(node)),
-            _ => (self.call, None),
-        };
+        let call = if self.request == Purpose::Undo { UNDO } else { self.call };
+        let cleanup = if is_release { self.cleanup(node) } else { None };
         Some(ToSend { node, call, operation, cleanup })
     }
 

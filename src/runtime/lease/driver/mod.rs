@@ -25,7 +25,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
 use crate::protocol::load::admission::shedding::Traffic;
-use crate::protocol::lock::lease::{Event, Lease, NotExtended, Released};
+use crate::protocol::lock::lease::{Event, Lease, NotExtended, Released, ToSend};
 use crate::protocol::lock::message::Operation;
 use crate::protocol::lock::obstacle::Obstacle;
 use crate::protocol::lock::round::{Round, Tally};
@@ -402,10 +402,9 @@ impl Driver {
         // Read the clock once for all calls. The send time of the later calls is then slightly
         // early, by far less than a cleanup's margin.
         let mut now = None;
-        while let Some(send) = self.lease.poll_send() {
+        while let Some(ToSend { node: id, call, mut operation, cleanup }) = self.lease.poll_send() {
             let mailbox = self.mailbox();
-            let Some(node) = self.epoch.nodes.get(send.node.index()) else { continue };
-            let mut operation = send.operation;
+            let Some(node) = self.epoch.nodes.get(id.index()) else { continue };
             if let Operation::Queue { key, owner, polls, .. } = &mut operation {
                 *polls = node.needs_polling();
                 // The holder needs no wake-up. But after its release, a late one must pass the key
@@ -417,16 +416,14 @@ impl Driver {
 
             let overwrite_ttl = Some(self.lease.overwrite_ttl());
             let traffic = Traffic::of_lease(&self.lease, &operation);
-            let call = send.call;
-            let outgoing = Outgoing { operation, overwrite_ttl, cleanup: None, mailbox, call };
-            let mut outgoing = Box::write(Box::new_uninit(), outgoing);
-            if let Some(cleanup) = send.cleanup {
-                outgoing.cleanup = Some(cleanup);
-            }
-            let accepted = self.epoch.send(send.node, traffic, outgoing);
+            let outgoing = Box::write(
+                Box::new_uninit(),
+                Outgoing { operation, overwrite_ttl, cleanup, mailbox, call },
+            );
+            let accepted = self.epoch.send(id, traffic, outgoing);
             self.open_calls += u32::from(accepted.is_ok());
             let now = *now.get_or_insert_with(|| self.epoch.clock.now());
-            self.lease.handle_sent(send.node, send.call, accepted, now);
+            self.lease.handle_sent(id, call, accepted, now);
         }
     }
 }
