@@ -82,11 +82,7 @@ impl Run {
 
 /// Truncates `text` to [`MAX_TEXT`] bytes, and replaces the field and line separators with spaces.
 fn field(text: &str) -> String {
-    let fitting =
-        text.char_indices().take_while(|(at, character)| at + character.len_utf8() <= MAX_TEXT);
-    fitting
-        .map(|(_, character)| if matches!(character, '\t' | '\n') { ' ' } else { character })
-        .collect()
+    text[..text.floor_char_boundary(MAX_TEXT)].replace(['\t', '\n'], " ")
 }
 
 /// The last run of each of a job's latest periods, newest first. Each run is stored as one line.
@@ -98,7 +94,9 @@ impl History {
     pub fn merge(replies: &[Reply]) -> Self {
         let lines =
             replies.iter().filter_map(stored).flat_map(|copy| copy.split(|byte| *byte == b'\n'));
-        Self::of(lines.filter_map(Run::decode).collect())
+        // The copies nearly always agree.
+        let mut seen = BTreeSet::new();
+        Self::of(lines.filter(|line| seen.insert(*line)).filter_map(Run::decode).collect())
     }
 
     fn of(mut runs: Vec<Run>) -> Self {
@@ -145,7 +143,8 @@ fn date_form(period: &[u8]) -> Option<Vec<u8>> {
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
 pub(super) fn stored(reply: &Reply) -> Option<&Arc<[u8]>> {
