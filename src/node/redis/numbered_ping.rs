@@ -23,6 +23,8 @@
 //! If the last reply in flight is omitted, only the next write or the timeout reveals that. On an
 //! idle connection, each probe shows whether it is dead. If there is none, a lone `PING` does.
 
+use core::fmt::NumBuffer;
+
 use redis::{Cmd, ErrorKind, RedisError, Value};
 
 use crate::protocol::lock::message::{Denial, NodeFault};
@@ -88,12 +90,13 @@ impl NumberedPing {
     }
 
     fn is_echo(self, reply: &Value) -> bool {
-        let is_number = |text: &str| text.parse() == Ok(self.0);
+        let mut digits = NumBuffer::new();
+        let number = self.0.format_into(&mut digits);
         match reply {
-            Value::BulkString(bytes) => std::str::from_utf8(bytes).is_ok_and(is_number),
+            Value::BulkString(bytes) => bytes == number.as_bytes(),
             // The Codis proxy takes the number for a server's address, and quotes it.
             Value::ServerError(error) => {
-                error.details().unwrap_or_default().split('\'').any(is_number)
+                error.details().unwrap_or_default().split('\'').any(|quoted| quoted == number)
             }
             _ => false,
         }
