@@ -69,7 +69,6 @@ pub struct Target {
     /// Whether the processes that have left the session go on, because the command has succeeded.
     pub spares_detached: bool,
     /// The other sessions that are not spared, because `run` has begun to stop work in them.
-    #[serde(default)]
     pub claimed_sessions: Vec<i32>,
     /// The time between that signal and SIGKILL.
     pub grace: Duration,
