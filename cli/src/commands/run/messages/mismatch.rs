@@ -86,8 +86,8 @@ impl Job<'_> {
         if period.may_recur_after.is_some_and(|limit| age >= limit) {
             self.warn(&format!(
                 "this run is skipped, since \"{}\" succeeded {} ago. If that ID has come round \
-                 again, add --again now, and then switch to --every or an ID with the date. If it \
-                 names a single event, --retention {}d ends this warning",
+                 again, run it once more with --again, and then switch to --every or an ID with \
+                 the date. If it names a single event, --retention {}d ends this warning",
                 period.id,
                 time(age),
                 period.retention.as_secs() / 86_400
