@@ -98,6 +98,7 @@ async fn a_read_within_a_read_and_a_second_permit_are_granted() {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(clippy::async_yields_async, reason = "the task must be awaited outside the work")]
 async fn siblings_and_spawned_tasks_wait_for_their_turn() {
     let (_cluster, [redlock]) = start(3).await;
     let turn = |redlock: Redlock| async move {

@@ -101,6 +101,7 @@ async fn a_refusal_in_the_second_half_is_reported_with_both_locks() {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(clippy::async_yields_async, reason = "the task must be awaited outside the work")]
 async fn work_that_asks_again_and_again_draws_one_warning() {
     let (logs, _capture) = LogCapture::start();
     let (_cluster, [redlock]) = start(3).await;
@@ -145,6 +146,7 @@ async fn a_long_job_with_a_lock_for_each_customer_stops_between_two_of_them() {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(clippy::async_yields_async, reason = "the task must be awaited outside the work")]
 async fn only_work_under_a_lock_of_the_closing_client_is_served() {
     let (_cluster, [redlock, other]) = start(3).await;
     let guard = redlock.lock("kept").await.unwrap();

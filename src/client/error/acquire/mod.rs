@@ -206,8 +206,8 @@ impl AcquireError {
         }
     }
 
-    /// Whether the same request can succeed later, without a change of the program or the keys. That
-    /// is so after contention, an overload, an outage or a restart delay.
+    /// Whether the same request can succeed later, without a change of the program or the keys.
+    /// That is so after contention, an overload, an outage or a restart delay.
     ///
     /// It is also so for [`Closed`](Self::Closed), since another instance can serve the request.
     /// This client cannot, so end a retry loop once it [is closing](crate::Redlock::is_closing).

@@ -27,9 +27,9 @@ impl LockRequest {
     /// ```
     ///
     /// It is a [job](Self::once_per) whose [period](OnceGuard::period) is the Unix time in seconds,
-    /// divided by the interval. A new instance asks for the present period at once. Later runs start
-    /// late at random, by up to a tenth of the interval, and at most 10 s. A missed period is not
-    /// made up for.
+    /// divided by the interval. A new instance asks for the present period at once. Later runs
+    /// start late at random, by up to a tenth of the interval, and at most 10 s. A missed period is
+    /// not made up for.
     ///
     /// The other instances stand by until the period ends, whatever the request's
     /// [`wait`](Self::wait). So a run that fails, panics or crashes is repeated, with no limit on
@@ -50,8 +50,8 @@ impl LockRequest {
     /// # Errors
     ///
     /// At once, those of [`check_job`](crate::Redlock::check_job), and
-    /// [`InvalidRequest::Interval`] unless the interval is a whole number of seconds. Otherwise only
-    /// an invalid request, or a missing runtime. The error is logged too.
+    /// [`InvalidRequest::Interval`] unless the interval is a whole number of seconds. Otherwise
+    /// only an invalid request, or a missing runtime. The error is logged too.
     ///
     /// # Cancellation safety
     ///

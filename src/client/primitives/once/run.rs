@@ -20,8 +20,8 @@ impl OnceRequest {
     /// sample.
     ///
     /// The work follows the rules of
-    /// [`LockRequest::run_to_completion`](crate::LockRequest::run_to_completion). So it must own its
-    /// data, and is dropped when the last validity of a lost lock ends.
+    /// [`LockRequest::run_to_completion`](crate::LockRequest::run_to_completion). So it must own
+    /// its data, and is dropped when the last validity of a lost lock ends.
     ///
     /// **Work that stops early must return an error,** or the period counts as done. The history
     /// then names only the error's type, unless the work called [`OnceGuard::mark_failed`].
