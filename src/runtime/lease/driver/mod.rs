@@ -25,7 +25,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
 use crate::protocol::load::admission::shedding::Traffic;
-use crate::protocol::lock::lease::{Event, Lease, NotExtended, Released, ToSend};
+use crate::protocol::lock::lease::{End, Event, Lease, NotExtended, Released, ToSend};
 use crate::protocol::lock::message::Operation;
 use crate::protocol::lock::obstacle::Obstacle;
 use crate::protocol::lock::round::{Round, Tally};
@@ -446,7 +446,9 @@ impl Drop for Driver {
 
         let loss = self.take_loss();
         let was_held = self.lease.validity().is_some();
-        self.end(Lease::abandon);
+        if self.lease.end() != Some(End::Released) {
+            self.end(Lease::abandon);
+        }
         if self.listening.is_some() {
             let now = self.epoch.clock.now();
             self.epoch.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
