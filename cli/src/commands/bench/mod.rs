@@ -56,6 +56,10 @@ const UNCONFIRMED_RELEASES: &str =
 /// With several nodes, it also predicts the latency without each node, and gives a lower bound for
 /// the TTL. That leaves no time for a pause of your process, so choose a much longer TTL.
 ///
+/// To compare two lists of nodes, compare their tables `what if`. Give each run its own prefix,
+/// such as locks:billing:three:. The manual's ACL for locks:billing: allows those keys, but not the
+/// channels that wake their waiters, so contended locks then look slow.
+///
 /// Ctrl-C or TERM ends it with a partial report. It uses keys of its own, and deletes them, but
 /// leaves those on an unreachable node to expire.
 #[derive(clap::Args, Clone, Debug)]
