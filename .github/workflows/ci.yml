@@ -23,7 +23,7 @@ jobs:
       matrix:
         target: [lint, test-all, compat, test-release, package, image-test]
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # make compat builds the previous release
           persist-credentials: false
@@ -36,7 +36,7 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
@@ -52,7 +52,7 @@ jobs:
       matrix:
         target: [advisories, test-matrix, soak PERCENT=17] # ten minutes of torture
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
@@ -73,7 +73,7 @@ jobs:
           - {repository: valkey-io/valkey, branch: "8.1", program: valkey-server}
           - {repository: valkey-io/valkey, branch: "9.2", program: valkey-server}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3

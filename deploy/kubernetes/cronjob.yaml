@@ -24,7 +24,7 @@ spec:
           containers:
             - name: report
               # Replace this with an image that adds your job to deploy/Dockerfile.
-              image: redquorum:0.4.0
+              image: redquorum:0.5.0
               # The schedule and the zone must match those above. A duplicate waits, and takes over if the first run fails.
               # The prefix keeps the job apart from one of the same name in another environment.
               args: [run, --prefix, "locks:billing:", --schedule, "0 3 * * *", --zone, UTC, --wait, 1h, nightly-report, --, echo, report written]
