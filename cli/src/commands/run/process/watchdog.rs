@@ -455,7 +455,8 @@ mod tests {
 
         state.apply(concat!(
             r#"guard {"group":2147483647,"began":7,"mark":"4C","signal":15,"key":null,"#,
-            r#""signals_leader_only":true,"spares_detached":false,"grace":{"secs":2,"nanos":0}}"#
+            r#""signals_leader_only":true,"spares_detached":false,"claimed_sessions":[],"#,
+            r#""grace":{"secs":2,"nanos":0}}"#
         ));
 
         assert_eq!(state.target.and_then(|target| target.leader()), Some(Pid::from_raw(i32::MAX)));
