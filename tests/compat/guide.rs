@@ -32,8 +32,8 @@ impl Instance {
     /// Returns once the instance listens.
     fn start(folder: &TempDir, servers: &ServerSet) -> Self {
         let mut program = Command::new(folder.path().join("main"));
-        program.env("REDQUORUM_NODES", servers.urls().join(",")).stdout(Stdio::piped());
-        let mut process = Running(program.spawn().expect("started"));
+        program.env("REDQUORUM_NODES", servers.urls().join(",")).env("REDQUORUM_PREFIX", PREFIX);
+        let mut process = Running(program.stdout(Stdio::piped()).spawn().expect("started"));
         let mut output = BufReader::new(process.0.stdout.take().expect("a pipe")).lines();
         let line = output.next().expect("a line").expect("text");
         let address = line.strip_prefix("listening on ").expect("an address").to_owned();

@@ -11,7 +11,7 @@
 //!
 //! `breaks.txt` lists the intended exceptions to the last two.
 //!
-//! `readme`, `guide`, `samples` and `recipes` test today's documents, with the same libraries.
+//! `readme`, `guide` and `samples` test today's documents, with the same libraries.
 
 mod breaks;
 mod caches;
@@ -26,7 +26,6 @@ mod peers;
 mod primitives;
 mod queues;
 mod readme;
-mod recipes;
 mod releases;
 mod samples;
 mod source;

@@ -23,6 +23,10 @@ fn all_futures_may_be_spawned() {
     send(|redlock| async move { redlock.close(Duration::ZERO).await });
     send(|redlock| async move { redlock.with_lock("k", async |_| ()).await });
     send(|redlock| redlock.lock("k").with_boxed(|_| Box::pin(async {})));
+    send(|redlock| redlock.lock("k").every(Duration::MAX, async |_| Ok::<_, Error>(())));
+    send(|redlock| {
+        redlock.election("k").campaign("me").lead(Duration::MAX, async |_| Ok::<_, Error>(()))
+    });
     send(|_| Redlock::builder().build());
     of_guard(|guard| guard.release());
     of_guard(|guard| guard.into_parts());
